@@ -51,6 +51,10 @@ impl<M: Member> Own<'_, M> {
         if !self.member.catch_up().await {
             return Err(Error::Behind);
         }
+        // A directory is there before its first file: another member is writing that, or was stopped while it did.
+        if catalog.written_ms.is_none() {
+            return Ok(Found::Nothing { earlier: catalog.history.earlier });
+        }
         if !self.has_end(store, &catalog).await? {
             return Ok(Found::Nothing { earlier: catalog.history.earlier + 1 });
         }

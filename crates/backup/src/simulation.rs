@@ -12,7 +12,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    PutMultipartOptions, PutOptions, PutPayload, PutResult, Result as StoreResult,
+    ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result as StoreResult,
 };
 use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
@@ -41,6 +41,8 @@ struct Faults {
     deletes_nothing: bool,
     is_away: bool,
     never_answers: bool,
+    /// How long a write takes. As in a file system, the object's directory can be seen meanwhile.
+    write_time: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +108,14 @@ impl ObjectStore for FaultyStore {
             disk.faults.keeps_nothing
         };
         let objects = if keeps_nothing { InMemory::new() } else { objects };
+        let write_time = self.0.lock().faults.write_time;
+        if !write_time.is_zero() {
+            let history = location.parts().next().unwrap();
+            let unfinished = Path::default().join(history).join("unfinished");
+            objects.put(&unfinished, PutPayload::new()).await?;
+            tokio::time::sleep(write_time).await;
+            objects.delete(&unfinished).await?;
+        }
         objects.put_opts(location, payload, options).await
     }
 
@@ -535,6 +545,59 @@ fn a_leader_without_the_key_does_not_begin_the_first_backup() {
         cluster.run(MINUTE * 2, Duration::from_secs(1)).await;
         assert_eq!(cluster.unencrypted().await, [""; 0]);
         cluster.expect_whole(keys(&[1]).as_deref()).await;
+    });
+}
+
+/// Two followers find that their leader does not begin the backup. Returns how often the database was copied.
+async fn take_over_by(followers: [u64; 2], write_time: Duration) -> usize {
+    let mut cluster = Cluster::new();
+    cluster.store.has(Faults { write_time, ..Faults::default() });
+    for id in followers {
+        cluster.start(id, &[]).await;
+    }
+    cluster.run(MINUTE * 3, Duration::from_secs(1)).await;
+    let histories = Catalog::histories(&cluster.store()).await.unwrap();
+    assert_eq!(histories.len(), 1, "{followers:?}, {write_time:?}");
+    tokio::time::sleep(MINUTE).await;
+    cluster.expect_whole(None).await;
+    cluster.snapshots()
+}
+
+#[test]
+fn members_that_take_over_together_write_one_history() {
+    for other in [3, 20, 60, 200] {
+        for write_time in [10, 700, 4000].map(Duration::from_millis) {
+            simulate(async {
+                take_over_by([2, other], write_time).await;
+            });
+        }
+    }
+}
+
+#[test]
+fn members_that_were_started_together_do_not_both_copy_the_database() {
+    simulate(async {
+        for other in [60, 100, 200] {
+            assert_eq!(take_over_by([30, other], Duration::from_millis(100)).await, 1, "{other}");
+        }
+    });
+}
+
+#[test]
+fn the_next_leader_of_an_idle_cluster_goes_on_with_its_history() {
+    simulate(async {
+        let mut cluster = Cluster::new();
+        for id in 1..=3 {
+            cluster.start(id, &[]).await;
+        }
+        // The first copy has all entries, so no restore needs the log.
+        cluster.put();
+        tokio::time::sleep(MINUTE * 5).await;
+        cluster.lead(2);
+        cluster.run(MINUTE * 3, Duration::from_secs(1)).await;
+        assert_eq!(Catalog::histories(&cluster.store()).await.unwrap().len(), 1);
+        assert_eq!(cluster.snapshots(), 1);
+        cluster.expect_whole(None).await;
     });
 }
 

@@ -78,7 +78,11 @@ pub(crate) async fn tidy(
         copy::remove(store, &format!("{history}/copies/{}", copy.name)).await?;
     }
     let oldest = kept.iter().map(Copy::position).min();
-    let is_needed = |object: &LogObject| oldest.is_none_or(|oldest| object.name.last > oldest);
+    // By the end of the log the next writer recognizes the history as its own.
+    let end = catalog.end();
+    let is_needed = |object: &LogObject| {
+        Some(object.name.last) == end || oldest.is_none_or(|oldest| object.name.last > oldest)
+    };
     let (log, unneeded): (Vec<&LogObject>, Vec<&LogObject>) =
         catalog.log.iter().partition(|object| is_needed(object));
     for object in unneeded {

@@ -537,9 +537,14 @@ impl<M: Member> Writer<M> {
     async fn take_over_if_late(&mut self) -> Result<(), Error> {
         let [part, ..] = self.settings.member_id.to_le_bytes();
         let patience = PATIENCE + PATIENCE * u32::from(part) / 256;
+        if self.stored.is_some() {
+            return Ok(());
+        }
         // Others may be writing a copy that closes a gap.
-        let is_written = |change: Instant| change.elapsed() <= patience;
-        if self.stored.is_some() || self.tail.lag() <= patience || is_written(self.last_change.1) {
+        let waited = self.tail.lag().min(self.last_change.1.elapsed());
+        if let Some(rest) = patience.checked_sub(waited) {
+            // Members that were started together have their regular looks together, too.
+            self.next_look = self.next_look.min(Instant::now() + rest);
             return Ok(());
         }
         if !self.has_seen {
@@ -547,8 +552,9 @@ impl<M: Member> Writer<M> {
         }
         let known = self.history;
         let found = self.find().await?;
+        let is_written = self.last_change.1.elapsed() <= patience;
         // Otherwise another member has begun a new history, and may continue it.
-        if self.history == known && !is_written(self.last_change.1) && self.tail.lag() > PATIENCE {
+        if self.history == known && !is_written && self.tail.lag() > PATIENCE {
             tracing::info!("the backup stays behind, and this member goes on with it");
             self.write_from(found).await?;
         }
