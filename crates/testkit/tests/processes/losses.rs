@@ -235,8 +235,12 @@ async fn a_leader_without_the_key_leaves_an_encrypted_backup_to_others() {
     let put = PutRequest { key: "secret".into(), ..Default::default() };
     KvClient::new(cluster.channel(0)).put(put).await.unwrap();
     expect_ends(&location, &key, &[2]).await;
-    let errors = cluster.status(0).await.unwrap().errors;
-    assert!(errors.iter().any(|error| error.contains(key[0])), "{errors:?}");
+    // The former leader may have stored the put before this one has looked at the backup.
+    let until = Instant::now() + CLUSTER_TIMEOUT;
+    while !cluster.status(0).await.unwrap().errors.iter().any(|error| error.contains(key[0])) {
+        assert!(Instant::now() < until, "the missing key is not reported");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     let objects = files(Path::new(&location));
     assert!(objects.len() > 1);
     for object in objects {
