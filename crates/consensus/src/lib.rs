@@ -17,7 +17,7 @@
 //!   unlock  send output.messages; write output.persist; sync if persist.must_sync
 //!   lock    node.persisted(output.number)          only now may the rest be sent:
 //!   unlock  send output.messages_after_persist
-//!           apply output.committed                 (they were durable here before this output)
+//!           apply output.committed                 (a quorum has them)
 //!   lock    node.applied(index)
 //! ```
 //!
@@ -28,16 +28,18 @@
 //! of [`raftpb`](retcd_api::raftpb), and `convert.rs` converts between the two.
 //!
 //! Invariants
-//! - an entry is output as committed only when it is durable on a quorum *and* on this member;
+//! - an entry is output as committed only when it is durable on a quorum; and on this member, too, unless outputs are taken
+//!   while others are being written (`early_apply.rs`);
 //! - a message that must survive a crash of its sender (a vote, an accepted append, the first messages of a term) is
 //!   sent only after its state was written;
-//! - an output is taken only when the previous one is persisted;
+//! - outputs that are being written at the same time belong to one term;
 //! - everything random (the election timeouts) comes from [`Config::seed`].
 
 mod check;
 mod commit_notices;
 mod config;
 mod convert;
+mod early_apply;
 mod error;
 mod forwarding;
 mod initial;

@@ -10,6 +10,7 @@
 //!   otherwise; here elections wait for the disk.
 //! - **Election timeouts come from the seed**, with a new one at each change of term or role.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 
@@ -19,6 +20,7 @@ use raft::{RawNode, StateRole};
 use retcd_api::raftpb;
 
 use crate::commit_notices::{CommitNotices, Confirmed};
+use crate::early_apply::CommittedOutput;
 use crate::forwarding::Forwarding;
 use crate::log::Log;
 use crate::random::Random;
@@ -50,8 +52,9 @@ pub struct Node {
     last_state: ElectionState,
     /// Term and vote that are on disk.
     durable_ballot: Ballot,
-    /// The output that was taken but not persisted.
-    in_flight: Option<InFlight>,
+    /// The outputs that were taken but not persisted, oldest first.
+    in_flight: VecDeque<InFlight>,
+    pub(crate) committed_output: CommittedOutput,
     /// Raft's configuration as of the last applied entry.
     conf_state: raftpb::ConfState,
     /// The snapshot that was output and is not applied yet. The library already uses its configuration.
@@ -93,6 +96,7 @@ impl Node {
         let raft_config = config.to_raft(initial.applied)?;
         let hard_state = initial.hard_state;
         let conf_state = initial.conf_state.clone();
+        let committed_output = CommittedOutput::at(initial.applied);
         let raft = RawNode::new(&raft_config, initial.into_log(), &logger::logger())
             .map_err(|error| Error::InvalidState(error.to_string()))?;
         let election_ticks = config.election_ticks..2 * config.election_ticks;
@@ -113,7 +117,8 @@ impl Node {
             election_timeout,
             last_state: ElectionState { term: hard_state.term, role: Role::Follower, leader: 0 },
             durable_ballot: Ballot { term: hard_state.term, vote: hard_state.vote },
-            in_flight: None,
+            in_flight: VecDeque::new(),
+            committed_output,
             conf_state,
             restored: None,
             lost_to: 0,
@@ -130,7 +135,7 @@ impl Node {
             return;
         }
         self.confirmed = None;
-        if self.in_flight.is_some() && self.forwarded_count() > 0 {
+        if !self.in_flight.is_empty() && self.forwarded_count() > 0 {
             // The write takes longer than expected. What is refused is lost, unless the leader hands over.
             let _ = self.propose(Vec::new());
         }
@@ -229,16 +234,21 @@ impl Node {
         self.writes_fast = writes_fast;
     }
 
-    /// Whether [`take_output`](Node::take_output) would return any work.
+    /// Whether [`take_output`](Node::take_output) may be called, and would return any work.
     pub fn has_output(&self) -> bool {
-        self.raft.has_ready()
+        if self.in_flight.is_empty() {
+            return self.raft.has_ready();
+        }
+        self.may_overlap() && (self.raft.has_ready() || self.next_early().is_some())
     }
 
-    /// Takes all work that has to be done now. To be called by the one thread that writes the log.
+    /// Takes all work that has to be done now. Outputs are written in the order in which they are taken.
     ///
-    /// The previous output must have been [written](Node::persisted).
+    /// One that is taken before the earlier ones are [written](Node::persisted) also has the committed entries that are
+    /// not durable here yet: see [`logged_index`](Node::logged_index).
     pub fn take_output(&mut self) -> Output {
-        assert!(self.in_flight.is_none(), "the previous output is still being written");
+        let overlaps = !self.in_flight.is_empty();
+        assert!(!overlaps || self.may_overlap(), "the previous output is still being written");
         self.note_messages();
         let mut ready = self.raft.ready();
         let snapshot = (!ready.snapshot().is_empty())
@@ -248,7 +258,7 @@ impl Node {
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
         let (at_once, later) = self.split(messages);
-        let output = Output {
+        let mut output = Output {
             number: ready.number(),
             messages: at_once.into_iter().map(convert::message_from_raft).collect(),
             persist: Persist {
@@ -269,6 +279,10 @@ impl Node {
                 .map(|state| SoftState { leader: state.leader_id, role: state.raft_state.into() }),
         };
         self.track(&output);
+        self.drop_repeated(&mut output.committed);
+        if overlaps {
+            self.add_early(&mut output.committed);
+        }
         self.raft.advance_append_async(ready);
         output
     }
@@ -293,13 +307,14 @@ impl Node {
         mem::take(&mut self.raft.raft.read_states).into_iter().map(read_state).collect()
     }
 
-    /// Reports that output `number` is written, and synced if it requires that.
+    /// Reports that the outputs up to `number` are written, and synced if they require that.
     ///
-    /// Must be called before its `messages_after_persist` are sent.
+    /// Must be called before their `messages_after_persist` are sent.
     pub fn persisted(&mut self, number: u64) {
-        let written = self.in_flight.take().filter(|output| output.number == number);
-        let written = written.unwrap_or_else(|| panic!("output {number} is not being written"));
-        self.durable_ballot = written.ballot;
+        let position = self.in_flight.iter().position(|output| output.number == number);
+        let position = position.unwrap_or_else(|| panic!("output {number} is not being written"));
+        self.durable_ballot = self.in_flight[position].ballot;
+        self.in_flight.drain(..=position);
         self.raft.on_persist_ready(number);
         self.update();
     }
@@ -307,6 +322,7 @@ impl Node {
     /// Reports that the state machine has applied all entries up to `index`; a restored snapshot counts once it was
     /// persisted.
     pub fn applied(&mut self, index: u64) {
+        let index = self.applied_for_library(index);
         if index <= self.applied_index() {
             return;
         }
@@ -360,6 +376,7 @@ impl Node {
         self.raft.raft.raft_log.committed
     }
 
+    /// Without the entries that are not durable here yet.
     pub fn applied_index(&self) -> u64 {
         self.raft.raft.raft_log.applied
     }
@@ -498,7 +515,15 @@ impl Node {
 
     /// Whether the log is free for the next entries at once, or nearly so.
     pub(crate) fn is_write_soon_over(&self) -> bool {
-        self.in_flight.is_none() || self.writes_fast
+        self.in_flight.is_empty() || self.writes_fast
+    }
+
+    /// Whether an output may be taken while others are being written. Only within one term: entries that one leader has
+    /// replaced and the next has brought back would count as durable while the disk is about to replace them. A snapshot
+    /// is written by itself.
+    fn may_overlap(&self) -> bool {
+        self.in_flight.back().is_some_and(|last| last.ballot == self.ballot())
+            && !self.is_restoring()
     }
 
     /// Whether this leader is about to hand over.
@@ -603,9 +628,10 @@ impl Node {
             output.persist.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.clone())
         {
             self.raft.mut_store().restore(metadata.index, metadata.term);
+            self.committed_output = CommittedOutput::at(metadata.index);
             self.restored = Some(metadata);
         }
-        self.in_flight = Some(InFlight { number: output.number, ballot: self.ballot() });
+        self.in_flight.push_back(InFlight { number: output.number, ballot: self.ballot() });
         self.raft.mut_store().append(output.persist.entries.clone());
     }
 

@@ -16,8 +16,8 @@ pub struct Output {
     /// Messages that are true only once `persist` is durable: to be sent after `persisted(number)` was called, never
     /// earlier.
     pub messages_after_persist: Vec<Message>,
-    /// Committed by a quorum and durable on this member since an earlier output: safe to apply before `persist` is
-    /// written. In log order, without gaps, each entry once per start of the node.
+    /// Committed by a quorum: safe to apply before `persist` is written. In log order, without gaps, each entry once per
+    /// start of the node. They are durable on this member, too, if all earlier outputs were written before this was taken.
     pub committed: Vec<Entry>,
     /// Results of `read_index`.
     pub read_states: Vec<ReadState>,

@@ -211,3 +211,64 @@ fn a_follower_that_is_a_quorum_with_the_leader_reads_without_a_round() {
     let messages = read(&mut node, 1);
     assert!(!messages.contains(&MessageType::MsgReadIndexResp), "{messages:?}");
 }
+
+fn indexes(entries: &[Entry]) -> Vec<u64> {
+    entries.iter().map(|entry| entry.index).collect()
+}
+
+#[test]
+fn what_the_followers_have_synced_is_committed_while_the_leader_still_writes() {
+    let mut node = leader();
+    node.propose(vec![Bytes::from_static(b"a")]).unwrap();
+    node.take_output();
+    node.step(Message { index: 2, ..answer(MessageType::MsgAppResp, 2, 1) }).unwrap();
+    assert_eq!(node.commit_index(), 1, "one follower is no quorum");
+    confirm(&mut node, 2);
+    let early = node.take_output();
+    assert_eq!(indexes(&early.committed), [2]);
+    node.applied(2);
+    assert_eq!((node.logged_index(), node.applied_index()), (1, 1));
+
+    node.persisted(early.number);
+    assert_eq!(node.logged_index(), 2);
+    let later = node.take_output();
+    assert!(later.committed.is_empty(), "each entry is output once");
+    node.applied(2);
+    assert_eq!(node.applied_index(), 2);
+}
+
+#[test]
+fn a_change_of_members_waits_for_the_own_disk_and_so_does_what_follows_it() {
+    let mut node = leader();
+    node.propose_conf_change(&ConfChange { node_id: 4, ..ConfChange::default() }).unwrap();
+    node.propose(vec![Bytes::from_static(b"a")]).unwrap();
+    node.take_output();
+    confirm(&mut node, 3);
+    let early = node.take_output();
+    assert_eq!((node.commit_index(), indexes(&early.committed)), (3, vec![]));
+    assert!(!node.has_output());
+    node.persisted(early.number);
+    assert_eq!(indexes(&node.take_output().committed), [2, 3]);
+}
+
+#[test]
+fn a_follower_applies_what_is_committed_before_it_confirms_it() {
+    let mut node = follower();
+    let append = |term, index, commit| {
+        let entries = vec![Entry { term, index, ..Entry::default() }];
+        let message = answer(MessageType::MsgApp, 1, term);
+        Message { to: 2, index: index - 1, log_term: 1, entries, commit, ..message }
+    };
+    node.step(append(1, 2, 1)).unwrap();
+    assert_eq!(indexes(&node.take_output().committed), [1]);
+    node.step(append(1, 3, 2)).unwrap();
+    let early = node.take_output();
+    assert_eq!(indexes(&early.committed), [2]);
+    assert!(early.messages.is_empty() && early.messages_after_persist.len() == 1);
+
+    node.step(append(2, 3, 3)).unwrap();
+    assert!(!node.has_output(), "entries of another leader wait until these are written");
+    node.persisted(early.number);
+    assert!(node.logged_index() < 3, "the entry on the disk is not the committed one");
+    assert!(node.take_output().committed.is_empty());
+}

@@ -108,13 +108,15 @@ fn nothing_is_committed_before_it_is_persisted() {
 }
 
 #[test]
-#[should_panic(expected = "the previous output is still being written")]
-fn outputs_are_written_one_at_a_time() {
+fn a_single_voter_commits_nothing_that_is_still_being_written() {
     let mut node = leading();
     node.propose(payloads(&["a"])).unwrap();
-    node.take_output();
+    let first = node.take_output();
     node.propose(payloads(&["b"])).unwrap();
-    node.take_output();
+    let second = node.take_output();
+    assert!(first.committed.is_empty() && second.committed.is_empty());
+    node.persisted(first.number);
+    assert_eq!(data(&node.take_output().committed), [b"a"]);
 }
 
 #[test]

@@ -47,6 +47,8 @@ mutants! {
     ConfirmByAnyFollower,
 
     // Disk and start.
+    /// The database gets entries that were applied while the log's disk was still writing them.
+    DatabaseAheadOfLog,
     /// A Raft snapshot is labelled with an index that the database does not have yet.
     SnapshotAheadOfDatabase,
     /// A member that lags gets a database that is newer than the index in its message.

@@ -1,15 +1,18 @@
 //! [`CommitLoop`]: the only writer of the log and of the state machine.
 //!
-//! One turn:
+//! Whoever drives it repeats these steps:
 //!
-//! 1. write what the last turn has left for the log: one `pwrite`, one `fdatasync`;
+//! 1. write what the last turn has left for the log: one `pwrite`, one `fdatasync` ([`CommitLoop::begin_write`]);
 //! 2. take all requests that wait; under the Raft lock: report the write as durable, propose the requests as one
 //!    message, take Raft's output;
 //! 3. send Raft's messages: those that had to wait for the write, and those that need none;
-//! 4. apply the committed entries and post their answers: they are durable already.
+//! 4. apply the committed entries and post their answers: a quorum has them.
 //!
-//! Under load, the answers of one batch leave right before the next batch goes to the disk. Without load, a turn that has
-//! nothing to write applies what the one before has made durable.
+//! Steps 2 to 4 are a [turn](CommitLoop::turn). Under load, the answers of one batch leave right before the next batch goes to
+//! the disk. Without load, a turn that has nothing to write applies what the write before has made durable.
+//!
+//! While a write is slow, another thread may take turns. What the other members commit is then applied and answered before
+//! this member's log has it, and the outputs of these turns make up the next write.
 //!
 //! A hard state that only moves the commit index needs no sync: it is written with the next batch, or when the member
 //! has been idle for a moment.
@@ -27,21 +30,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::raftpb::{ConfChange, Entry, EntryType, HardState, Message, Snapshot};
+use retcd_api::raftpb::{ConfChange, Entry, EntryType};
 use retcd_api::walpb;
-use retcd_consensus::{Audience, Node, Output, Persist, Refusal, Role};
+use retcd_consensus::{Audience, Node, Output, Refusal, Role};
 use retcd_failpoints::hit;
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::{Applied, StateMachine};
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{EntryRef, Wal};
+use retcd_storage::wal::Wal;
 
-use crate::environment::{CommitEnvironment, LogWrite};
+use crate::environment::CommitEnvironment;
+use crate::log_writer::{Ended, LogWriter, Unwritten, Write};
 use crate::memory_log::MemoryLog;
 use crate::replica::Replica;
 use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes, fitting_count};
-use crate::start::wal_record;
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
@@ -67,7 +70,7 @@ pub enum Progress {
         /// So many proposals may come before they need a turn.
         room: usize,
     },
-    /// The log has no room for what has to be written: to be tried again after a pause.
+    /// The log has no room for what has to be written, or too much waits for it: to be tried again after a pause.
     Stalled,
     /// Nothing is left, and no more will come.
     Closed,
@@ -93,20 +96,9 @@ pub struct Settings {
 pub struct CommitLoop<R> {
     replica: Arc<Replica<R>>,
     machine: StateMachine,
-    wal: Wal,
-    snapshots: Snapshots,
+    writer: LogWriter,
     settings: Settings,
     requests: Requests<R>,
-    /// Saved snapshots whose records are not in the log yet.
-    saved: Vec<walpb::Snapshot>,
-    /// The output that the next turn has to write. No other is taken before.
-    unwritten: Option<Unwritten>,
-    /// The output whose write is done. Its messages may be sent now.
-    written: Option<Written>,
-    /// The log's buffer has something.
-    is_buffered: bool,
-    /// Segments before this index can be removed once the record of their snapshot is durable.
-    release_to: Option<u64>,
     /// Proposals that wait for a leader, or for the group before them.
     held: Vec<Proposal<R>>,
     held_bytes: usize,
@@ -114,8 +106,6 @@ pub struct CommitLoop<R> {
     group_began: Duration,
     group_took: Duration,
     is_group_open: bool,
-    /// Of the last write to the log.
-    write_took: Duration,
     concurrency: Concurrency,
     /// When the commit index has last changed, and since when some follower does not know it.
     committed_at: Duration,
@@ -161,18 +151,6 @@ struct Proposed<R> {
     data: Option<Bytes>,
 }
 
-struct Unwritten {
-    output: Output,
-    /// All of it is in the log's buffer.
-    is_buffered: bool,
-}
-
-struct Written {
-    /// Raft's number of the output.
-    number: u64,
-    messages: Vec<Message>,
-}
-
 impl<R: Copy + Ord> CommitLoop<R> {
     pub fn new(
         replica: Arc<Replica<R>>,
@@ -184,20 +162,13 @@ impl<R: Copy + Ord> CommitLoop<R> {
         CommitLoop {
             replica,
             machine,
-            wal,
-            snapshots,
+            writer: LogWriter::new(wal, snapshots, settings.is_unsynced),
             requests: Requests::default(),
-            saved: Vec::new(),
-            unwritten: None,
-            written: None,
-            is_buffered: false,
-            release_to: None,
             held: Vec::new(),
             held_bytes: 0,
             group_began: Duration::ZERO,
             group_took: Duration::MAX,
             is_group_open: false,
-            write_took: Duration::MAX,
             concurrency: Concurrency::default(),
             committed_at: Duration::ZERO,
             uninformed_since: None,
@@ -213,9 +184,56 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
     }
 
-    /// Whether the next turn begins with a write and its sync.
+    /// Whether a write has to come before the next turn.
     pub fn has_to_write(&self) -> bool {
-        self.unwritten.is_some()
+        self.writer.has_to_write()
+    }
+
+    /// Whether a write has begun and not ended.
+    pub fn is_writing(&self) -> bool {
+        self.writer.is_writing()
+    }
+
+    /// How long the last write of entries or votes took, if there was one.
+    pub fn write_took(&self) -> Option<Duration> {
+        self.writer.took()
+    }
+
+    /// The write that has to come before the next turn, if any: to be [run](Write::run), and then
+    /// [ended](Self::end_write).
+    ///
+    /// # Errors
+    /// As [`turn`](Self::turn).
+    pub fn begin_write(
+        &mut self,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) -> Result<Option<Write>, Failure> {
+        if !self.has_to_write() {
+            return Ok(None);
+        }
+        // Since the first try: a leader that cannot write for long hands over.
+        self.replica.write_begins(environment.now());
+        hit("raftBeforeSave");
+        self.writer.begin(environment)
+    }
+
+    /// Takes a write that has run. A turn has to follow.
+    ///
+    /// # Errors
+    /// As [`turn`](Self::turn).
+    pub fn end_write(
+        &mut self,
+        write: Write,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) -> Result<(), Failure> {
+        if let Ended::Written(received) = self.writer.end(write, environment)? {
+            self.replica.write_ended();
+            if let Some(snapshot) = received {
+                self.install(&snapshot, environment)?;
+            }
+        }
+        hit("raftAfterSave");
+        Ok(())
     }
 
     /// One turn.
@@ -226,52 +244,46 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<Progress, Failure> {
-        if let Some(unwritten) = self.unwritten.take()
-            && !self.persist(unwritten, environment)?
-        {
+        if self.writer.is_full() {
             return Ok(self.refuse_all(environment));
+        }
+        if self.writer.is_congested() {
+            return Ok(Progress::Stalled);
         }
         let mut requests = std::mem::take(&mut self.requests);
         environment.take_requests(&mut requests, self.backlog());
         let (is_idle, is_closed) = (requests.is_empty(), requests.is_closed);
         self.drop_given_up(&mut requests);
-        let output = self.turn_raft(&mut requests, environment)?;
+        let output = self.turn_raft(&mut requests, environment);
         self.requests = requests;
         if let Some(output) = output {
             self.process_output(output, environment)?;
             return Ok(Progress::Busy);
         }
-        if !is_idle {
+        if !is_idle || self.has_to_write() {
             return Ok(Progress::Busy);
         }
-        if is_closed {
-            self.write(&[], false, environment)?;
+        if is_closed && !self.is_writing() {
+            self.write_commit_index();
+            if let Some(mut write) = self.begin_write(environment)? {
+                write.run();
+                self.end_write(write, environment)?;
+            }
             return Ok(Progress::Closed);
         }
-        if retcd_failpoints::IS_ACTIVE {
+        if retcd_failpoints::IS_ACTIVE && !self.is_writing() {
             // etcd saves with every heartbeat, and so do these points if the member is idle.
             hit("raftBeforeSave");
             hit("raftAfterSave");
             self.replica.write_ended();
         }
-        let (has_unwritten, due, room) = (self.is_buffered, self.due, self.room);
+        let (has_unwritten, due, room) = (self.writer.has_unwritten(), self.due, self.room);
         Ok(Progress::Idle { has_unwritten, due, room })
     }
 
-    /// Writes a commit index that has waited for the next entries. To be called when the member is idle.
-    ///
-    /// # Errors
-    /// As [`turn`](Self::turn).
-    pub fn write_commit_index(
-        &mut self,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<(), Failure> {
-        // What has to be synced besides is left to the next turn.
-        if self.unwritten.is_none() {
-            self.write(&[], false, environment).map(drop)
-        } else {
-            Ok(())
-        }
+    /// Has a commit index written that has waited for the next entries. To be called when the member is idle.
+    pub fn write_commit_index(&mut self) {
+        self.writer.hurry();
     }
 
     /// Refuses the requests that wait: the log has no room for them.
@@ -288,7 +300,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
                 Command::ChangeMembers { waiter, .. } => {
                     environment.answer(waiter.reply_to, Err(refusal()));
                 }
-                Command::SnapshotSaved(record) => self.saved.push(record),
+                Command::SnapshotSaved(record) => self.writer.push_snapshot(record),
             }
         }
         environment.post(false);
@@ -313,22 +325,23 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         requests: &mut Requests<R>,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<Option<Output>, Failure> {
+    ) -> Option<Output> {
         let replica = self.replica.clone();
-        let written = self.written.take();
+        let written = self.writer.take_written();
         let mut raft = replica.raft();
         if let Some(written) = &written {
             raft.persisted(written.number);
         }
         raft.applied(self.machine.applied_index());
         raft.set_has_watchers(environment.has_watchers());
-        raft.set_writes_fast(self.write_took < self.settings.group_wait);
+        raft.set_writes_fast(self.write_took().is_some_and(|took| took < self.settings.group_wait));
         (self.due, self.room) = (None, 0);
         self.propose(&mut raft, requests, environment);
         self.run_commands(&mut raft, requests, environment);
         self.send_commit_index(&mut raft, environment.now());
         let output = raft.has_output().then(|| raft.take_output());
         let is_leader = raft.is_leader();
+        environment.set_logged_index(raft.logged_index());
         drop(raft);
         if output.is_some() {
             hit(if is_leader { "raftBeforeLeaderSend" } else { "raftBeforeFollowerSend" });
@@ -345,10 +358,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             output
         });
         environment.post(false);
-        for record in std::mem::take(&mut self.saved) {
-            self.note_snapshot(&record, environment)?;
-        }
-        Ok(output)
+        output
     }
 
     fn propose(
@@ -474,7 +484,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
     ) {
         for command in requests.commands.drain(..) {
             match command {
-                Command::SnapshotSaved(record) => self.saved.push(record),
+                Command::SnapshotSaved(record) => self.writer.push_snapshot(record),
                 Command::ChangeMembers { change, waiter } => {
                     match raft.propose_conf_change(&change) {
                         Ok(()) => {
@@ -490,15 +500,15 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
         // A member that receives a snapshot needs the entries after it.
         let needed = environment.needed_index();
-        if let Some(index) = self.log.cut(self.machine.applied_index(), needed) {
+        if let Some(index) = self.log.cut(raft.applied_index(), needed) {
             raft.compact_log(index);
         }
     }
 }
 
-/// Raft's output: steps 4 and 1.
+/// Raft's output: step 4.
 impl<R: Copy + Ord> CommitLoop<R> {
-    /// Applies the committed entries, and leaves what has to be written to the next turn.
+    /// Applies the committed entries, and leaves the rest to the next write.
     fn process_output(
         &mut self,
         output: Output,
@@ -514,19 +524,12 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
         self.replica.answer_reads(&output.read_states, environment);
         self.apply(&output.committed, environment)?;
-        if output.persist.must_sync || output.persist.snapshot.is_some() {
+        let Output { number, persist, messages_after_persist: messages, .. } = output;
+        if persist.must_sync {
             self.replica.write_begins(environment.now());
-            self.unwritten = Some(Unwritten { output, is_buffered: false });
-        } else {
-            self.buffer(&output.persist)?;
-            self.note_written(output);
         }
-        Ok(())
-    }
-
-    fn note_written(&mut self, output: Output) {
-        let Output { number, messages_after_persist: messages, .. } = output;
-        self.written = Some(Written { number, messages });
+        self.log.add(&persist.entries);
+        self.writer.push(Unwritten { number, persist, messages })
     }
 
     fn apply(
@@ -643,120 +646,6 @@ impl<R: Copy + Ord> CommitLoop<R> {
         Ok(())
     }
 
-    /// Writes entries, hard state and a received snapshot to the log. Returns false when there is no room for them; then
-    /// the next turn tries again.
-    fn persist(
-        &mut self,
-        mut unwritten: Unwritten,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<bool, Failure> {
-        hit("raftBeforeSave");
-        let is_written = self.try_persist(&mut unwritten, environment)?;
-        hit("raftAfterSave");
-        environment.set_log_full(!is_written);
-        if is_written {
-            self.note_written(unwritten.output);
-        } else {
-            self.unwritten = Some(unwritten);
-            // For the commit thread, if this is another one.
-            environment.wake_commit_loop();
-        }
-        Ok(is_written)
-    }
-
-    fn try_persist(
-        &mut self,
-        unwritten: &mut Unwritten,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<bool, Failure> {
-        let persist = &unwritten.output.persist;
-        if !unwritten.is_buffered {
-            if let Some(snapshot) = &persist.snapshot
-                && !self.save_received(snapshot, environment)?
-            {
-                return Ok(false);
-            }
-            self.buffer(persist)?;
-            unwritten.is_buffered = true;
-        }
-        if !self.write(&persist.entries, true, environment)? {
-            return Ok(false);
-        }
-        if let Some(snapshot) = &persist.snapshot {
-            self.install(&wal_record(snapshot), environment)?;
-        }
-        Ok(true)
-    }
-
-    fn buffer(&mut self, persist: &Persist) -> Result<(), Failure> {
-        if persist.hard_state.is_none() && persist.entries.is_empty() {
-            return Ok(());
-        }
-        self.log.add(&persist.entries);
-        let failed = |error| Failure::because("write the log", error);
-        // The log must confirm the snapshot before it has entries after it: a torn write would leave a gap otherwise.
-        if let Some(confirmation) = confirmation(persist) {
-            self.wal.append(Some(&confirmation), std::iter::empty()).map_err(failed)?;
-        }
-        let entries = persist.entries.iter().map(EntryRef::from);
-        let mut hard_state = persist.hard_state;
-        if is_on(Mutant::ForgetVotes) {
-            hard_state = hard_state.map(|state| HardState { vote: 0, ..state });
-        }
-        self.wal.append(hard_state.as_ref(), entries).map_err(failed)?;
-        self.is_buffered = true;
-        Ok(())
-    }
-
-    /// Saves a snapshot that another member has sent, and its record in the log's buffer. Its database is on disk
-    /// already. Returns false when there is no room for the file.
-    ///
-    /// A crash before the hard state is written leaves all as it was: the log does not confirm the snapshot then.
-    fn save_received(
-        &mut self,
-        snapshot: &Snapshot,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<bool, Failure> {
-        hit("raftBeforeSaveSnap");
-        match self.snapshots.save(snapshot) {
-            Err(error) if error.is_shortage() => return Ok(false),
-            Err(error) => return Err(Failure::because("save a snapshot file", error)),
-            Ok(times) => environment.snapshot_saved(times),
-        }
-        hit("raftAfterSaveSnap");
-        self.append_snapshot(&wal_record(snapshot))?;
-        Ok(true)
-    }
-
-    fn append_snapshot(&mut self, record: &walpb::Snapshot) -> Result<(), Failure> {
-        self.is_buffered = true;
-        self.wal
-            .append_snapshot(record)
-            .map_err(|error| Failure::because("write the snapshot record", error))
-    }
-
-    /// Writes the record of a saved snapshot to the log and releases the segments that it replaces.
-    fn note_snapshot(
-        &mut self,
-        record: &walpb::Snapshot,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<(), Failure> {
-        hit("raftBeforeWALSaveSnaphot");
-        self.append_snapshot(record)?;
-        // After a crash the log may lack a commit index that the database has reached. It would not take the snapshot for
-        // valid then, and what is needed without it is about to be removed.
-        let state = self.wal.hard_state();
-        if state.commit < record.index && !is_on(Mutant::CutUnconfirmed) {
-            let confirmation = HardState { commit: record.index, ..state };
-            self.wal
-                .append(Some(&confirmation), std::iter::empty())
-                .map_err(|error| Failure::because("write the commit index", error))?;
-        }
-        self.release_to = Some(record.index);
-        // Without room it is written with the next entries.
-        self.write(&[], true, environment).map(drop)
-    }
-
     /// Replaces the state by the received one. The log confirms the snapshot by now, so the next start completes this
     /// after a crash.
     fn install(
@@ -767,9 +656,10 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let applied = self.machine.applied_index();
         environment.installs(applied, snapshot, false);
         hit("raftBeforeApplySnap");
+        environment.set_logged_index(snapshot.index);
         environment.install(snapshot.index, &mut self.machine)?;
         hit("raftAfterApplySnap");
-        self.wal.release_to(snapshot.index);
+        self.writer.release(snapshot.index);
         hit("raftAfterWALRelease");
         self.log.clear();
         if !is_on(Mutant::RepeatInstalled) {
@@ -787,46 +677,6 @@ impl<R: Copy + Ord> CommitLoop<R> {
         environment.installs(applied, snapshot, true);
         Ok(())
     }
-
-    /// Writes the log's buffer. Returns false when there is no room for it. `entries` are those that have to be synced.
-    fn write(
-        &mut self,
-        entries: &[Entry],
-        sync: bool,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<bool, Failure> {
-        if !self.is_buffered {
-            return Ok(true);
-        }
-        let sync = sync && !self.settings.is_unsynced && !is_on(Mutant::AcknowledgeBeforeSync);
-        let started = environment.now();
-        // Since the first try: a leader that cannot write for long hands over.
-        self.replica.write_begins(started);
-        let flushed = match self.wal.flush(sync) {
-            Err(error) if error.is_shortage() => return Ok(false),
-            flushed => flushed.map_err(|error| Failure::because("write the log", error))?,
-        };
-        self.replica.write_ended();
-        self.is_buffered = false;
-        if let Some(index) = self.release_to.take_if(|_| sync || self.settings.is_unsynced) {
-            self.wal.release_to(index);
-        }
-        self.write_took = environment.now().saturating_sub(started);
-        environment.log_written(LogWrite {
-            entries,
-            bytes: flushed.bytes,
-            took: self.write_took,
-            sync_took: sync.then_some(flushed.sync_took),
-        });
-        Ok(true)
-    }
-}
-
-/// The hard state as of a received snapshot. Its commit index is the snapshot's, since the entries after it are not
-/// written.
-fn confirmation(persist: &Persist) -> Option<HardState> {
-    let snapshot = persist.snapshot.as_ref()?.metadata.as_ref()?;
-    persist.hard_state.map(|state| HardState { commit: snapshot.index, ..state })
 }
 
 /// The answer to a membership change that Raft refuses.
@@ -855,29 +705,5 @@ impl Hasher for IdHasher {
     fn write_u64(&mut self, id: u64) {
         // The table takes its control byte from the high bits, which do not change: spread them.
         self.0 = id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use retcd_api::raftpb::SnapshotMetadata;
-
-    use super::*;
-
-    #[test]
-    fn a_snapshot_is_confirmed_before_the_entries_after_it() {
-        let state = HardState { term: 3, vote: 1, commit: 9 };
-        let metadata = SnapshotMetadata { index: 7, term: 3, conf_state: None };
-        let snapshot = Snapshot { metadata: Some(metadata), ..Default::default() };
-        let mut persist = Persist {
-            entries: vec![Entry { index: 8, ..Default::default() }],
-            hard_state: Some(state),
-            must_sync: true,
-            snapshot: None,
-        };
-        assert_eq!(confirmation(&persist), None);
-        persist.snapshot = Some(snapshot);
-        let expected = HardState { commit: 7, ..state };
-        assert_eq!(confirmation(&persist), Some(expected));
     }
 }

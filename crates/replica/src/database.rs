@@ -88,8 +88,8 @@ impl DatabaseWriter {
         }
     }
 
-    /// Writes the batch that was taken, if any. Returns false when the database has no room for it: it stays in memory and
-    /// in the log, and the next call tries again.
+    /// Writes the batch that was taken, if any. Returns false when the database has no room for it, or the log does not have
+    /// its entries yet: it stays in memory, and the next call tries again.
     ///
     /// # Errors
     /// Those of the environment.
@@ -100,7 +100,9 @@ impl DatabaseWriter {
         let Some(flush) = self.taken.take() else { return Ok(true) };
         let schedules_compaction = sets(&flush.batch, meta::SCHEDULED_COMPACT_REVISION);
         hit_if(schedules_compaction, "compactBeforeCommitScheduledCompact");
-        if !environment.commit(&flush.batch)? {
+        let is_logged =
+            environment.is_logged(flush.applied_index) || is_on(Mutant::DatabaseAheadOfLog);
+        if !is_logged || !environment.commit(&flush.batch)? {
             self.taken = Some(flush);
             return Ok(false);
         }

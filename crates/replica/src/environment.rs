@@ -76,6 +76,9 @@ pub trait CommitEnvironment: Environment {
     /// The lowest index of a database that another member is being sent: it will need the entries after it.
     fn needed_index(&self) -> Option<u64>;
 
+    /// The log has all entries up to `index` durably. Later ones may be applied, but must not reach the database yet.
+    fn set_logged_index(&mut self, index: u64);
+
     /// Has the applied state written to the database soon.
     fn flush_soon(&mut self);
 
@@ -125,6 +128,8 @@ pub trait CommitEnvironment: Environment {
 pub struct LogWrite<'a> {
     /// Entries that had to be synced.
     pub entries: &'a [Entry],
+    /// Of a received snapshot that comes before them.
+    pub snapshot_index: Option<u64>,
     pub bytes: u64,
     pub took: Duration,
     /// The part of the sync; `None` without one.
@@ -133,6 +138,9 @@ pub struct LogWrite<'a> {
 
 /// What the storage loop needs: the member's database.
 pub trait DatabaseEnvironment {
+    /// Whether the [log has](CommitEnvironment::set_logged_index) the entries up to `index`. May wait for its disk.
+    fn is_logged(&mut self, index: u64) -> bool;
+
     /// Writes a batch atomically, and durably when this returns. Returns false when there is no room for it: then nothing
     /// has changed.
     ///

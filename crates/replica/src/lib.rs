@@ -20,13 +20,14 @@
 //! - **An answer to a write leaves after its entry was applied**, and watchers are woken with it.
 //! - **The log confirms a received database before it is installed**, and a start completes what a crash has interrupted
 //!   ([`start`]).
-//! - **The database never leads the log.**
+//! - **The database never leads the log.** The state in memory may, by entries that a quorum of other members has synced.
 //! - **A failure ends the process.** A lack of room does not: what has no room changes nothing and is tried again.
 
 pub mod commit_loop;
 mod database;
 mod environment;
 pub mod leases;
+mod log_writer;
 mod memory_log;
 mod reads;
 pub mod replacement;
@@ -38,6 +39,7 @@ pub mod start;
 pub use commit_loop::{CommitLoop, Progress};
 pub use database::{Compaction, DatabaseWriter, FLUSH_BYTES_MAX, SnapshotSaved};
 pub use environment::{CommitEnvironment, DatabaseEnvironment, Environment, LogWrite, Outcome};
+pub use log_writer::Write;
 pub use reads::READ_RETRY;
 pub use replica::Replica;
 pub use requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};

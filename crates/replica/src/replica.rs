@@ -107,6 +107,14 @@ impl<R: Copy + Ord> Replica<R> {
         index.is_some_and(|index| self.reader.applied_index() >= index)
     }
 
+    /// For how long the log has had something to write without a write coming to its end.
+    pub fn stalled_for(&self, now: Duration) -> Duration {
+        match self.unwritten_since.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            since => now.saturating_sub(Duration::from_millis(since)),
+        }
+    }
+
     /// Raft's present state, with the progress of each peer on the leader.
     pub fn status(&self) -> Status {
         self.raft().status()
@@ -217,10 +225,8 @@ impl<R: Copy + Ord> Replica<R> {
     /// The leader's heartbeats go on while its disk stalls, so no other member would start an election. It leads on when the
     /// disks of the others stall, too: they could not even vote. An empty entry shows whose disk works.
     fn transfer_if_disk_stalls(&self, environment: &mut impl Environment<ReplyTo = R>) {
-        let since = self.unwritten_since.load(Ordering::Relaxed);
-        let stalled = millis(environment.now()).saturating_sub(since);
-        let timeout = millis(self.election_timeout);
-        if since == 0 || stalled < timeout / 2 {
+        let (stalled, timeout) = (self.stalled_for(environment.now()), self.election_timeout);
+        if stalled < timeout / 2 {
             self.disk_probe.store(0, Ordering::Relaxed);
             return;
         }
@@ -239,7 +245,7 @@ impl<R: Copy + Ord> Replica<R> {
         let mut status = self.status();
         status.progress.retain(|peer| peer.matched >= probe);
         if let Some(to) = self.transferee(&status, environment) {
-            environment.leaves_for_stalled_disk(Duration::from_millis(stalled), to);
+            environment.leaves_for_stalled_disk(stalled, to);
             self.transfer_leader(to, environment);
         }
     }

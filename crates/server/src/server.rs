@@ -50,6 +50,7 @@ use crate::node::background_commit;
 use crate::node::commit_thread::{self, Committer};
 use crate::node::mailbox::Mailbox;
 use crate::node::peers::NodeInbox;
+use crate::node::slow_disk;
 use crate::node::{Limits, NodeHandle};
 use crate::replacement::{self, History};
 use crate::restart;
@@ -269,6 +270,7 @@ struct Member {
     importer: Importer,
     committer: Arc<Mutex<Committer>>,
     commit_thread: JoinHandle<()>,
+    slow_disk_thread: JoinHandle<()>,
     storage_thread: JoinHandle<()>,
     backup: Option<Backup>,
     /// Threads that serve clients. The background runtime has the next number.
@@ -354,6 +356,7 @@ impl Member {
             notice_wait: NOTICE_WAIT,
         };
         let committer = Committer::new(&node, machine, wal, snapshots.clone(), settings);
+        let commit_loop = committer.commit_loop();
         let committer = Arc::new(Mutex::new(committer));
         let storage_settings = storage_thread::Settings {
             flush_interval: config.backend_batch_interval,
@@ -407,6 +410,9 @@ impl Member {
             committer: committer.clone(),
             commit_thread: spawn_vital("commit", &node, move |node| {
                 commit_thread::run(node, &committer)
+            })?,
+            slow_disk_thread: spawn_vital("slow-disk", &node, move |node| {
+                slow_disk::run(node, &commit_loop)
             })?,
             storage_thread: spawn_vital("storage", &node, move |_| storage_loop.run())?,
             backup,
@@ -602,6 +608,8 @@ impl Member {
     fn stop(self) {
         self.services.node.close();
         let _ = self.commit_thread.join();
+        slow_disk::stop(&self.services.node, self.slow_disk_thread.thread());
+        let _ = self.slow_disk_thread.join();
         if let Some(backup) = self.backup {
             backup.stop();
         }

@@ -309,13 +309,14 @@ impl Log {
         *self = Log { snapshot, ..Log::default() };
     }
 
-    /// These entries are about to be written, and no others.
+    /// These entries are about to be written, after those that wait already.
     pub(crate) fn write(&mut self, entries: &[Entry]) {
-        entries.clone_into(&mut self.unsynced);
+        self.unsynced.extend_from_slice(entries);
     }
 
-    /// These entries are synced.
+    /// These entries are synced: the first ones of those that have waited.
     pub(crate) fn add(&mut self, entries: &[Entry]) {
+        self.unsynced.drain(..entries.len().min(self.unsynced.len()));
         for entry in entries {
             drop(self.entries.split_off(&entry.index));
             self.entries.insert(entry.index, entry.clone());

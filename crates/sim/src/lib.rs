@@ -117,6 +117,8 @@ pub struct Counts {
     /// Writes on the condition that a lock is still held.
     pub guarded_writes: usize,
     pub membership_changes: usize,
+    /// Entries that a member has applied before its own log had them.
+    pub applied_early: usize,
     pub databases_sent: usize,
     pub crashes: usize,
     /// Processes that ended because their disk failed.
@@ -146,6 +148,7 @@ impl std::ops::AddAssign for Counts {
             repeated_calls,
             guarded_writes,
             membership_changes,
+            applied_early,
             databases_sent,
             crashes,
             disk_failures,
@@ -167,6 +170,7 @@ impl std::ops::AddAssign for Counts {
         self.repeated_calls += repeated_calls;
         self.guarded_writes += guarded_writes;
         self.membership_changes += membership_changes;
+        self.applied_early += applied_early;
         self.databases_sent += databases_sent;
         self.crashes += crashes;
         self.disk_failures += disk_failures;
@@ -267,6 +271,7 @@ fn counts(world: &World) -> Counts {
         repeated_calls: locks.1,
         guarded_writes: locks.2,
         membership_changes: world.workload.changes,
+        applied_early: checkers.applied_early,
         databases_sent: world.databases_sent,
         crashes: world.crashes,
         disk_failures: world.disk_failures,

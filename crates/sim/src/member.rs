@@ -1,8 +1,8 @@
 //! Simulated member: the commit path, the state machine and the watch hub as they are shipped, driven step by step.
 //!
 //! Everything that a crash loses is in a [`Process`]. What the server's threads do at the same time is done here in small
-//! steps, whose order follows from the seed: a turn of the commit loop waits for the simulated sync while messages and
-//! ticks go on, and a batch for the database is taken in one step and committed in a later one.
+//! steps, whose order follows from the seed: messages, ticks and often turns of the commit loop go on during a
+//! simulated sync, and a batch for the database is taken in one step and committed in a later one.
 
 pub(crate) mod calls;
 
@@ -21,8 +21,8 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_replica::Environment as _;
 use retcd_replica::{
     Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
-    FLUSH_BYTES_MAX, LogWrite, Outcome, Proposal, Replica, Requests, Waiter, commit_loop, leases,
-    start, with_snapshot,
+    FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests, Waiter, Write,
+    commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
 use retcd_state_machine::lease::KeepAliveError;
@@ -65,6 +65,8 @@ pub(crate) struct Process {
     writer: DatabaseWriter,
     pub(crate) reader: Reader,
     pub(crate) hub: Hub,
+    /// A write of the log beside which turns are taken.
+    write: Option<Write>,
     /// The commit loop's sync, and the storage thread's commit, end at these steps.
     synced_at: u64,
     committed_at: u64,
@@ -93,8 +95,8 @@ pub(crate) struct Local {
     exports: Vec<(u64, u64)>,
     /// Saved snapshots whose records the commit loop has to write.
     saved: Vec<walpb::Snapshot>,
-    /// The snapshot in the output that is being written.
-    incoming: Option<u64>,
+    /// The database may get the entries up to this one.
+    logged_index: u64,
     /// A received database was installed, and the storage thread does not know yet.
     installed: Option<u64>,
     /// Up to this revision the history was compared.
@@ -152,15 +154,12 @@ impl Member {
     /// Power failure. A write that was on its way to the disk may have come anywhere.
     pub(crate) fn crash(&mut self, environment: &mut Environment) {
         let Some(mut process) = self.process.take() else { return };
-        if process.commit.has_to_write() && environment.rng.one_in(2) {
+        let has_write = process.write.is_some() || process.commit.has_to_write();
+        if has_write && environment.rng.one_in(2) {
             let fs = self.disk.fs.clone();
             fs.stop_at(fs.operations() + environment.rng.below(8));
             // It ends with an error if the power fails before all is written.
-            let _ = process.commit.turn(&mut process.local.on(
-                &process.reader,
-                &mut self.disk,
-                environment,
-            ));
+            let _ = process.write_and_turn(&mut self.disk, environment);
         }
         drop(process);
         self.disk.crash();
@@ -231,6 +230,7 @@ impl Process {
             commit: CommitLoop::new(replica.clone(), machine, wal, snapshots.clone(), settings),
             writer: DatabaseWriter::new(reader.clone(), snapshots, snapshot.index, log_bytes),
             hub: Hub::new(hub, reader.revision()),
+            write: None,
             synced_at: 0,
             committed_at: 0,
             local: Local {
@@ -251,7 +251,7 @@ impl Process {
                 replies: Vec::new(),
                 exports: Vec::new(),
                 saved: Vec::new(),
-                incoming: None,
+                logged_index: reader.applied_index(),
                 installed: None,
                 seen_revision: reader.revision(),
                 is_removed: removed.contains(&id),
@@ -370,7 +370,7 @@ impl Process {
 
 /// Threads.
 impl Process {
-    /// The commit thread. Nothing happens while the log syncs.
+    /// The commit thread, and beside some of its writes the thread that takes turns meanwhile.
     ///
     /// # Errors
     /// The process must end.
@@ -379,27 +379,47 @@ impl Process {
         disk: &mut Disk,
         environment: &mut Environment,
     ) -> Result<(), Failure> {
-        if self.synced_at > environment.now {
+        if self.synced_at <= environment.now {
+            let progress = self.write_and_turn(disk, environment)?;
+            if matches!(progress, Progress::Idle { has_unwritten: true, .. })
+                && environment.rng.one_in(10)
+            {
+                self.commit.write_commit_index();
+            }
+        } else if self.write.is_some() {
+            self.commit.turn(&mut self.local.on(&self.reader, disk, environment))?;
+        } else {
             return Ok(());
-        }
-        let Process { commit, local, reader, .. } = self;
-        let around = &mut local.on(reader, disk, environment);
-        let progress = commit.turn(around)?;
-        if matches!(progress, retcd_replica::Progress::Idle { has_unwritten: true, .. })
-            && around.environment.rng.one_in(10)
-        {
-            commit.write_commit_index(around)?;
         }
         environment.checkers.leads(self.id, &self.replica.raft());
         if self.commit.has_to_write() {
             let stalls = !environment.is_calm && environment.rng.one_in(60);
             self.synced_at = environment.now + environment.rng.below(if stalls { 200 } else { 5 });
+            // Beside most slow writes, and some fast ones.
+            if environment.rng.one_in(4) != stalls {
+                let around = &mut self.local.on(&self.reader, disk, environment);
+                self.write = self.commit.begin_write(around)?;
+            }
         }
         if let Some(index) = self.local.installed.take() {
             self.writer.forget();
             self.writer.installed(index);
         }
         Ok(())
+    }
+
+    /// Ends the write that has begun or is due, and takes a turn.
+    fn write_and_turn(
+        &mut self,
+        disk: &mut Disk,
+        environment: &mut Environment,
+    ) -> Result<Progress, Failure> {
+        let around = &mut self.local.on(&self.reader, disk, environment);
+        if let Some(mut write) = self.commit.begin_write(around)?.or_else(|| self.write.take()) {
+            write.run();
+            self.commit.end_write(write, around)?;
+        }
+        self.commit.turn(around)
     }
 
     /// One step of the storage thread: flushes, compaction and snapshots never run at the same time.
@@ -415,7 +435,7 @@ impl Process {
             return Ok(());
         }
         let Process { writer, local, reader, .. } = self;
-        let database = &mut Database { disk, saved: &mut local.saved };
+        let database = &mut Database { disk, local };
         writer.write_taken(database)?;
         match environment.rng.below(100) {
             0..2 => {
@@ -448,7 +468,7 @@ impl Process {
         disk: &mut Disk,
         now: u64,
     ) -> Result<Option<(Message, Arc<MemoryBackend>)>, Failure> {
-        let database = &mut Database { disk, saved: &mut self.local.saved };
+        let database = &mut Database { disk, local: &mut self.local };
         // Without room for the newest changes it is the state before them.
         self.writer.flush(database)?;
         let Some(snapshot) = database.durable_snapshot()? else { return Ok(None) };
@@ -614,6 +634,10 @@ impl CommitEnvironment for Around<'_> {
         exports.map(|(index, _)| *index).min()
     }
 
+    fn set_logged_index(&mut self, index: u64) {
+        self.local.logged_index = index;
+    }
+
     fn flush_soon(&mut self) {}
 
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
@@ -640,8 +664,6 @@ impl CommitEnvironment for Around<'_> {
     fn output_taken(&mut self, output: &Output) {
         self.environment.trace_output(self.local.id, output);
         self.disk.durable.write(&output.persist.entries);
-        let snapshot = output.persist.snapshot.as_ref();
-        self.local.incoming = snapshot.and_then(|snapshot| Some(snapshot.metadata.as_ref()?.index));
     }
 
     fn applied(&mut self, entries: &[Entry], results: &[Applied], _: Duration) {
@@ -657,7 +679,7 @@ impl CommitEnvironment for Around<'_> {
 
     fn log_written(&mut self, write: LogWrite<'_>) {
         if write.sync_took.is_some() {
-            if let Some(index) = self.local.incoming.take() {
+            if let Some(index) = write.snapshot_index {
                 self.disk.durable.replace(index);
             }
             self.disk.durable.add(write.entries);
@@ -668,10 +690,14 @@ impl CommitEnvironment for Around<'_> {
 /// The member's database, for the storage thread.
 struct Database<'a> {
     disk: &'a mut Disk,
-    saved: &'a mut Vec<walpb::Snapshot>,
+    local: &'a mut Local,
 }
 
 impl DatabaseEnvironment for Database<'_> {
+    fn is_logged(&mut self, index: u64) -> bool {
+        index <= self.local.logged_index
+    }
+
     fn commit(&mut self, batch: &Batch) -> Result<bool, Failure> {
         self.disk.commit(batch)
     }
@@ -686,6 +712,6 @@ impl DatabaseEnvironment for Database<'_> {
     }
 
     fn note_snapshot(&mut self, record: walpb::Snapshot, _: SaveTimes) {
-        self.saved.push(record);
+        self.local.saved.push(record);
     }
 }

@@ -2,6 +2,7 @@
 //! ([`inline_commit`](super::inline_commit)) and in a cluster that has little to do
 //! ([`background_commit`](super::background_commit)).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -15,6 +16,7 @@ use super::background_commit::WATCH_INTERVAL;
 use super::environment::ServerEnvironment;
 use super::handle::NodeHandle;
 use super::mailbox::ReplyTo;
+use super::slow_disk::WRITE_MAX;
 
 /// How long a commit index may wait for entries to be written with, before it is written by itself.
 const IDLE_WRITE: Duration = Duration::from_millis(100);
@@ -24,9 +26,26 @@ const TURNS_MAX: usize = 12;
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
 /// The commit loop with all that it needs of this server.
-pub(crate) struct Committer {
+pub(crate) struct Loop {
     commit: CommitLoop<ReplyTo>,
     environment: ServerEnvironment<NodeHandle>,
+}
+
+impl Loop {
+    pub(super) fn is_writing(&self) -> bool {
+        self.commit.is_writing()
+    }
+
+    pub(super) fn turn(&mut self) -> Result<Progress, Failure> {
+        self.commit.turn(&mut self.environment)
+    }
+}
+
+/// Who has this writes the log and takes the turns. The loop itself is free during a write, for the thread of
+/// [`slow_disk`](super::slow_disk) alone.
+pub(crate) struct Committer {
+    node: NodeHandle,
+    commit_loop: Arc<Mutex<Loop>>,
 }
 
 impl Committer {
@@ -39,15 +58,32 @@ impl Committer {
     ) -> Self {
         let replica = node.shared.replica.clone();
         let commit = CommitLoop::new(replica, machine, wal, snapshots, settings);
-        Committer { commit, environment: ServerEnvironment::of_commit_loop(node.clone()) }
+        let environment = ServerEnvironment::of_commit_loop(node.clone());
+        let commit_loop = Arc::new(Mutex::new(Loop { commit, environment }));
+        Committer { node: node.clone(), commit_loop }
     }
 
-    /// One turn.
+    /// For [`slow_disk::run`](super::slow_disk::run).
+    pub(crate) fn commit_loop(&self) -> Arc<Mutex<Loop>> {
+        self.commit_loop.clone()
+    }
+
+    /// The write that is due, if any, and one turn.
     ///
     /// # Errors
     /// As [`run`].
     pub(super) fn turn(&mut self) -> Result<Progress, Failure> {
-        self.commit.turn(&mut self.environment)
+        let mut locked = self.commit_loop.lock();
+        let Loop { commit, environment } = &mut *locked;
+        if let Some(mut write) = commit.begin_write(environment)? {
+            let was_late = commit.write_took().is_some_and(|took| took > WRITE_MAX);
+            // Alone, a member can commit nothing meanwhile.
+            self.node.shared.proposals.slow_disk().set_late(was_late && !self.node.is_sole_voter());
+            MutexGuard::unlocked(&mut locked, || write.run());
+            let Loop { commit, environment } = &mut *locked;
+            commit.end_write(write, environment)?;
+        }
+        locked.turn()
     }
 }
 
@@ -66,7 +102,7 @@ pub(super) fn take_turns(
     loop {
         let mut committer = committer.try_lock()?;
         let due = loop {
-            if !may_write && committer.commit.has_to_write() {
+            if !may_write && committer.commit_loop.lock().commit.has_to_write() {
                 drop(committer);
                 node.shared.proposals.notify_raft_output();
                 return None;
@@ -117,8 +153,7 @@ pub(crate) fn run(node: &NodeHandle, committer: &Mutex<Committer>) -> Result<(),
         }
         let mut committer = lock(node, committer);
         if is_idle && has_unwritten {
-            let Committer { commit, environment } = &mut *committer;
-            commit.write_commit_index(environment)?;
+            committer.commit_loop.lock().commit.write_commit_index();
         }
         (timeout, is_due) = match committer.turn()? {
             Progress::Busy => (Some(Duration::ZERO), true),

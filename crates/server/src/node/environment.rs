@@ -133,6 +133,10 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         self.shared().storage.exports().lowest_index()
     }
 
+    fn set_logged_index(&mut self, index: u64) {
+        self.shared().storage.set_logged_index(index);
+    }
+
     fn flush_soon(&mut self) {
         self.shared().storage.flush_soon();
     }
@@ -214,7 +218,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn log_written(&mut self, write: LogWrite<'_>) {
-        let LogWrite { entries, bytes, took, sync_took } = write;
+        let LogWrite { entries, bytes, took, sync_took, .. } = write;
         let Shared { metrics, sync_took: last_sync, proposals, replica, .. } = self.shared();
         metrics.disk_wal_write_bytes_total.add_count(bytes);
         let write_took = took.saturating_sub(sync_took.unwrap_or_default());

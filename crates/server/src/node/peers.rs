@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, millis};
+use super::slow_disk::WRITE_MAX;
 
 /// Between the elections that followers start when their leader's process has ended: enough for a round of pre-votes on
 /// one site.
@@ -274,6 +275,9 @@ impl NodeHandle {
     pub(crate) fn tick(&self) {
         let is_leader = self.shared.replica.tick(&mut ServerEnvironment::new(self));
         self.note_heartbeats(is_leader);
+        if self.shared.replica.stalled_for(self.now()) > WRITE_MAX && !self.is_sole_voter() {
+            self.shared.proposals.slow_disk().set_late(true);
+        }
         if is_leader {
             self.transfer_if_disk_is_full();
         }

@@ -23,6 +23,7 @@ use retcd_replica::{Backlog, Command, Proposal, Requests, data_bytes};
 
 use super::background_commit::BackgroundCommit;
 use super::mailbox::ReplyTo;
+use super::slow_disk::SlowDisk;
 
 /// The limit for requests that are accepted during an overload.
 const URGENT_COUNT_MAX: usize = 2 * Backlog::COUNT_MAX;
@@ -71,6 +72,7 @@ pub(crate) struct Proposals {
     memory: Arc<MemoryBudget>,
     commit_thread: OnceLock<Thread>,
     background: BackgroundCommit,
+    slow_disk: SlowDisk,
 }
 
 impl Proposals {
@@ -90,11 +92,16 @@ impl Proposals {
             memory,
             commit_thread: OnceLock::new(),
             background: BackgroundCommit::default(),
+            slow_disk: SlowDisk::default(),
         }
     }
 
     pub(super) fn background(&self) -> &BackgroundCommit {
         &self.background
+    }
+
+    pub(super) fn slow_disk(&self) -> &SlowDisk {
+        &self.slow_disk
     }
 
     /// `is_urgent`: accepted while other requests are refused because too many wait. `may_defer`: the caller can do the
@@ -129,7 +136,7 @@ impl Proposals {
             state.room -= 1;
             return Ok(Pushed::Awake);
         }
-        if may_defer && state.is_parked {
+        if may_defer && state.is_parked && !self.slow_disk.is_late() {
             return Ok(Pushed::Deferred);
         }
         self.wake(state);
@@ -163,9 +170,12 @@ impl Proposals {
         self.wake(state);
     }
 
-    /// Wakes the commit thread for what another thread does not do in its place.
+    /// Has the commit thread take a turn that another thread does not take in its place.
     pub(crate) fn wake_commit_thread(&self) {
-        self.unpark(self.state.lock());
+        let mut state = self.state.lock();
+        state.has_raft_output = true;
+        self.slow_disk.request();
+        self.unpark(state);
     }
 
     /// Has the commit thread look after the background thread, which begins to take turns.
@@ -219,6 +229,7 @@ impl Proposals {
 
     /// Has a turn taken, by the background thread if the commit thread sleeps.
     fn wake(&self, state: parking_lot::MutexGuard<'_, State>) {
+        self.slow_disk.request();
         if state.is_parked && self.background.takes_turns() {
             drop(state);
             self.background.request();

@@ -49,6 +49,8 @@ pub(crate) struct StorageHandle {
     is_flush_requested: Arc<AtomicBool>,
     /// A Raft snapshot is due when this entry is applied.
     snapshot_due: Arc<AtomicU64>,
+    /// The database may get the entries up to this one.
+    logged_index: Arc<AtomicU64>,
     /// The last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
     exports: Exports,
@@ -65,6 +67,11 @@ impl StorageHandle {
         if index >= due && self.snapshot_due.compare_exchange(due, u64::MAX, order, order).is_ok() {
             self.flush_soon();
         }
+    }
+
+    /// The log has the entries up to this one durably.
+    pub(crate) fn set_logged_index(&self, index: u64) {
+        self.logged_index.store(index, Ordering::Release);
     }
 
     /// Requests a flush now. Never waits.
@@ -172,6 +179,7 @@ pub(crate) struct StorageRequests {
     pub(super) requests: Receiver<Request>,
     pub(super) is_flush_requested: Arc<AtomicBool>,
     pub(super) snapshot_due: Arc<AtomicU64>,
+    pub(super) logged_index: Arc<AtomicU64>,
     pub(super) compacted: watch::Sender<i64>,
     pub(super) room: Arc<DiskRoom>,
     pub(super) memory: Arc<MemoryBudget>,
@@ -187,10 +195,13 @@ pub(crate) fn channel(
     let (compacted_sender, compacted) = watch::channel(-1);
     let is_flush_requested = Arc::new(AtomicBool::new(false));
     let snapshot_due = Arc::new(AtomicU64::new(u64::MAX));
+    // What is applied at the start is in the log.
+    let logged_index = Arc::new(AtomicU64::new(u64::MAX));
     let handle = StorageHandle {
         requests: sender,
         is_flush_requested: is_flush_requested.clone(),
         snapshot_due: snapshot_due.clone(),
+        logged_index: logged_index.clone(),
         compacted,
         exports: Exports::default(),
         room: room.clone(),
@@ -199,6 +210,14 @@ pub(crate) fn channel(
     let compacted = compacted_sender;
     (
         handle,
-        StorageRequests { requests, is_flush_requested, snapshot_due, compacted, room, memory },
+        StorageRequests {
+            requests,
+            is_flush_requested,
+            snapshot_due,
+            logged_index,
+            compacted,
+            room,
+            memory,
+        },
     )
 }

@@ -1,7 +1,7 @@
 //! [`StorageLoop`]: the storage thread's loop of flushes, compaction, cache eviction, Raft snapshots and requests.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -24,6 +24,7 @@ use super::defragment::Defragmentation;
 use super::error::Error;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
+use crate::disk_room::DiskRoom;
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -41,6 +42,8 @@ const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 const WARMING_PAUSE: Duration = Duration::from_millis(10);
 /// How long a compaction waits for clients that take large answers at revisions which it deletes.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a flush looks whether a slow log has its entries by now.
+const LOG_POLL: Duration = Duration::from_millis(2);
 /// Keys that one slice of filling or evicting the value cache looks at.
 const CACHE_SLICE_KEYS: usize = 4096;
 
@@ -123,6 +126,8 @@ impl StorageLoop {
             member_id,
             snapshot_entries: settings.snapshot_entries,
             note_snapshot: Box::new(note_snapshot),
+            logged_index: requests.logged_index.clone(),
+            room: requests.room.clone(),
             backend,
             metrics,
         };
@@ -457,11 +462,24 @@ struct Database {
     snapshot_entries: u64,
     /// Has the commit loop write the record of a saved snapshot to the log.
     note_snapshot: Box<dyn Fn(walpb::Snapshot) + Send>,
+    logged_index: Arc<AtomicU64>,
+    room: Arc<DiskRoom>,
     backend: Arc<LmdbBackend>,
     metrics: Arc<Metrics>,
 }
 
 impl DatabaseEnvironment for Database {
+    /// Waits for a log that is only slow, as for a slow commit.
+    fn is_logged(&mut self, index: u64) -> bool {
+        while self.logged_index.load(Ordering::Acquire) < index {
+            if self.room.is_log_full() {
+                return false;
+            }
+            std::thread::sleep(LOG_POLL);
+        }
+        true
+    }
+
     fn commit(&mut self, batch: &Batch) -> Result<bool, Failure> {
         let started = Instant::now();
         match self.backend.write(batch) {

@@ -28,6 +28,8 @@ pub(crate) type Violations = Vec<String>;
 
 #[derive(Default)]
 pub(crate) struct Checkers {
+    /// Entries that a member has applied before its own log had them.
+    pub(crate) applied_early: usize,
     pub(crate) violations: Violations,
     pub(crate) agreement: Agreement,
     pub(crate) states: States,
@@ -54,11 +56,7 @@ impl Checkers {
     /// A member with this durable log got these entries as committed.
     pub(crate) fn committed(&mut self, id: u64, entries: &[Entry], log: &disk::Log) {
         for entry in entries {
-            if !log.holds(entry) {
-                let index = entry.index;
-                self.violations
-                    .push(format!("member {id} applies {index}, which it has not synced"));
-            }
+            self.applied_early += usize::from(!log.holds(entry));
             self.agreement.committed(id, entry, &mut self.violations);
         }
     }

@@ -35,6 +35,7 @@ mod mixed;
 mod moving;
 mod paused_members;
 mod refusals;
+mod slow_disks;
 mod snapshots;
 mod tls;
 mod tls_members;

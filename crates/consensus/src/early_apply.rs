@@ -1,0 +1,65 @@
+//! Early apply: entries that a quorum has committed are output while this member's own disk is still writing them.
+//!
+//! The library outputs a committed entry only when it is durable here, too, so one slow disk would delay every client of its
+//! member. A caller that takes outputs while earlier ones are being written gets such entries at once. The library outputs
+//! them again later, which is filtered out, and only then learns that they are applied.
+//!
+//! ```text
+//!   … applied, as the library knows it ≤ logged ≤ output as committed ≤ commit index ≤ last entry
+//! ```
+//!
+//! A crash may take entries from the log that were applied. Others have them, but the applied state must not become
+//! durable beyond the [logged index](Node::logged_index). Changes of members are never output early.
+
+use retcd_api::raftpb::{Entry, EntryType};
+
+use crate::node::Node;
+
+/// The last entries that were output as committed.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CommittedOutput {
+    by_library: u64,
+    to_caller: u64,
+}
+
+impl CommittedOutput {
+    /// Nothing is left to be output up to `index`.
+    pub(crate) fn at(index: u64) -> Self {
+        CommittedOutput { by_library: index, to_caller: index }
+    }
+}
+
+impl Node {
+    /// The last entry that is committed and durable in this member's own log.
+    pub fn logged_index(&self) -> u64 {
+        self.commit_index().min(self.raft.raft.raft_log.persisted)
+    }
+
+    /// The part of what the caller has applied that the library may know.
+    pub(crate) fn applied_for_library(&self, applied: u64) -> u64 {
+        applied.min(self.committed_output.by_library).min(self.logged_index())
+    }
+
+    /// Removes what the caller has got before from the library's committed entries.
+    pub(crate) fn drop_repeated(&mut self, committed: &mut Vec<Entry>) {
+        let Some(last) = committed.last().map(|entry| entry.index) else { return };
+        let known = self.committed_output.to_caller;
+        committed.drain(..committed.partition_point(|entry| entry.index <= known));
+        self.committed_output = CommittedOutput { by_library: last, to_caller: last.max(known) };
+    }
+
+    /// The next committed entry, if it may be applied before it is durable here.
+    pub(crate) fn next_early(&self) -> Option<&Entry> {
+        let index = self.committed_output.to_caller + 1;
+        let entry = self.entry(index).filter(|_| index <= self.commit_index())?;
+        Some(entry).filter(|entry| entry.r#type() == EntryType::EntryNormal)
+    }
+
+    /// Adds all such entries. The log in memory must have everything that was output.
+    pub(crate) fn add_early(&mut self, committed: &mut Vec<Entry>) {
+        while let Some(entry) = self.next_early() {
+            committed.push(entry.clone());
+            self.committed_output.to_caller += 1;
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Slow disk: while a write of the log is late, a thread of its own takes the turns of the commit loop.
+//!
+//! The thread that writes has nothing else to do meanwhile, and as long as disks are fast that is best: requests collect and
+//! make the next batch. But the other members can commit without this one, so a late write must not hold up requests, answers
+//! and reads. A write is late from its start if the one before it was, and otherwise when a tick finds it so.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::Thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use retcd_replica::Progress;
+use retcd_state_machine::backend::Failure;
+
+use super::commit_thread::Loop;
+use super::handle::NodeHandle;
+
+/// A write that takes longer is late.
+pub(super) const WRITE_MAX: Duration = Duration::from_millis(10);
+
+/// What the thread and those that have work for it share.
+#[derive(Default)]
+pub(crate) struct SlowDisk {
+    thread: OnceLock<Thread>,
+    is_late: AtomicBool,
+    is_stopped: AtomicBool,
+}
+
+impl SlowDisk {
+    pub(super) fn is_late(&self) -> bool {
+        self.is_late.load(Ordering::SeqCst)
+    }
+
+    /// Whether the present write is late.
+    pub(super) fn set_late(&self, is_late: bool) {
+        if is_late || self.is_late() {
+            self.is_late.store(is_late, Ordering::SeqCst);
+            self.request();
+        }
+    }
+
+    /// Has a turn taken, if a write is late.
+    pub(super) fn request(&self) {
+        if self.is_late()
+            && let Some(thread) = self.thread.get()
+        {
+            thread.unpark();
+        }
+    }
+}
+
+/// Runs until [`stop`].
+///
+/// # Errors
+/// Those of a turn: the process must end.
+pub(crate) fn run(node: &NodeHandle, commit_loop: &Mutex<Loop>) -> Result<(), Failure> {
+    let slow_disk = node.shared.proposals.slow_disk();
+    slow_disk.thread.get_or_init(std::thread::current);
+    let mut due = None;
+    while !slow_disk.is_stopped.load(Ordering::SeqCst) {
+        match due {
+            Some(due) => std::thread::park_timeout(node.until(due)),
+            None => std::thread::park(),
+        }
+        due = loop {
+            let mut commit_loop = commit_loop.lock();
+            // The thread that has written takes the next turn.
+            if !commit_loop.is_writing() {
+                slow_disk.set_late(false);
+                break None;
+            }
+            match commit_loop.turn()? {
+                Progress::Busy => {}
+                Progress::Idle { due, .. } => break due,
+                Progress::Stalled | Progress::Closed => break None,
+            }
+        };
+    }
+    Ok(())
+}
+
+/// Ends the thread that runs [`run`].
+pub(crate) fn stop(node: &NodeHandle, thread: &Thread) {
+    node.shared.proposals.slow_disk().is_stopped.store(true, Ordering::SeqCst);
+    thread.unpark();
+}

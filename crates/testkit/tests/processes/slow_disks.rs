@@ -1,0 +1,67 @@
+//! What a majority has synced is answered, although the disk of the member that was asked has not done its part.
+
+use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use retcd_client::Client;
+use retcd_testkit::{Cluster, MemberPlan, Plan, TIMEOUT, hanging_disk, skip};
+
+use crate::fixture::is_ours;
+
+#[test]
+fn a_leader_answers_while_its_disk_hangs() {
+    answers_while_its_disk_hangs(0);
+}
+
+#[test]
+fn a_follower_answers_while_its_disk_hangs() {
+    answers_while_its_disk_hangs(1);
+}
+
+/// The disk is that of member 0.
+fn answers_while_its_disk_hangs(leader: usize) {
+    if !is_ours() {
+        return skip("members of etcd wait for their own disk");
+    }
+    hanging_disk(|disk| {
+        let elsewhere = |slot: usize| disk.elsewhere().join(slot.to_string()).display().to_string();
+        let member = |slot| match slot {
+            0 => MemberPlan::new(),
+            slot => MemberPlan::new().with_args(&["--data-dir", &elsewhere(slot)]),
+        };
+        // After that long a leader would give way.
+        let plan =
+            Plan::of((0..3).map(member).collect()).with_args(&["--election-timeout", "5000"]);
+        let test = async {
+            let mut cluster = Cluster::start(plan).await;
+            let client = |cluster: &Cluster, slot| {
+                Client::builder([cluster.endpoint(slot)]).build().unwrap().with_timeout(TIMEOUT)
+            };
+            let first = cluster.leader().await;
+            client(&cluster, first).move_leader(cluster.id(leader)).await.unwrap();
+            assert_eq!(cluster.leader().await, leader);
+            let client = client(&cluster, 0);
+            client.put(put(0)).await.unwrap();
+
+            let hang = disk.hang();
+            for number in 1..=10 {
+                client.put(put(number)).await.expect("a put needs only a majority");
+                assert_eq!(value(&client).await, put(number).value);
+            }
+            drop(hang);
+
+            cluster.kill(0);
+            cluster.start_again(0);
+            cluster.leader().await;
+            assert_eq!(value(&client).await, put(10).value);
+        };
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+    });
+}
+
+fn put(number: usize) -> PutRequest {
+    PutRequest { key: "key".into(), value: number.to_string().into(), ..PutRequest::default() }
+}
+
+async fn value(client: &Client) -> bytes::Bytes {
+    let read = RangeRequest { key: "key".into(), ..RangeRequest::default() };
+    client.range(read).await.expect("a read needs no disk").kvs.remove(0).value
+}
