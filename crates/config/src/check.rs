@@ -169,6 +169,7 @@ pub(super) fn check(
         auto_disarm_after: Some(settings.duration("auto-disarm-after"))
             .filter(|after| !after.is_zero()),
         self_heal: settings.bool("self-heal"),
+        compress_values: settings.bool("compress-values"),
         console: match settings.text("console").as_str() {
             "off" => Mode::Off,
             "edit" => Mode::Edit,

@@ -170,6 +170,7 @@ pub static FLAGS: &[Flag] = &[
     flag("backup-max-copies", "0", Uint, Own, "backup-max-copies", "most copies of the database in the backup, 0 = as many as its age needs"),
     flag("auto-disarm-after", "30s", Duration, Own, "auto-disarm-after", "how long there must be room again before this member's NOSPACE alarm ends by itself; 0 = never, as in etcd"),
     flag("self-heal", "true", Bool, Own, "self-heal", "a member whose files are damaged sets them aside, joins the cluster again and gets all data from the others"),
+    flag("compress-values", "true", Bool, Own, "compress-values", "a database of more than 16 MiB stores values compressed, unless its quota is below 256 MiB"),
     flag("console", "read", OneOf(&["off", "read", "edit"]), Own, "console", "the pages for people under /console/: off, read, or edit, which allows changes"),
     flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "RAM that current values may take, the recently read ones first; 0 = 128 MiB or a quarter of the machine's, 1 = as little as possible"),
     flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "RAM that requests may make the member hold: answers, queued and unwritten changes, watch events; 0 = an eighth of the machine's"),

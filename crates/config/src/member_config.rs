@@ -119,6 +119,8 @@ pub struct Config {
     pub auto_disarm_after: Option<Duration>,
     /// Whether the member replaces itself when its files are damaged.
     pub self_heal: bool,
+    /// See [`compresses_values`](Self::compresses_values).
+    pub compress_values: bool,
     /// What the pages under `/console/` offer.
     pub console: retcd_console::Mode,
 
@@ -229,6 +231,13 @@ pub struct Keepalive {
 }
 
 impl Config {
+    /// Whether a large database is compressed. A small quota is meant to limit the data, and does so as in etcd.
+    pub fn compresses_values(&self) -> bool {
+        const QUOTA_BYTES_MIN: u64 = 256 << 20;
+        self.compress_values
+            && self.quota_backend_bytes.is_none_or(|quota| quota >= QUOTA_BYTES_MIN)
+    }
+
     /// Messages from clients may be longer than a proposal by this much: room for what wraps it.
     const RECEIVE_OVERHEAD: usize = 512 * 1024;
 

@@ -42,13 +42,15 @@ pub(crate) enum Step {
 /// The file is damaged, or of a version of etcd that is too old or too new; I/O. The file is not changed then.
 pub fn adopt(
     layout: &Layout,
+    options: Options,
     logged: &dyn Fn(u64) -> Option<ConfState>,
 ) -> Result<Option<PathBuf>, Error> {
-    adopt_in_steps(layout, logged, &mut |_| Ok(()))
+    adopt_in_steps(layout, options, logged, &mut |_| Ok(()))
 }
 
 pub(crate) fn adopt_in_steps(
     layout: &Layout,
+    options: Options,
     logged: &dyn Fn(u64) -> Option<ConfState>,
     reached: &mut dyn FnMut(Step) -> Result<(), Error>,
 ) -> Result<Option<PathBuf>, Error> {
@@ -58,7 +60,7 @@ pub(crate) fn adopt_in_steps(
     }
     tracing::info!(path = %path.display(), "converting the database of etcd; its own file is kept");
     let new = with_suffix(&path, ".tmp.convert");
-    let mut loader = Loader::create(&new, Options::default())?;
+    let mut loader = Loader::create(&new, options)?;
     reached(Step::Started)?;
     let found = buckets::load(&BboltFile::open(&path)?, &mut loader)?;
     check(&path, &found)?;

@@ -118,17 +118,20 @@ fn names(layout: &Layout) -> Vec<String> {
 fn a_database_of_etcd_is_converted_and_kept() {
     let file = bbolt_file(&content());
     let (_root, layout) = dir_with(&file);
-    let kept = adopt(&layout, &|_| None).unwrap().unwrap();
+    let kept = adopt(&layout, Options::default(), &|_| None).unwrap().unwrap();
     assert_eq!(kept, layout.snap_dir().join("db.bbolt"));
     assert_eq!(std::fs::read(&kept).unwrap(), file);
     assert_eq!(names(&layout), ["db", "db.bbolt"]);
     assert_eq!(read_ours(&layout.backend_path()), content());
-    assert_eq!(adopt(&layout, &|_| None).unwrap(), None, "once is enough");
+    assert_eq!(adopt(&layout, Options::default(), &|_| None).unwrap(), None, "once is enough");
 
     // The next time etcd's file comes back, the older one stays.
     std::fs::write(layout.snap_dir().join("back"), &file).unwrap();
     std::fs::rename(layout.snap_dir().join("back"), layout.backend_path()).unwrap();
-    assert_eq!(adopt(&layout, &|_| None).unwrap(), Some(layout.snap_dir().join("db.bbolt.2")));
+    assert_eq!(
+        adopt(&layout, Options::default(), &|_| None).unwrap(),
+        Some(layout.snap_dir().join("db.bbolt.2"))
+    );
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
     let file = bbolt_file(&content());
     for last in [Step::Started, Step::Converted, Step::Kept, Step::Replaced] {
         let (_root, layout) = dir_with(&file);
-        let stopped = adopt_in_steps(&layout, &|_| None, &mut |step| {
+        let stopped = adopt_in_steps(&layout, Options::default(), &|_| None, &mut |step| {
             if step == last { Err(Error::Empty { path: "stopped".into() }) } else { Ok(()) }
         });
         assert!(matches!(stopped, Err(Error::Empty { .. })), "{last:?}");
@@ -146,7 +149,7 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
         }
         let is_of_etcd = is_bbolt(&layout.backend_path()).unwrap();
         assert_eq!(is_of_etcd, last != Step::Replaced, "{last:?}: the old state or the new one");
-        adopt(&layout, &|_| None).unwrap();
+        adopt(&layout, Options::default(), &|_| None).unwrap();
         assert_eq!(read_ours(&layout.backend_path()), content(), "{last:?}");
         assert_eq!(std::fs::read(layout.snap_dir().join("db.bbolt")).unwrap(), file);
         let left: Vec<_> =
@@ -174,7 +177,7 @@ fn a_database_that_cannot_be_converted_is_not_changed() {
     for (content, words) in cases {
         let file = bbolt_file(&content);
         let (_root, layout) = dir_with(&file);
-        let error = adopt(&layout, &|_| None).unwrap_err().to_string();
+        let error = adopt(&layout, Options::default(), &|_| None).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
         assert_eq!(std::fs::read(layout.backend_path()).unwrap(), file);
         assert_eq!(names(&layout), ["db"]);
@@ -271,7 +274,7 @@ fn rafts_membership_is_that_of_the_stored_members() {
         meta.remove(meta::CONF_STATE);
         meta.extend(stored.map(|json| (meta::CONF_STATE.to_vec(), json.into())));
         let (_root, layout) = dir_with(&bbolt_file(&content));
-        adopt(&layout, &|_| None).unwrap();
+        adopt(&layout, Options::default(), &|_| None).unwrap();
         let found = &read_ours(&layout.backend_path())[&Bucket::Meta][meta::CONF_STATE];
         assert_eq!(String::from_utf8_lossy(found), expected, "{stored:?}");
     }
@@ -284,7 +287,7 @@ fn members_that_only_the_database_lists_have_no_vote() {
     content.get_mut(&Bucket::Members).unwrap().insert(b"cd".to_vec(), former.to_json());
     let (_root, layout) = dir_with(&bbolt_file(&content));
     let logged = ConfState { voters: vec![0xab], ..ConfState::default() };
-    adopt(&layout, &|_| Some(logged.clone())).unwrap();
+    adopt(&layout, Options::default(), &|_| Some(logged.clone())).unwrap();
     let converted = read_ours(&layout.backend_path());
     assert_eq!(converted[&Bucket::Meta][meta::CONF_STATE], schema::conf_state_json(&logged));
     assert_eq!(converted[&Bucket::Members], content[&Bucket::Members]);
@@ -317,7 +320,7 @@ fn a_bbolt_file_is_a_backend() {
 /// A data dir of ours at [`INDEX`], whose log goes on to index 10: committed to 9.
 fn our_dir() -> (TempDir, Layout) {
     let (root, layout) = dir_with(&bbolt_file(&content()));
-    adopt(&layout, &|_| None).unwrap();
+    adopt(&layout, Options::default(), &|_| None).unwrap();
     let metadata = etcdserverpb::Metadata { node_id: ID, cluster_id: 5 }.encode_to_vec();
     let options = wal::Options::default();
     let mut wal = Wal::create(Arc::new(RealFs), &layout.wal_dir(), &metadata, options).unwrap();
@@ -363,7 +366,7 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     assert_eq!(entries, [(8, 2), (9, 3), (10, 3)]);
 
     // And back.
-    adopt(&to, &|_| None).unwrap();
+    adopt(&to, Options::default(), &|_| None).unwrap();
     assert_eq!(read_ours(&to.backend_path()), content());
 }
 
@@ -387,7 +390,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
 
     // A cluster that was downgraded has these versions already.
     let downgraded = Layout::new(root.path().join("3.6"), None);
-    adopt(&downgraded, &|_| None).unwrap();
+    adopt(&downgraded, Options::default(), &|_| None).unwrap();
     let from = DataDir::open(downgraded).unwrap();
     assert_eq!(versions_in(&from, "again", Version::OWN), of_3_6);
 }

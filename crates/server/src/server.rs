@@ -30,7 +30,7 @@ use retcd_ports::signal;
 use retcd_replica::commit_loop;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
-use retcd_storage::backend::LmdbBackend;
+use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
@@ -71,7 +71,7 @@ pub enum Error {
     #[error(transparent)]
     Failure(#[from] Failure),
     #[error(transparent)]
-    Backend(#[from] retcd_storage::backend::Error),
+    Backend(#[from] backend::Error),
     #[error("start a thread: {0}")]
     Thread(#[source] io::Error),
     #[error(transparent)]
@@ -232,7 +232,12 @@ fn try_boot(
         if restart::consecutive() > 0 {
             LmdbBackend::check_all(&data_dir.layout().backend_path())?;
         }
-        let opened = Arc::new(storage_thread::recover(data_dir.layout(), snapshot, initial)?);
+        let opened = Arc::new(storage_thread::recover(
+            data_dir.layout(),
+            backend_options(config),
+            snapshot,
+            initial,
+        )?);
         if let Some(bytes) = config.bootstrap_defrag_threshold_bytes {
             storage_thread::defragment_at_start(&opened, bytes)?;
         }
@@ -367,7 +372,12 @@ impl Member {
             wal_files_max: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
             snapshots_max: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
         };
-        let importer = Importer::new(data_dir.layout(), node.metrics().clone(), memory);
+        let importer = Importer::new(
+            data_dir.layout(),
+            backend_options(&config),
+            node.metrics().clone(),
+            memory,
+        );
         let inputs = storage_thread::Inputs {
             member_id: ids.member,
             reader: reader.clone(),
@@ -377,6 +387,7 @@ impl Member {
             snapshot_index,
             log_bytes,
             settings: storage_settings,
+            importer: importer.clone(),
             data_dir,
         };
         let log = node.clone();
@@ -634,6 +645,10 @@ fn spawn_vital(
             }
         })
         .map_err(Error::Thread)
+}
+
+fn backend_options(config: &Config) -> backend::Options {
+    backend::Options { compresses: config.compresses_values(), ..backend::Options::default() }
 }
 
 fn state_machine_config(config: &Config) -> retcd_state_machine::Config {

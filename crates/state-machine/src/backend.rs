@@ -77,6 +77,9 @@ pub struct Size {
 /// Called with key and value of each entry of a scan, until it returns `Break`.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
+/// Called with the key of each record of a scan, its `KeyValue`, which may lack the value, and the length of the whole one.
+pub type VisitHead<'a> = &'a mut dyn FnMut(&[u8], &[u8], usize) -> ControlFlow<()>;
+
 /// Ordered buckets. Reads see the last committed batch; each call is one short read transaction.
 pub trait Backend: Send + Sync + 'static {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Failure>;
@@ -91,6 +94,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Visits entries in key order, from `from` (included) until `visit` breaks or the bucket ends.
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure>;
+
+    /// The same for bucket `key` and a visitor that needs no values, which may cost less.
+    fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
+        self.scan(Bucket::Key, from, &mut |key, record| visit(key, record, record.len()))
+    }
 
     /// Number of entries in a bucket, without visiting them.
     fn count(&self, bucket: Bucket) -> Result<usize, Failure>;

@@ -124,11 +124,11 @@ impl Rows {
         let from = if from == 0 { Vec::new() } else { record_key(from) };
         let mut rows = Rows { all: Vec::with_capacity(capacity), ..Rows::default() };
         let mut outcome = Ok(());
-        backend.scan(Bucket::Key, &from, &mut |key, kv| {
+        backend.scan_heads(&from, &mut |key, head, len| {
             if until.as_ref().is_some_and(|until| key >= until.as_slice()) {
                 return ControlFlow::Break(());
             }
-            outcome = rows.add(key, kv);
+            outcome = rows.add(key, head, len);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         outcome.map(|()| rows)
@@ -145,7 +145,8 @@ impl Rows {
         self
     }
 
-    fn add(&mut self, record_key: &[u8], bytes: &[u8]) -> Result<(), Failure> {
+    /// `head`: the record, perhaps without its value; `len`: its length with it.
+    fn add(&mut self, record_key: &[u8], head: &[u8], len: usize) -> Result<(), Failure> {
         let Some((revision, is_tombstone)) = RecordKey::decode(record_key) else {
             return Err(Failure::new("a key of bucket `key` is no revision"));
         };
@@ -159,9 +160,9 @@ impl Rows {
             return damaged("is out of order");
         }
         self.last = revision;
-        let Some(kv) = KeyValue::decode(bytes) else { return damaged("is no key-value message") };
+        let Some(kv) = KeyValue::decode(head) else { return damaged("is no key-value message") };
         // A restore that moves the revision on leaves an empty record at the new one.
-        if !is_tombstone && !bytes.is_empty() && kv.mod_revision != revision.main {
+        if !is_tombstone && len > 0 && kv.mod_revision != revision.main {
             return damaged("names another revision");
         }
         if u32::try_from(revision.sub).is_err() {
@@ -171,11 +172,11 @@ impl Rows {
         let key_start = self.keys.len() as u64;
         self.keys.extend_from_slice(kv.key);
         // As [`Version::put_bytes`] counts an empty record.
-        self.bytes += bytes.len().max(1) as u64;
+        self.bytes += len.max(1) as u64;
         self.all.push(Row {
             key_start,
             key_len,
-            version: Version::new(revision, is_tombstone, bytes.len()),
+            version: Version::new(revision, is_tombstone, len),
             create: kv.create_revision,
             number: kv.version,
             lease: kv.lease,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_peer::{BoxFuture, Chunks, IncomingSnapshot, SnapshotReceiver};
-use retcd_storage::backend::LmdbBackend;
+use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_telemetry::metrics::Metrics;
 
@@ -28,8 +28,13 @@ pub(crate) struct Importer {
 }
 
 impl Importer {
-    pub(crate) fn new(layout: &Layout, metrics: Arc<Metrics>, memory: Arc<MemoryBudget>) -> Self {
-        Importer { received: Arc::new(Received::new(layout)), metrics, memory }
+    pub(crate) fn new(
+        layout: &Layout,
+        options: Options,
+        metrics: Arc<Metrics>,
+        memory: Arc<MemoryBudget>,
+    ) -> Self {
+        Importer { received: Arc::new(Received::new(layout, options)), metrics, memory }
     }
 
     /// Replaces the member's database by the one that was received for the snapshot at `index`, durably, and opens it.

@@ -38,11 +38,12 @@ const TEMPORARY_PREFIX: &str = "tmp.";
 /// I/O.
 pub(crate) fn recover(
     layout: &Layout,
+    options: Options,
     snapshot: &walpb::Snapshot,
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
-    retcd_conversion::adopt(layout, &|index| initial.logged_conf_state(index))?;
-    Ok(open_database(&Received::new(layout), snapshot)?)
+    retcd_conversion::adopt(layout, options, &|index| initial.logged_conf_state(index))?;
+    Ok(open_database(&Received::new(layout, options), snapshot)?)
 }
 
 /// The last entry in the database of a member that starts. 0 if that is not known, as for one of etcd: any error will be
@@ -60,11 +61,12 @@ pub(crate) fn applied_index(layout: &Layout) -> u64 {
 pub(super) struct Received {
     dir: PathBuf,
     backend_path: PathBuf,
+    pub(super) options: Options,
 }
 
 impl Received {
-    pub(super) fn new(layout: &Layout) -> Self {
-        Received { dir: layout.snap_dir(), backend_path: layout.backend_path() }
+    pub(super) fn new(layout: &Layout, options: Options) -> Self {
+        Received { dir: layout.snap_dir(), backend_path: layout.backend_path(), options }
     }
 
     /// Checks that there is room for a database of so many bytes, as it is sent and converted.
@@ -95,7 +97,7 @@ impl Received {
     ) -> Result<Duration, Error> {
         let database = BboltFile::of(file)?;
         let temporary = self.temporary("snap.lmdb");
-        let mut loader = Loader::create(temporary.path(), Options::default())?;
+        let mut loader = Loader::create(temporary.path(), self.options)?;
         let found = retcd_conversion::load(&database, &mut loader)?;
         if found.index < snapshot.index {
             return Err(Error::Old { found: found.index, announced: snapshot.index });
@@ -118,7 +120,7 @@ impl Received {
 
     pub(super) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
         let path = self.converted_path(index);
-        Ok(LmdbBackend::open_as(&path, &self.backend_path, Options::default())?)
+        Ok(LmdbBackend::open_as(&path, &self.backend_path, self.options)?)
     }
 
     /// Removes received databases of snapshots up to `index`.
@@ -143,7 +145,7 @@ impl Databases for Received {
     type Error = Error;
 
     fn open_own(&self) -> Result<(LmdbBackend, u64), Error> {
-        let own = LmdbBackend::open(&self.backend_path, Options::default())?;
+        let own = LmdbBackend::open(&self.backend_path, self.options)?;
         let applied = retcd_conversion::applied_index(&own.pin()?)?;
         Ok((own, applied))
     }

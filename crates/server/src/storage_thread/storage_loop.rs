@@ -34,8 +34,9 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same while the log has no room for its next segment: old ones are all that can make some.
 const SHORTAGE_PURGE_INTERVAL: Duration = Duration::from_secs(5);
-/// When the database of an older release gets checksums, which that release cannot read: until then a downgrade is possible.
-const CHECKSUMS_DELAY: Duration = Duration::from_secs(24 * 3600);
+/// When the database of an older release gets the newest format, which that release cannot read: until then a downgrade is
+/// possible.
+const UPGRADE_DELAY: Duration = Duration::from_secs(24 * 3600);
 /// How long a compaction or a Raft snapshot waits that has no room on the disk.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two slices that fill the value cache after a start, so that clients keep most of the CPU.
@@ -74,6 +75,7 @@ pub(crate) struct Inputs {
     /// Bytes of the log's entries after it.
     pub(crate) log_bytes: u64,
     pub(crate) settings: Settings,
+    pub(crate) importer: Importer,
     pub(crate) data_dir: DataDir,
 }
 
@@ -117,9 +119,9 @@ impl StorageLoop {
             snapshot_index,
             log_bytes,
             settings,
+            importer,
             data_dir,
         } = inputs;
-        let importer = Importer::new(data_dir.layout(), metrics.clone(), requests.memory.clone());
         let writer =
             DatabaseWriter::new(reader.clone(), snapshots.clone(), snapshot_index, log_bytes);
         let database = Database {
@@ -243,12 +245,14 @@ impl StorageLoop {
             let pause = self.compact()?;
             self.compaction_due = Instant::now() + pause;
         }
-        if self.started.elapsed() >= CHECKSUMS_DELAY
+        if self.started.elapsed() >= UPGRADE_DELAY
             && self.defragmentation.is_none()
-            && !self.database.backend.has_checksums()
+            && self.database.backend.is_outdated()
         {
             self.started = Instant::now();
-            tracing::info!("the database of an older release gets checksums in the background");
+            tracing::info!(
+                "the database of an older release gets the newest format in the background"
+            );
             self.defragmentation = Some(Defragmentation::start(&self.database.backend)?);
         }
         self.defragment_step()?;

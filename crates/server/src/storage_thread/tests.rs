@@ -261,7 +261,9 @@ fn a_start_installs_a_database_that_etcd_had_received() {
     std::fs::write(member_dir.dir().join("db"), bbolt_file(&full_batch(3))).unwrap();
     let received = member_dir.dir().join(format!("{:016x}.snap.db", 9));
     std::fs::write(received, bbolt_file(&at_index(9, 10))).unwrap();
-    let taken = recover(member_dir.layout(), &confirmed(9), &InitialState::default()).unwrap();
+    let taken =
+        recover(member_dir.layout(), Options::default(), &confirmed(9), &InitialState::default())
+            .unwrap();
     assert_eq!(content_of(&taken.pin().unwrap())["key"].len(), 10);
     assert!(member_dir.names().contains(&"db.bbolt".to_owned()));
 }
@@ -299,7 +301,7 @@ fn a_start_installs_the_received_database_that_the_log_confirms() {
 
     // Not confirmed: the member's database is as new as the log's snapshot.
     let before = content_of(
-        &recover(member_dir.layout(), &confirmed(5), &InitialState::default())
+        &recover(member_dir.layout(), Options::default(), &confirmed(5), &InitialState::default())
             .unwrap()
             .pin()
             .unwrap(),
@@ -309,13 +311,17 @@ fn a_start_installs_the_received_database_that_the_log_confirms() {
 
     // Confirmed.
     std::fs::write(member_dir.dir().join(converted(9)), &kept).unwrap();
-    let taken = recover(member_dir.layout(), &confirmed(9), &InitialState::default()).unwrap();
+    let taken =
+        recover(member_dir.layout(), Options::default(), &confirmed(9), &InitialState::default())
+            .unwrap();
     assert_eq!(content_of(&taken.pin().unwrap())["key"].len(), 10);
     assert_eq!(member_dir.names(), ["db", "db-lock"]);
     drop(taken);
 
     // After a crash that came after the installation.
-    let again = recover(member_dir.layout(), &confirmed(9), &InitialState::default()).unwrap();
+    let again =
+        recover(member_dir.layout(), Options::default(), &confirmed(9), &InitialState::default())
+            .unwrap();
     assert_eq!(content_of(&again.pin().unwrap())["key"].len(), 10);
 }
 
@@ -324,13 +330,18 @@ fn a_start_without_the_confirmed_database_names_both_indexes() {
     let member_dir = MemberDir::new();
     member_dir.own(&full_batch(3));
     member_dir.receive(7, &bbolt_file(&at_index(7, 3))).unwrap();
-    let error = recover(member_dir.layout(), &confirmed(1234), &InitialState::default())
-        .unwrap_err()
-        .to_string();
+    let error = recover(
+        member_dir.layout(),
+        Options::default(),
+        &confirmed(1234),
+        &InitialState::default(),
+    )
+    .unwrap_err()
+    .to_string();
     assert!(error.contains("index 5,") && error.contains("index 1234,"), "{error}");
     assert!(member_dir.names().contains(&converted(7)), "an error removes nothing");
     assert_eq!(
-        recover(member_dir.layout(), &confirmed(5), &InitialState::default())
+        recover(member_dir.layout(), Options::default(), &confirmed(5), &InitialState::default())
             .unwrap()
             .count(Bucket::Key)
             .unwrap(),
@@ -338,8 +349,13 @@ fn a_start_without_the_confirmed_database_names_both_indexes() {
     );
 
     let new = MemberDir::new();
-    let empty =
-        recover(new.layout(), &walpb::Snapshot::default(), &InitialState::default()).unwrap();
+    let empty = recover(
+        new.layout(),
+        Options::default(),
+        &walpb::Snapshot::default(),
+        &InitialState::default(),
+    )
+    .unwrap();
     assert_eq!(empty.count(Bucket::Key).unwrap(), 0);
 }
 
@@ -349,7 +365,7 @@ fn the_storage_thread_continues_with_the_received_database() {
     let old_content = member.content();
     let old_export = member.export();
     member.put("dropped", "with the old state");
-    let importer = Importer::new(&member.layout, metrics(), memory());
+    let importer = Importer::new(&member.layout, Options::default(), metrics(), memory());
     let file = bbolt_file(&at_index(50, 7));
     importer.receive_blocking(incoming(50, feed(&file))).unwrap();
     let machine = &mut member.machine;
@@ -371,7 +387,8 @@ fn the_storage_thread_continues_with_the_received_database() {
     assert_eq!(content, member.content());
     let layout = member.layout.clone();
     let _dir = member.stop();
-    let restarted = recover(&layout, &confirmed(50), &InitialState::default()).unwrap();
+    let restarted =
+        recover(&layout, Options::default(), &confirmed(50), &InitialState::default()).unwrap();
     assert_eq!(content_of(&restarted.pin().unwrap()), content);
 }
 
@@ -402,7 +419,7 @@ fn an_install_that_fails_ends_the_storage_thread() {
     member.wait_for_end();
 
     let member = Fixture::start(&full_batch(3));
-    let importer = Importer::new(&member.layout, metrics(), memory());
+    let importer = Importer::new(&member.layout, Options::default(), metrics(), memory());
     importer.receive_blocking(incoming(50, feed(&bbolt_file(&at_index(50, 7))))).unwrap();
     let error = member.storage.install(50, |_| Err(Failure::new("no memory"))).unwrap_err();
     assert!(error.to_string().contains("no memory"));
@@ -436,7 +453,8 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
         assert_eq!(member.content()["key"].len(), 1030);
         let layout = member.layout.clone();
         let _dir = member.stop();
-        let restarted = recover(&layout, &confirmed(0), &InitialState::default()).unwrap();
+        let restarted =
+            recover(&layout, Options::default(), &confirmed(0), &InitialState::default()).unwrap();
         assert_eq!(restarted.count(Bucket::Key).unwrap(), 1030);
     });
 }
@@ -553,8 +571,9 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let layout = Layout::new(dir.path(), None);
         let data_dir = DataDir::open(layout.clone()).unwrap();
-        let backend =
-            Arc::new(LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap());
+        // Values take as much room as they have.
+        let options = Options { compresses: false, ..Options::default() };
+        let backend = Arc::new(LmdbBackend::open(&layout.backend_path(), options).unwrap());
         backend.commit(batch).unwrap();
         let machine = StateMachine::open(backend.clone(), retcd_state_machine::Config::default());
         let machine = machine.unwrap();
@@ -568,6 +587,7 @@ impl Fixture {
             snapshots: Snapshots::new(Arc::new(RealFs), &layout.snap_dir()),
             snapshot_index: 0,
             log_bytes: 0,
+            importer: Importer::new(&layout, Options::default(), metrics.clone(), memory()),
             settings: Settings {
                 flush_interval: Duration::from_secs(3600),
                 compaction_records: 1000,
@@ -668,7 +688,7 @@ impl MemberDir {
     }
 
     fn importer(&self) -> Importer {
-        Importer::new(&self.layout, self.metrics.clone(), memory())
+        Importer::new(&self.layout, Options::default(), self.metrics.clone(), memory())
     }
 
     fn own(&self, batch: &Batch) {

@@ -5,6 +5,7 @@
 //! entries those that the file names. The checksums of entries are compared on the way, but for large values, which have pages of their
 //! own: these are compared when they are read.
 
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -13,7 +14,7 @@ use std::path::Path;
 use parking_lot::Mutex;
 use retcd_state_machine::schema::Bucket;
 
-use super::env::{FILE_DATABASE, FORMAT_KEY, Format, SUM_KEY};
+use super::format::{FILE_DATABASE, FORMAT_KEY, Format, MAY_COMPRESS_KEY};
 use super::sums::{self, KeySum, Start};
 use super::{Error, files};
 
@@ -137,36 +138,7 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
         return Err(Error::Foreign { path: path.to_path_buf() }.into());
     };
     let own = trees.swap_remove(own).1;
-    let (mut format, mut sum) = (None, None);
-    pages.walk_tree(&own, Order::Bytes, &mut |key, value| {
-        match (key, value) {
-            (FORMAT_KEY, Value::Bytes(value)) => format = Some(value.to_vec()),
-            (SUM_KEY, Value::Bytes(value)) => sum = Some(value.to_vec()),
-            _ => {}
-        }
-        Ok(())
-    })?;
-    let sum = match sum {
-        None => None,
-        Some(stored) => {
-            let sum = sums::open(FILE_DATABASE, SUM_KEY, &stored).and_then(KeySum::of_bytes);
-            if sum.is_none() {
-                return damaged("the sum over all keys is damaged");
-            }
-            sum
-        }
-    };
-    let format = match (format.as_deref().map(Format::of_bytes), sum) {
-        (Some(Some(Format::Plain)), None) => Format::Plain,
-        (Some(Some(Format::Sums)), Some(_)) => Format::Sums,
-        (Some(Some(Format::Sums)), None) => return damaged("the sum over all keys is missing"),
-        // A newer format has no such sum.
-        (_, Some(_)) => return damaged("its format is damaged"),
-        (Some(None), None) => {
-            return Err(Error::unknown_format(path, &format.unwrap_or_default()).into());
-        }
-        (None, None) => return Err(Error::Foreign { path: path.to_path_buf() }.into()),
-    };
+    let (format, sum) = read_format(pages, &own, path)?;
 
     let mut found = KeySum::default();
     let file = pages.file.try_clone()?;
@@ -179,10 +151,10 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
             found.add_key(start);
             match value {
                 Value::Tree(_) => damaged("there is a tree where an entry belongs"),
-                Value::Bytes(value) if format == Format::Sums && start.open(value).is_none() => {
+                Value::Bytes(value) if sum.is_some() && start.open(value).is_none() => {
                     Err(sums::damaged(path, bucket, key).into())
                 }
-                Value::Pages(first, bytes) if format == Format::Sums && reads_all => {
+                Value::Pages(first, bytes) if sum.is_some() && reads_all => {
                     large.resize(bytes, 0);
                     read_value(&file, page_bytes, first, &mut large)?;
                     match start.open(&large) {
@@ -199,6 +171,55 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
     }
     pages.check_free(&meta.free)?;
     Ok(format)
+}
+
+/// Checks the entries by which the file describes itself. Returns its format, and its sum over all keys.
+fn read_format(
+    pages: &mut Pages,
+    tree: &Tree,
+    path: &Path,
+) -> Result<(Format, Option<KeySum>), Fault> {
+    let (file, page_bytes) = (pages.file.try_clone()?, pages.page_bytes);
+    let mut entries = BTreeMap::new();
+    pages.walk_tree(tree, Order::Bytes, &mut |key, value| {
+        let value = match value {
+            Value::Bytes(value) => value.to_vec(),
+            Value::Pages(first, bytes) => {
+                let mut value = vec![0; bytes];
+                read_value(&file, page_bytes, first, &mut value)?;
+                value
+            }
+            Value::Tree(_) => return damaged("there is a tree where an entry belongs"),
+        };
+        entries.insert(key.to_vec(), value);
+        Ok(())
+    })?;
+    let name = entries.get(FORMAT_KEY);
+    let is_named = |format: &Format| name.is_some_and(|name| name == format.name().as_bytes());
+    let format = Format::ALL.into_iter().find(is_named);
+    let has_sum = |format: &Format| format.sum_key().is_some_and(|key| entries.contains_key(key));
+    if Format::ALL.into_iter().filter(has_sum).any(|other| Some(other) != format) {
+        return damaged("its format is damaged");
+    }
+    let Some(format) = format else {
+        let foreign = Error::Foreign { path: path.to_path_buf() };
+        return Err(name.map_or(foreign, |name| Error::unknown_format(path, name)).into());
+    };
+    let Some(sum_key) = format.sum_key() else { return Ok((format, None)) };
+    let Some(stored) = entries.get(sum_key) else {
+        return damaged("the sum over all keys is missing");
+    };
+    let Some(sum) = sums::open(FILE_DATABASE, sum_key, stored).and_then(KeySum::of_bytes) else {
+        return damaged("the sum over all keys is damaged");
+    };
+    // All others are dictionaries, whose names count for their checksums.
+    let is_dictionary = |key: &[u8]| ![FORMAT_KEY, MAY_COMPRESS_KEY, sum_key].contains(&key);
+    for (key, stored) in entries.iter().filter(|(key, _)| is_dictionary(key)) {
+        if sums::open(FILE_DATABASE, key, stored).is_none() {
+            return Err(sums::damaged(path, FILE_DATABASE, key).into());
+        }
+    }
+    Ok((format, Some(sum)))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

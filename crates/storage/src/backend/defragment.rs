@@ -8,20 +8,25 @@
 //! New records come after all others, so copying in order misses none. What compaction drops meanwhile is dropped from
 //! the copy, too. The other buckets are small. Pages of the copy are full, whatever they were before.
 //!
+//! The copy has the newest dictionary only. Records that were compressed with another one, or not at all, are compressed with it.
+//!
 //! A file of one step is copied by LMDB itself. That leaves no free page, where several commits leave some: they would count
 //! against a small quota.
 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use heed::CompactionOption;
 use retcd_state_machine::backend::Batch;
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
+use super::compressed::Compressed;
 use super::env::Env;
+use super::sums::Content;
 use super::write::Writer;
-use super::{Error, files};
+use super::{Error, dictionaries, files};
 
 /// Bytes that one step copies, unless a single record is larger: a commit waits for a step.
 pub(super) const STEP_BYTES: usize = 8 << 20;
@@ -39,8 +44,17 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    pub(super) fn new(path: PathBuf, env: Env) -> Self {
-        Copy { path, env: Some(env), last: Vec::new(), dropped: Vec::new() }
+    /// `env`: an empty file at `copy_path`. `path`: of the database, for errors.
+    pub(super) fn new(
+        copy_path: PathBuf,
+        env: Env,
+        from: &Env,
+        path: &Path,
+    ) -> Result<Self, Error> {
+        let prepared =
+            if env.compresses { dictionaries::prepare_copy(from, &env, path) } else { Ok(()) };
+        let copy = Copy { path: copy_path, env: Some(env), last: Vec::new(), dropped: Vec::new() };
+        prepared.map(|()| copy)
     }
 
     /// Notes a commit of the database. Returns false if it changes what was copied, so that the copy is of no use.
@@ -69,6 +83,13 @@ impl Copy {
         let mut bytes = 0;
         let mut has_more = false;
         let mut reached = None;
+        let mut buffer = Vec::new();
+        let kept = env.dictionaries.newest();
+        let is_kept = |stored| {
+            let found =
+                from.dictionaries.of(&Compressed::decode(stored)?, |used| Some(used.clone()))?;
+            Some(Arc::ptr_eq(&found, kept.as_ref()?))
+        };
         let records = from.bucket(Bucket::Key).range(&source, &(start, Bound::Unbounded));
         for entry in records.map_err(failed)? {
             if bytes >= STEP_BYTES {
@@ -76,8 +97,14 @@ impl Copy {
                 break;
             }
             let (key, stored) = entry.map_err(failed)?;
-            let value = from.value(path, Bucket::Key, key, stored)?;
-            writer.append(Bucket::Key, key, value).map_err(failed)?;
+            let content = match from.content(path, Bucket::Key, key, stored)? {
+                Content::Compressed(record) if is_kept(record) != Some(true) => {
+                    Content::Plain(from.value(path, Bucket::Key, key, stored, &mut buffer)?)
+                }
+                content => content,
+            };
+            writer.append(Bucket::Key, key, content).map_err(failed)?;
+            let (Content::Plain(value) | Content::Compressed(value)) = content;
             bytes += key.len() + value.len();
             reached = Some(key);
         }
@@ -128,9 +155,8 @@ fn copy_bucket(from: &Env, to: &Env, bucket: Bucket, path: &Path) -> Result<(), 
             && let Some(entry) = entries.next()
         {
             let (key, stored) = entry.map_err(failed)?;
-            let value = from.value(path, bucket, key, stored)?;
-            writer.append(bucket, key, value).map_err(failed)?;
-            bytes += key.len() + value.len();
+            writer.append(bucket, key, from.content(path, bucket, key, stored)?).map_err(failed)?;
+            bytes += key.len() + stored.len();
         }
         writer.commit().map_err(failed)?;
     }

@@ -8,6 +8,7 @@
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use heed::types::Bytes;
@@ -15,17 +16,15 @@ use heed::{CommitOrAbort, Database, EnvFlags, EnvOpenOptions, MdbError, RoTxn, R
 use retcd_state_machine::backend::Size;
 use retcd_state_machine::schema::Bucket;
 
+use super::compressed::{Compressed, Dictionary};
+use super::dictionaries::Dictionaries;
+use super::format::{DICTIONARY_PREFIX, FILE_DATABASE, FORMAT_KEY, Format, MAY_COMPRESS_KEY};
 use super::reserve::Reserve;
-use super::sums::{self, KeySum};
-use super::{Error, files};
+use super::sums::{self, Content, KeySum, Start};
+use super::{Error, Options, files};
 use crate::fs::{is_shortage, no_room};
 use crate::sys;
 
-/// The LMDB database with the version of the file format.
-pub(super) const FILE_DATABASE: &str = "retcd";
-pub(super) const FORMAT_KEY: &[u8] = b"format";
-/// The sum over the keys of all buckets.
-pub(super) const SUM_KEY: &[u8] = b"sum";
 /// Calls that may read at the same time; each takes a slot of 64 bytes in the lock file. More wait.
 const READERS_MAX: u32 = 1024;
 /// Size of the lock file: the slots, and a head that is smaller than this page.
@@ -37,29 +36,9 @@ const MAP_BYTES_MIN: usize = 1 << 20;
 /// The buckets and [`FILE_DATABASE`], with some reserve.
 const DATABASES_MAX: u32 = 16;
 /// LMDB's two meta pages belong to no tree.
-const META_PAGES: usize = 2;
+pub(super) const META_PAGES: usize = 2;
 
 pub(super) type BucketDatabase = Database<'static, Bytes, Bytes>;
-
-/// The version of the file format: a new one, if older programs cannot read the file any more.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    /// Without checksums. The file gets them when it is defragmented.
-    Plain,
-    /// With the checksums of `sums.rs`.
-    Sums,
-}
-
-impl Format {
-    pub(super) const NEWEST: &str = "2";
-
-    pub(super) fn of_bytes(bytes: &[u8]) -> Option<Self> {
-        match bytes {
-            b"1" => Some(Format::Plain),
-            _ => (bytes == Format::NEWEST.as_bytes()).then_some(Format::Sums),
-        }
-    }
-}
 
 /// An open database file of our format.
 #[derive(Debug)]
@@ -67,7 +46,10 @@ pub(super) struct Env {
     pub(super) inner: heed::Env<WithoutTls>,
     buckets: Vec<BucketDatabase>,
     file: BucketDatabase,
-    pub(super) format: Format,
+    has_sums: bool,
+    pub(super) dictionaries: Dictionaries,
+    /// Whether new records are compressed.
+    pub(super) compresses: bool,
     /// Addresses of the memory map; `None` where `/proc/self/maps` does not show it.
     map: Option<Range<usize>>,
     pub(super) reserve: Reserve,
@@ -81,61 +63,132 @@ impl Env {
     }
 
     /// Creates an empty file of our format, whose commits are durable but not its name.
-    pub(super) fn create_open(path: &Path, map_bytes: usize) -> Result<Self, Error> {
-        let env = open(path, map_bytes, EnvFlags::empty())?;
-        Env::new(env, path, None).map_err(|source| error("create", path, source))
+    pub(super) fn create_open(path: &Path, options: Options) -> Result<Self, Error> {
+        Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, None)
     }
 
     /// Creates an empty file of our format, to be filled without syncs: the caller must sync it, and after a crash
     /// before that the file is unusable.
-    pub(super) fn create_unsynced(path: &Path, map_bytes: usize) -> Result<Self, Error> {
-        let env = open(path, map_bytes, EnvFlags::NO_SYNC)?;
-        Env::new(env, path, None).map_err(|source| error("create", path, source))
+    pub(super) fn create_unsynced(path: &Path, options: Options) -> Result<Self, Error> {
+        Env::new(open(path, options.map_bytes, EnvFlags::NO_SYNC)?, path, options, None)
     }
 
     /// Opens an existing file of a known format. No other process uses it, since the data dir is locked.
-    pub(super) fn open(path: &Path, map_bytes: usize, format: Format) -> Result<Self, Error> {
-        let env = open(path, map_bytes, EnvFlags::empty())?;
-        Env::new(env, path, Some(format)).map_err(|source| error("open", path, source))
+    pub(super) fn open(path: &Path, options: Options, format: Format) -> Result<Self, Error> {
+        Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, Some(format))
     }
 
     /// `format`: that of an existing file.
-    fn new(env: heed::Env<WithoutTls>, path: &Path, format: Option<Format>) -> heed::Result<Self> {
-        let (file, buckets) = create_databases(&env, format.is_none())?;
-        let format = format.unwrap_or(Format::Sums);
-        let map = find_map(path);
-        let reserve = Reserve::new(env.try_clone_inner_file()?, env.info().map_size as u64);
-        Ok(Env { inner: env, buckets, file, format, map, reserve })
+    fn new(
+        env: heed::Env<WithoutTls>,
+        path: &Path,
+        options: Options,
+        format: Option<Format>,
+    ) -> Result<Self, Error> {
+        let failed = |source| error(if format.is_some() { "open" } else { "create" }, path, source);
+        let (file, buckets) = create_databases(&env, format.is_none()).map_err(failed)?;
+        let txn = env.read_txn().map_err(failed)?;
+        let may_compress = file.get(&txn, MAY_COMPRESS_KEY).map_err(failed)?.is_some();
+        let mut dictionaries = Vec::new();
+        for entry in file.prefix_iter(&txn, DICTIONARY_PREFIX).map_err(failed)? {
+            let (key, stored) = entry.map_err(failed)?;
+            let bytes = sums::open(FILE_DATABASE, key, stored);
+            let dictionary = bytes.and_then(|bytes| Dictionary::new(bytes.to_vec()));
+            dictionaries
+                .push(Arc::new(dictionary.ok_or_else(|| sums::damaged(path, FILE_DATABASE, key))?));
+        }
+        drop(txn);
+        if (format == Some(Format::Compressed)) == dictionaries.is_empty() {
+            let reason = "its dictionaries do not fit its format".to_owned();
+            return Err(Error::Damaged { path: path.to_path_buf(), reason });
+        }
+        let inner_file = env.try_clone_inner_file().map_err(failed)?;
+        Ok(Env {
+            buckets,
+            file,
+            has_sums: format != Some(Format::Plain),
+            dictionaries: Dictionaries::new(dictionaries),
+            compresses: options.compresses && may_compress,
+            map: find_map(path),
+            reserve: Reserve::new(inner_file, env.info().map_size as u64),
+            inner: env,
+        })
+    }
+
+    pub(super) fn format(&self) -> Format {
+        match self.dictionaries.count() {
+            0 if self.has_sums => Format::Sums,
+            0 => Format::Plain,
+            _ => Format::Compressed,
+        }
     }
 
     pub(super) fn bucket(&self, bucket: Bucket) -> BucketDatabase {
         self.buckets[bucket as usize]
     }
 
-    /// The value of an entry as it is stored, without its checksum.
+    /// What is stored of an entry, without its checksum.
+    pub(super) fn content<'a>(
+        &self,
+        path: &Path,
+        bucket: Bucket,
+        key: &[u8],
+        stored: &'a [u8],
+    ) -> Result<Content<'a>, Error> {
+        if !self.has_sums {
+            return Ok(Content::Plain(stored));
+        }
+        let content = Start::of(bucket.name()).with_key(key).open(stored);
+        content.ok_or_else(|| sums::damaged(path, bucket.name(), key))
+    }
+
+    /// The value of an entry as it was written. A compressed one is put into `buffer`.
     pub(super) fn value<'a>(
         &self,
         path: &Path,
         bucket: Bucket,
         key: &[u8],
         stored: &'a [u8],
+        buffer: &'a mut Vec<u8>,
     ) -> Result<&'a [u8], Error> {
-        match self.format {
-            Format::Plain => Ok(stored),
-            Format::Sums => sums::open(bucket.name(), key, stored)
-                .ok_or_else(|| sums::damaged(path, bucket.name(), key)),
+        match self.content(path, bucket, key, stored)? {
+            Content::Plain(value) => Ok(value),
+            Content::Compressed(bytes) => {
+                let record = Compressed::decode(bytes);
+                let decompressed = record.and_then(|record| {
+                    self.dictionaries
+                        .of(&record, |dictionary| record.decompress(dictionary, buffer))
+                });
+                decompressed.ok_or_else(|| Error::not_decompressed(path, key))?;
+                Ok(buffer)
+            }
         }
     }
 
-    /// The sum over the keys of all buckets, in a file that has one.
-    pub(super) fn key_sum(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<KeySum> {
-        let stored = self.file.get(txn, SUM_KEY)?;
-        let sum = stored.and_then(|stored| sums::open(FILE_DATABASE, SUM_KEY, stored));
-        Ok(sum.and_then(KeySum::of_bytes).unwrap_or_default())
+    /// The sum over the keys of all buckets; `None` in a format without one.
+    pub(super) fn key_sum(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<Option<KeySum>> {
+        let Some(key) = self.format().sum_key() else { return Ok(None) };
+        let sum =
+            self.file.get(txn, key)?.and_then(|stored| sums::open(FILE_DATABASE, key, stored));
+        Ok(Some(sum.and_then(KeySum::of_bytes).unwrap_or_default()))
     }
 
     pub(super) fn put_key_sum(&self, txn: &mut RwTxn<'_>, sum: KeySum) -> heed::Result<()> {
-        put_key_sum(self.file, txn, sum)
+        put_key_sum(self.file, txn, self.format(), sum)
+    }
+
+    /// Commits a dictionary with this number. The first one changes the format.
+    pub(super) fn store_dictionary(&self, number: usize, bytes: &[u8]) -> heed::Result<()> {
+        let mut txn = self.inner.write_txn()?;
+        let sum = self.key_sum(&txn)?.unwrap_or_default();
+        if let Some(key) = self.format().sum_key() {
+            self.file.delete(&mut txn, key)?;
+        }
+        put_key_sum(self.file, &mut txn, Format::Compressed, sum)?;
+        self.file.put(&mut txn, FORMAT_KEY, Format::Compressed.name().as_bytes())?;
+        let number = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
+        put_sealed(self.file, &mut txn, &[DICTIONARY_PREFIX, &number].concat(), bytes)?;
+        txn.commit()
     }
 
     /// Begins a read. Without a free slot it waits for another read to end: all are short, but for a few.
@@ -261,11 +314,22 @@ fn error(operation: &'static str, path: &Path, source: heed::Error) -> Error {
 fn put_key_sum(
     file: Database<'_, Bytes, Bytes>,
     txn: &mut RwTxn<'_>,
+    format: Format,
     sum: KeySum,
 ) -> heed::Result<()> {
+    format.sum_key().map_or(Ok(()), |key| put_sealed(file, txn, key, &sum.to_bytes()))
+}
+
+/// Puts an entry of [`FILE_DATABASE`] with its checksum.
+fn put_sealed(
+    file: Database<'_, Bytes, Bytes>,
+    txn: &mut RwTxn<'_>,
+    key: &[u8],
+    value: &[u8],
+) -> heed::Result<()> {
     let mut stored = Vec::new();
-    sums::seal(FILE_DATABASE, SUM_KEY, &sum.to_bytes(), &mut stored);
-    file.put(txn, SUM_KEY, &stored)
+    sums::seal(FILE_DATABASE, key, Content::Plain(value), &mut stored);
+    file.put(txn, key, &stored)
 }
 
 /// Creates all LMDB databases in one transaction with the format version, so that a file with any page has a version.
@@ -277,8 +341,9 @@ fn create_databases(
     let databases = env.create_databases_and_commit(txn, |opener, txn| {
         let file = opener.create_database::<Bytes, Bytes>(txn, Some(FILE_DATABASE))?;
         if is_new {
-            file.put(txn, FORMAT_KEY, Format::NEWEST.as_bytes())?;
-            put_key_sum(file, txn, KeySum::default())?;
+            file.put(txn, FORMAT_KEY, Format::Sums.name().as_bytes())?;
+            file.put(txn, MAY_COMPRESS_KEY, &[])?;
+            put_key_sum(file, txn, Format::Sums, KeySum::default())?;
         }
         let mut buckets = [None; Bucket::ALL.len()];
         for bucket in Bucket::ALL {

@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use retcd_failpoints::hit;
-use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit};
+use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitHead};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
 use super::defragment::{self, Copy};
-use super::env::{Env, Format};
+use super::dictionaries::DATABASE_BYTES_MIN;
+use super::env::Env;
 use super::files::{copy_path, database_error, inspect_error, io_error};
 use super::read::View;
-use super::{Error, Pinned, check, files, write};
+use super::{Error, Format, Pinned, PinnedFile, check, files, write};
 use crate::{data_dir, sys};
 
 /// Address space of the memory map, which is the maximum size of the file, in bytes. Costs nothing until it is used.
@@ -33,11 +34,13 @@ pub struct Options {
     /// The size that the file may get until it is opened again, in bytes: a multiple of the page size. A file of half of
     /// it or more may double its size.
     pub map_bytes: usize,
+    /// Whether values are compressed once the database is large. Those that are compressed are read in any case.
+    pub compresses: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { map_bytes: MAP_BYTES }
+        Options { map_bytes: MAP_BYTES, compresses: true }
     }
 }
 
@@ -150,9 +153,15 @@ impl LmdbBackend {
         }
     }
 
-    /// Whether entries have checksums. A file of an older release gets them by [`defragment`](Self::defragment).
-    pub fn has_checksums(&self) -> bool {
-        self.env().format == Format::Sums
+    pub fn format(&self) -> Format {
+        self.env().format()
+    }
+
+    /// Whether the file is of an older release, and would get checksums or be compressed by [`defragment`](Self::defragment).
+    pub fn is_outdated(&self) -> bool {
+        let env = self.env();
+        let is_large = self.size.lock().in_use_bytes >= DATABASE_BYTES_MIN;
+        env.format() == Format::Plain || is_large && self.options.compresses && !env.compresses
     }
 
     /// Whether the file can grow, or has free pages: a reserve is kept for what was accepted before. Tries to fill it up.
@@ -192,16 +201,19 @@ impl LmdbBackend {
             let path = self.path_of_copy()?;
             fail("defragOpenFileError", &path)?;
             hit("defragBeforeCopy");
-            let map_bytes = map_bytes(&self.path, self.options);
+            let (options, format) = (with_room(&self.path, self.options), env.format());
             let is_small = self.size.lock().in_use_bytes <= defragment::STEP_BYTES as u64;
-            if is_small && env.format == Format::Sums {
+            let keeps_format =
+                format == Format::Sums || format == Format::Compressed && env.compresses;
+            if is_small && keeps_format {
                 let copied = defragment::copy_whole(&env, &path).map_err(failed);
-                let opened = copied.and_then(|()| Env::open(&path, map_bytes, env.format));
+                let opened = copied.and_then(|()| Env::open(&path, options, format));
                 let new = opened.inspect_err(|_| defragment::remove(&path))?;
                 return self.finish_defragment(&path, new).map(Some);
             }
-            let new = Env::create_open(&path, map_bytes);
-            Copy::new(path.clone(), new.inspect_err(|_| defragment::remove(&path))?)
+            let new =
+                Env::create_open(&path, options).inspect_err(|_| defragment::remove(&path))?;
+            Copy::new(path, new, &env, &self.path)?
         };
         if copy.step(&env, &self.path)? {
             *writer = Some(copy);
@@ -267,6 +279,24 @@ impl LmdbBackend {
     /// I/O; too many readers.
     pub fn pin(&self) -> Result<Pinned, Error> {
         Pinned::new(&self.env(), self.path.clone()).map_err(|source| self.error("pin", source))
+    }
+
+    /// Pins the file as of the last commit, to be copied.
+    ///
+    /// # Errors
+    /// As [`pin`](Self::pin).
+    pub fn pin_file(&self) -> Result<PinnedFile, Error> {
+        let _no_commit = self.writer.lock();
+        self.check()?;
+        PinnedFile::new(self.pin()?, &self.env(), &self.path)
+    }
+
+    /// Checks all of the copy of a [`PinnedFile`].
+    ///
+    /// # Errors
+    /// [`Error::Damaged`], and the others of [`open`](Self::open).
+    pub fn check_copy(path: &Path) -> Result<(), Error> {
+        check::check(path, true).map(drop)
     }
 
     /// Releases the resident memory of pages that were read; they stay in the page cache. To be called after long
@@ -336,18 +366,22 @@ impl Backend for LmdbBackend {
         Ok(self.view(|view| view.get_records(keys, visit))?)
     }
 
-    /// Of the pages that a long scan reads, only the last ones stay resident.
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view(|view| {
-            let mut bytes = 0;
+            let mut resident = Resident::default();
             view.scan(bucket, from, &mut |key, value| {
-                bytes += key.len() + value.len();
-                if bytes > RESIDENT_BYTES_MAX {
-                    bytes = 0;
-                    // It costs memory if this fails, and nothing else.
-                    let _ = view.env.trim();
-                }
+                resident.add(key.len() + value.len(), view.env);
                 visit(key, value)
+            })
+        })?)
+    }
+
+    fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
+        Ok(self.view(|view| {
+            let mut resident = Resident::default();
+            view.scan_heads(from, &mut |key, head, len| {
+                resident.add(key.len() + len, view.env);
+                visit(key, head, len)
             })
         })?)
     }
@@ -373,16 +407,31 @@ impl Backend for LmdbBackend {
 
 fn open_and_measure(path: &Path, options: Options) -> Result<(Env, Size), Error> {
     let format = check::check(path, false)?;
-    let env = Env::open(path, map_bytes(path, options), format)?;
+    let env = Env::open(path, with_room(path, options), format)?;
     let size = env.size().map_err(|source| database_error("measure", path, source))?;
     Ok((env, size))
 }
 
-/// The size of the map for a file, which must have room to grow.
-fn map_bytes(path: &Path, options: Options) -> usize {
+/// The options with a map in which the file has room to grow.
+fn with_room(path: &Path, options: Options) -> Options {
     let file_bytes = path.metadata().map_or(0, |metadata| metadata.len());
-    let doubled = (2 * file_bytes).next_multiple_of(MAP_UNIT);
-    usize::try_from(doubled).map_or(options.map_bytes, |doubled| doubled.max(options.map_bytes))
+    let doubled = usize::try_from((2 * file_bytes).next_multiple_of(MAP_UNIT)).unwrap_or(0);
+    Options { map_bytes: doubled.max(options.map_bytes), ..options }
+}
+
+/// Of the pages that a long scan reads, only the last ones stay resident.
+#[derive(Default)]
+struct Resident(usize);
+
+impl Resident {
+    fn add(&mut self, bytes: usize, env: &Env) {
+        self.0 += bytes;
+        if self.0 > RESIDENT_BYTES_MAX {
+            self.0 = 0;
+            // It costs memory if this fails, and nothing else.
+            let _ = env.trim();
+        }
+    }
 }
 
 /// Creates the file with a temporary name first, so that a file with the final name is always complete.

@@ -30,7 +30,7 @@ impl Loader {
     /// I/O.
     pub fn create(path: &Path, options: Options) -> Result<Self, Error> {
         files::remove_database(path)?;
-        let env = Env::create_unsynced(path, options.map_bytes)?;
+        let env = Env::create_unsynced(path, options)?;
         let path = path.to_path_buf();
         Ok(Loader { path, env: Some(env), batch: Batch::default(), batch_bytes: 0 })
     }

@@ -14,7 +14,9 @@
 //! Each entry has a checksum, which is compared whenever it is read, and a file is looked at as a whole before LMDB opens it
 //! (`check.rs`).
 //!
-//! An additional LMDB database (`retcd`) has the version of the file format, so that newer and foreign files are
+//! In a large database the values of keys are compressed (`compressed.rs`, `dictionaries.rs`). Callers never see that.
+//!
+//! An additional LMDB database (`retcd`) has the version of the file format (`format.rs`), so that newer and foreign files are
 //! refused. etcd's own database is a bbolt file, which is recognised and not changed (the crate `conversion` converts
 //! it); etcd does not start on an LMDB file.
 //!
@@ -24,24 +26,32 @@
 //! The types of `heed` are used only in this module.
 
 mod check;
+mod compressed;
 mod defragment;
+mod dictionaries;
 mod env;
 mod files;
+mod format;
 mod key;
 mod lmdb;
 mod loader;
 mod pinned;
+mod pinned_file;
 mod read;
 mod reserve;
 mod sums;
 mod write;
 
 #[cfg(test)]
+mod compression_tests;
+#[cfg(test)]
 mod tests;
 
+pub use format::Format;
 pub use lmdb::{Defragmented, LmdbBackend, Options};
 pub use loader::Loader;
 pub use pinned::Pinned;
+pub use pinned_file::PinnedFile;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -93,7 +103,12 @@ pub enum Error {
 impl Error {
     fn unknown_format(path: &Path, found: &[u8]) -> Self {
         let found = String::from_utf8_lossy(found).into_owned();
-        Error::UnknownFormat { path: path.to_path_buf(), found, known: env::Format::NEWEST }
+        Error::UnknownFormat { path: path.to_path_buf(), found, known: Format::Compressed.name() }
+    }
+
+    fn not_decompressed(path: &Path, key: &[u8]) -> Self {
+        let reason = format!("record {} cannot be decompressed", key.escape_ascii());
+        Error::Damaged { path: path.to_path_buf(), reason }
     }
 
     /// Whether the file does not have what was written to it.

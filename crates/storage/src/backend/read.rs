@@ -4,13 +4,18 @@ use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 
 use heed::{RoTxn, WithoutTls};
-use retcd_state_machine::backend::Visit;
+use retcd_state_machine::backend::{Visit, VisitHead};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
 use super::Error;
+use super::compressed::Compressed;
 use super::env::Env;
 use super::key::{self, Stored};
+use super::sums::Content;
+
+/// Key and value, as they are in the file.
+type StoredEntry<'a> = (&'a [u8], &'a [u8]);
 
 /// The content of a database file in one transaction.
 #[derive(Clone, Copy)]
@@ -26,7 +31,8 @@ impl View<'_> {
         let stored = key::stored(bucket, key)?;
         let value = self.env.bucket(bucket).get(self.txn, &stored);
         let value = value.map_err(|source| self.error(source))?;
-        match value.map(|value| self.value(bucket, &stored, value)).transpose()? {
+        let mut buffer = Vec::new();
+        match value.map(|value| self.value(bucket, &stored, value, &mut buffer)).transpose()? {
             Some(value) if bucket != Bucket::Key && key::is_long(key) => {
                 let (_, value) = key::split_long_value(value).ok_or_else(|| self.long_key())?;
                 Ok(Some(value.to_vec()))
@@ -37,17 +43,12 @@ impl View<'_> {
 
     /// Visits entries in key order, from `from` (included) until `visit` breaks or the bucket ends.
     pub(super) fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
-        let database = self.env.bucket(bucket);
         let start = if bucket == Bucket::Key { from.to_vec() } else { key::seek_key(from) };
-        // LMDB has no empty keys, and refuses to search for one.
-        let start = if start.is_empty() { Bound::Unbounded } else { Bound::Included(&start[..]) };
-        let entries = database
-            .range(self.txn, &(start, Bound::Unbounded))
-            .map_err(|source| self.error(source))?;
         let mut walk = Walk { from, group: Vec::new(), group_prefix: Vec::new() };
-        for entry in entries {
-            let (key, value) = entry.map_err(|source| self.error(source))?;
-            let value = self.value(bucket, key, value)?;
+        let mut buffer = Vec::new();
+        for entry in self.entries(bucket, &start)? {
+            let (key, value) = entry?;
+            let value = self.value(bucket, key, value, &mut buffer)?;
             let flow = if bucket == Bucket::Key {
                 visit(key, value)
             } else {
@@ -62,6 +63,38 @@ impl View<'_> {
         Ok(())
     }
 
+    /// Visits records in key order, without decompressing their values.
+    pub(super) fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Error> {
+        for entry in self.entries(Bucket::Key, from)? {
+            let (key, stored) = entry?;
+            let flow = match self.env.content(self.path, Bucket::Key, key, stored)? {
+                Content::Plain(record) => visit(key, record, record.len()),
+                Content::Compressed(bytes) => {
+                    let record = Compressed::decode(bytes);
+                    let record = record.ok_or_else(|| Error::not_decompressed(self.path, key))?;
+                    visit(key, record.head, record.record_len())
+                }
+            };
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The stored keys and values of a bucket, from a stored key on.
+    fn entries(
+        &self,
+        bucket: Bucket,
+        start: &[u8],
+    ) -> Result<impl Iterator<Item = Result<StoredEntry<'_>, Error>>, Error> {
+        // LMDB has no empty keys, and refuses to search for one.
+        let start = if start.is_empty() { Bound::Unbounded } else { Bound::Included(start) };
+        let entries = self.env.bucket(bucket).range(self.txn, &(start, Bound::Unbounded));
+        let entries = entries.map_err(|source| self.error(source))?;
+        Ok(entries.map(|entry| entry.map_err(|source| self.error(source))))
+    }
+
     /// Looks up many records at once.
     pub(super) fn get_records(
         &self,
@@ -69,17 +102,24 @@ impl View<'_> {
         visit: &mut dyn FnMut(usize, Option<&[u8]>),
     ) -> Result<(), Error> {
         let records = self.env.bucket(Bucket::Key);
+        let mut buffer = Vec::new();
         for (position, key) in keys.iter().enumerate() {
             let key = key.as_bytes();
             let stored = records.get(self.txn, key).map_err(|source| self.error(source))?;
-            let value = stored.map(|stored| self.value(Bucket::Key, key, stored)).transpose()?;
-            visit(position, value);
+            let value = stored.map(|stored| self.value(Bucket::Key, key, stored, &mut buffer));
+            visit(position, value.transpose()?);
         }
         Ok(())
     }
 
-    fn value<'a>(&self, bucket: Bucket, key: &[u8], stored: &'a [u8]) -> Result<&'a [u8], Error> {
-        self.env.value(self.path, bucket, key, stored)
+    fn value<'a>(
+        &self,
+        bucket: Bucket,
+        key: &[u8],
+        stored: &'a [u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], Error> {
+        self.env.value(self.path, bucket, key, stored, buffer)
     }
 
     fn error(&self, source: heed::Error) -> Error {

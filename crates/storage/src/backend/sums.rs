@@ -9,19 +9,28 @@ use super::Error;
 
 const BYTES: usize = 4;
 
-/// Appends an entry's value with its checksum.
-pub(super) fn seal(bucket: &str, key: &[u8], value: &[u8], out: &mut Vec<u8>) {
-    out.extend_from_slice(value);
-    out.extend_from_slice(&checksum(bucket, key, value).to_le_bytes());
+/// What is stored of an entry. The checksum of a compressed one is inverted, so the others are as in files without any.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Content<'a> {
+    Plain(&'a [u8]),
+    Compressed(&'a [u8]),
 }
 
-/// The value of an entry without its checksum; `None` if that does not fit.
+/// Appends an entry's content with its checksum.
+pub(super) fn seal(bucket: &str, key: &[u8], content: Content<'_>, out: &mut Vec<u8>) {
+    let (Content::Plain(bytes) | Content::Compressed(bytes)) = content;
+    let sum = crc32c::crc32c_append(Start::of(bucket).with_key(key).0, bytes);
+    let sum = if matches!(content, Content::Plain(_)) { sum } else { !sum };
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(&sum.to_le_bytes());
+}
+
+/// The value of an entry that is never compressed; `None` if its checksum does not fit.
 pub(super) fn open<'a>(bucket: &str, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
-    Start::of(bucket).with_key(key).open(stored)
-}
-
-fn checksum(bucket: &str, key: &[u8], value: &[u8]) -> u32 {
-    crc32c::crc32c_append(Start::of(bucket).with_key(key).0, value)
+    match Start::of(bucket).with_key(key).open(stored)? {
+        Content::Plain(value) => Some(value),
+        Content::Compressed(_) => None,
+    }
 }
 
 /// The checksum of an entry up to some place.
@@ -37,9 +46,14 @@ impl Start {
         Start(crc32c::crc32c_append(self.0, key))
     }
 
-    pub(super) fn open(self, stored: &[u8]) -> Option<&[u8]> {
-        let (value, sum) = stored.split_last_chunk::<BYTES>()?;
-        (crc32c::crc32c_append(self.0, value).to_le_bytes() == *sum).then_some(value)
+    /// The content of an entry without its checksum; `None` if that does not fit.
+    pub(super) fn open(self, stored: &[u8]) -> Option<Content<'_>> {
+        let (bytes, sum) = stored.split_last_chunk::<BYTES>()?;
+        match crc32c::crc32c_append(self.0, bytes) ^ u32::from_le_bytes(*sum) {
+            0 => Some(Content::Plain(bytes)),
+            u32::MAX => Some(Content::Compressed(bytes)),
+            _ => None,
+        }
     }
 }
 
@@ -87,14 +101,14 @@ mod tests {
     #[test]
     fn a_flipped_bit_or_another_place_shows() {
         let mut stored = Vec::new();
-        seal("key", b"a", b"value", &mut stored);
+        seal("key", b"a", Content::Plain(b"value"), &mut stored);
         assert_eq!(open("key", b"a", &stored), Some(&b"value"[..]));
         assert_eq!(open("key", b"b", &stored), None);
         assert_eq!(open("lease", b"a", &stored), None);
         for bit in 0..stored.len() * 8 {
             let mut flipped = stored.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open("key", b"a", &flipped), None);
+            assert_eq!(Start::of("key").with_key(b"a").open(&flipped), None);
         }
         assert_eq!(open("key", b"a", b"abc"), None);
     }

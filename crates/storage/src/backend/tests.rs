@@ -370,9 +370,9 @@ fn foreign_files_are_refused_and_not_changed() {
 fn a_file_of_another_format_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let newer = dir.path().join("newer");
-    write_lmdb(&newer, "retcd", b"format", b"3");
+    write_lmdb(&newer, "retcd", b"format", b"4");
     let text = LmdbBackend::open(&newer, options()).unwrap_err().to_string();
-    assert!(text.contains("has format 3, this program knows formats up to 2 only"), "{text}");
+    assert!(text.contains("has format 4, this program knows formats up to 3 only"), "{text}");
     let foreign = dir.path().join("foreign");
     write_lmdb(&foreign, "things", b"a", b"b");
     assert!(matches!(LmdbBackend::open(&foreign, options()), Err(Error::Foreign { .. })));
@@ -387,7 +387,7 @@ fn a_file_without_checksums_is_read_and_gets_them_when_it_is_rewritten() {
     std::fs::write(&path, include_bytes!("samples/format-1.db")).unwrap();
     let content = |backend: &LmdbBackend| Bucket::ALL.map(|bucket| all(backend, bucket, b""));
     let backend = open(&path);
-    assert!(!backend.has_checksums());
+    assert!(backend.is_outdated());
     let before = content(&backend);
     assert_eq!(before[Bucket::Key as usize].len(), 31);
     let large = before[Bucket::Key as usize].iter().find(|(_, value)| value.len() > 9000);
@@ -399,14 +399,14 @@ fn a_file_without_checksums_is_read_and_gets_them_when_it_is_rewritten() {
     drop(backend);
 
     let backend = open(&path);
-    assert!(!backend.has_checksums());
+    assert!(backend.is_outdated());
     let before = content(&backend);
     backend.defragment().unwrap();
-    assert!(backend.has_checksums());
+    assert_eq!(backend.format(), Format::Sums);
     assert_eq!(content(&backend), before);
     drop(backend);
     let backend = open(&path);
-    assert!(backend.has_checksums());
+    assert_eq!(backend.format(), Format::Sums);
     assert_eq!(content(&backend), before);
 }
 
@@ -426,7 +426,7 @@ fn varied_file(path: &Path) {
     backend.commit(&Batch { dropped: (500..520).map(key).collect(), ..Batch::default() }).unwrap();
 }
 
-type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+pub(super) type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Everything in the file, or the error of the first read that fails.
 fn read_all(path: &Path) -> Result<Vec<Entries>, String> {
@@ -500,7 +500,7 @@ fn a_database_is_open_once() {
 fn a_full_map_refuses_only_what_does_not_fit_and_grows_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
-    let options = Options { map_bytes: 1 << 20 };
+    let options = Options { map_bytes: 1 << 20, ..options() };
     let backend = LmdbBackend::open(&path, options).unwrap();
     backend.commit(&Batch { records: records(2..10), ..Batch::default() }).unwrap();
     let large = Batch { records: large_records(10..700), ..Batch::default() };
@@ -634,15 +634,15 @@ fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-fn options() -> Options {
-    Options { map_bytes: 1 << 30 }
+pub(super) fn options() -> Options {
+    Options { map_bytes: 1 << 30, ..Options::default() }
 }
 
-fn open(path: &Path) -> LmdbBackend {
+pub(super) fn open(path: &Path) -> LmdbBackend {
     LmdbBackend::open(path, options()).unwrap()
 }
 
-fn key(main: i64) -> RecordKey {
+pub(super) fn key(main: i64) -> RecordKey {
     RecordKey::new(Revision::new(main, 0), false)
 }
 
@@ -662,7 +662,7 @@ fn round_bytes(round: i64) -> [u8; 8] {
     round.to_be_bytes()
 }
 
-fn all(backend: &LmdbBackend, bucket: Bucket, from: &[u8]) -> Entries {
+pub(super) fn all(backend: &LmdbBackend, bucket: Bucket, from: &[u8]) -> Entries {
     let mut found = Vec::new();
     let mut visit = |key: &[u8], value: &[u8]| {
         found.push((key.to_vec(), value.to_vec()));

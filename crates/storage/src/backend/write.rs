@@ -3,18 +3,23 @@
 use std::path::Path;
 
 use heed::{PutFlags, RwTxn};
+use parking_lot::MutexGuard;
 use retcd_failpoints::hit;
 use retcd_state_machine::backend::{Batch, Change, Encoded};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
-use super::env::{Env, Format};
-use super::sums::{self, KeySum};
+use super::dictionaries::{self, Writing};
+use super::env::Env;
+use super::sums::{self, Content, KeySum};
 use super::{Error, files, key};
 
 /// Writes a batch atomically. It is durable on return, unless the file was opened without syncs.
 pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> {
     let failed = |source| files::database_error("write", path, env.explain(source));
+    if env.compresses {
+        dictionaries::prepare_for(env, path, &batch.records)?;
+    }
     hit("beforeStartDBTxn");
     let mut writer = Writer::begin(env).map_err(failed)?;
     hit("afterStartDBTxn");
@@ -41,11 +46,15 @@ pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> 
     Ok(())
 }
 
-/// A transaction that gives entries their checksums, and keeps the sum over all keys.
+/// A transaction that compresses records, gives entries their checksums, and keeps the sum over all keys.
 pub(super) struct Writer<'a> {
     env: &'a Env,
     txn: RwTxn<'a>,
-    sum: KeySum,
+    /// `None` in a format without checksums.
+    sum: Option<KeySum>,
+    /// `None` if nothing is to be compressed.
+    compression: Option<MutexGuard<'a, Writing>>,
+    compressed: Vec<u8>,
     /// A value with its checksum.
     sealed: Vec<u8>,
 }
@@ -54,7 +63,8 @@ impl<'a> Writer<'a> {
     pub(super) fn begin(env: &'a Env) -> heed::Result<Self> {
         let txn = env.inner.write_txn()?;
         let sum = env.key_sum(&txn)?;
-        Ok(Writer { env, txn, sum, sealed: Vec::new() })
+        let compression = env.compresses.then(|| env.dictionaries.writing());
+        Ok(Writer { env, txn, sum, compression, compressed: Vec::new(), sealed: Vec::new() })
     }
 
     /// Puts records, which are sorted and normally above the existing ones: then they are appended, which fills pages
@@ -65,7 +75,7 @@ impl<'a> Writer<'a> {
         for (key, value) in records {
             let key = key.as_bytes();
             if key > &last[..] {
-                self.append(Bucket::Key, key, value)?;
+                self.append(Bucket::Key, key, Content::Plain(value))?;
                 last.clear();
                 last.extend_from_slice(key);
             } else {
@@ -76,46 +86,66 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> heed::Result<()> {
-        if self.env.bucket(bucket).get(&self.txn, key)?.is_none() {
-            self.sum.add(bucket.name(), key);
+        if let Some(sum) = &mut self.sum
+            && self.env.bucket(bucket).get(&self.txn, key)?.is_none()
+        {
+            sum.add(bucket.name(), key);
         }
-        self.write(bucket, key, value, PutFlags::empty())
+        self.write(bucket, key, Content::Plain(value), PutFlags::empty())
     }
 
-    /// Puts an entry whose key comes after all others.
-    pub(super) fn append(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> heed::Result<()> {
-        self.sum.add(bucket.name(), key);
-        self.write(bucket, key, value, PutFlags::APPEND)
+    /// Puts an entry whose key comes after all others. The file must have the dictionary of a compressed one.
+    pub(super) fn append(
+        &mut self,
+        bucket: Bucket,
+        key: &[u8],
+        content: Content<'_>,
+    ) -> heed::Result<()> {
+        if let Some(sum) = &mut self.sum {
+            sum.add(bucket.name(), key);
+        }
+        self.write(bucket, key, content, PutFlags::APPEND)
     }
 
     fn write(
         &mut self,
         bucket: Bucket,
         key: &[u8],
-        value: &[u8],
+        content: Content<'_>,
         flags: PutFlags,
     ) -> heed::Result<()> {
-        let value = match self.env.format {
-            Format::Plain => value,
-            Format::Sums => {
+        let compressor = self.compression.as_mut().and_then(|writing| writing.compressor.as_mut());
+        self.compressed.clear();
+        let is_compressed = match (content, compressor) {
+            (Content::Plain(record), Some(compressor)) if bucket == Bucket::Key => {
+                compressor.compress(record, &mut self.compressed)
+            }
+            _ => false,
+        };
+        let content = if is_compressed { Content::Compressed(&self.compressed) } else { content };
+        let stored = match content {
+            Content::Plain(value) if self.sum.is_none() => value,
+            content => {
                 self.sealed.clear();
-                sums::seal(bucket.name(), key, value, &mut self.sealed);
+                sums::seal(bucket.name(), key, content, &mut self.sealed);
                 &self.sealed
             }
         };
-        self.env.bucket(bucket).put_with_flags(&mut self.txn, flags, key, value)
+        self.env.bucket(bucket).put_with_flags(&mut self.txn, flags, key, stored)
     }
 
     pub(super) fn delete(&mut self, bucket: Bucket, key: &[u8]) -> heed::Result<()> {
-        if self.env.bucket(bucket).delete(&mut self.txn, key)? {
-            self.sum.remove(bucket.name(), key);
+        if self.env.bucket(bucket).delete(&mut self.txn, key)?
+            && let Some(sum) = &mut self.sum
+        {
+            sum.remove(bucket.name(), key);
         }
         Ok(())
     }
 
     pub(super) fn commit(mut self) -> heed::Result<()> {
-        if self.env.format == Format::Sums {
-            self.env.put_key_sum(&mut self.txn, self.sum)?;
+        if let Some(sum) = self.sum {
+            self.env.put_key_sum(&mut self.txn, sum)?;
         }
         self.txn.commit()
     }

@@ -22,6 +22,11 @@ for number in $(seq 120); do etcdctl put "fruit/$((number % 7))" "value $number"
 etcdctl put --lease="$lease" leased yes >/dev/null
 printf 'é\0\xff' | etcdctl put bytes >/dev/null
 etcdctl put long "$(printf 'x%.0s' $(seq 5000))" >/dev/null
+# Enough for the database to be compressed.
+for number in $(seq 40); do
+  seq "$number" 400 | sed "s/$/ is a line of $(printf 'text %.0s' $(seq 300))/" | etcdctl put "page/$((number % 2))" >/dev/null
+done
+etcdctl put summary "$(printf 'is a line of text %.0s' $(seq 40))" >/dev/null
 etcdctl del fruit/3 >/dev/null
 etcdctl compact 60 >/dev/null
 etcdctl role add reader >/dev/null
@@ -37,7 +42,8 @@ while read -r line; do
   etcdctl $line 2>&1 || true
 done >"$here/$name.txt" <<'END'
 get --prefix fruit/ -w json
-get --from-key b -w json
+get b page/ -w json
+get --from-key q -w json
 get fruit/3 --rev 100
 get fruit/3 --rev 50
 lease list

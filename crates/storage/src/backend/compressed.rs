@@ -1,0 +1,182 @@
+//! Compressed records: an encoded `KeyValue` whose value is a zstd frame.
+//!
+//! ```text
+//! head length: u16 | split: u16 | head | frame
+//! ```
+//!
+//! The head is the record without its value, so a start builds the index without decompressing anything. The value's field
+//! stood at `split` in it: the record comes back byte for byte, which hashes depend on. The frame names its [`Dictionary`].
+
+use std::cell::RefCell;
+use std::fmt;
+use std::num::NonZeroU32;
+
+use prost::encoding::{encode_varint, encoded_len_varint};
+use retcd_state_machine::mvcc::KeyValue;
+use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
+
+/// Smaller values gain too little for the time that they take.
+const VALUE_BYTES_MIN: usize = 384;
+/// The fastest that is not made for speed alone. The dictionary does most of the work.
+const LEVEL: i32 = 1;
+/// The tag of a `KeyValue`'s value.
+const VALUE_TAG: u8 = 5 << 3 | 2;
+
+thread_local! {
+    static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
+/// What the values of a database have in common.
+pub(super) struct Dictionary {
+    pub(super) id: NonZeroU32,
+    pub(super) bytes: Vec<u8>,
+    prepared: DDict<'static>,
+}
+
+impl Dictionary {
+    /// `None` if the bytes are no dictionary.
+    pub(super) fn new(bytes: Vec<u8>) -> Option<Self> {
+        let id = zstd_safe::get_dict_id_from_dict(&bytes)?;
+        Some(Dictionary { id, prepared: DDict::try_create(&bytes)?, bytes })
+    }
+}
+
+impl fmt::Debug for Dictionary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dictionary").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// Compresses with one dictionary.
+pub(super) struct Compressor {
+    context: CCtx<'static>,
+    dictionary: CDict<'static>,
+    frame: Vec<u8>,
+}
+
+impl Compressor {
+    pub(super) fn new(dictionary: &Dictionary) -> Self {
+        let dictionary = CDict::create(&dictionary.bytes, LEVEL);
+        Compressor { context: CCtx::create(), dictionary, frame: Vec::new() }
+    }
+
+    /// The frame of a value, if that saves an eighth or more.
+    pub(super) fn frame(&mut self, value: &[u8]) -> Option<&[u8]> {
+        self.frame.clear();
+        self.frame.reserve(zstd_safe::compress_bound(value.len()));
+        let len =
+            self.context.compress_using_cdict(&mut self.frame, value, &self.dictionary).ok()?;
+        (len <= value.len() - value.len() / 8).then_some(&self.frame)
+    }
+
+    /// Appends the compressed form of a record. Returns false, with `out` unchanged, if it is better left alone.
+    pub(super) fn compress(&mut self, record: &[u8], out: &mut Vec<u8>) -> bool {
+        let Some(Parts { before, value, after }) = Parts::of(record) else { return false };
+        let lengths = (u16::try_from(before.len() + after.len()), u16::try_from(before.len()));
+        let (Ok(head_len), Ok(split)) = lengths else { return false };
+        let Some(frame) = self.frame(value) else { return false };
+        for part in [&head_len.to_le_bytes(), &split.to_le_bytes(), before, after, frame] {
+            out.extend_from_slice(part);
+        }
+        true
+    }
+}
+
+impl fmt::Debug for Compressor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compressor").finish_non_exhaustive()
+    }
+}
+
+/// The value of a record, if it is worth a try.
+pub(super) fn promising_value(record: &[u8]) -> Option<&[u8]> {
+    Parts::of(record).map(|parts| parts.value)
+}
+
+/// A record around the field of its value.
+struct Parts<'a> {
+    before: &'a [u8],
+    value: &'a [u8],
+    after: &'a [u8],
+}
+
+impl<'a> Parts<'a> {
+    /// `None` if the value is small or looks random, or its field could not be written again as it is.
+    fn of(record: &'a [u8]) -> Option<Self> {
+        if record.len() < VALUE_BYTES_MIN {
+            return None;
+        }
+        let kv = KeyValue::decode(record)?;
+        let value = kv.value;
+        if value.len() < VALUE_BYTES_MIN || looks_random(value) || kv.encoded_len() != record.len()
+        {
+            return None;
+        }
+        let start = value.as_ptr().addr() - record.as_ptr().addr();
+        let before = &record[..start - field_head_len(value.len())];
+        Some(Parts { before, value, after: &record[start + value.len()..] })
+    }
+}
+
+/// Bytes of the tag and the length in front of a value.
+fn field_head_len(value_len: usize) -> usize {
+    1 + encoded_len_varint(value_len as u64)
+}
+
+/// Whether a value is encrypted or compressed already, by 96 bytes from all over it. Of as many random bytes 80 differ, give or
+/// take 3; text and protocol buffers have fewer than 60.
+fn looks_random(value: &[u8]) -> bool {
+    const SAMPLES: usize = 96;
+    let mut seen = [0u64; 4];
+    for byte in value.iter().step_by(value.len() / SAMPLES).take(SAMPLES) {
+        seen[usize::from(byte / 64)] |= 1 << (byte % 64);
+    }
+    seen.iter().map(|bits| bits.count_ones()).sum::<u32>() > 68
+}
+
+/// A compressed record as it is stored.
+pub(super) struct Compressed<'a> {
+    /// The record without its value.
+    pub(super) head: &'a [u8],
+    split: usize,
+    frame: &'a [u8],
+    value_len: usize,
+}
+
+impl<'a> Compressed<'a> {
+    pub(super) fn decode(stored: &'a [u8]) -> Option<Self> {
+        let (head_len, rest) = stored.split_first_chunk()?;
+        let (split, rest) = rest.split_first_chunk()?;
+        let (head, frame) = rest.split_at_checked(u16::from_le_bytes(*head_len).into())?;
+        let split = Some(usize::from(u16::from_le_bytes(*split))).filter(|at| *at <= head.len())?;
+        let value_len = u32::try_from(zstd_safe::get_frame_content_size(frame).ok()??).ok()?;
+        Some(Compressed { head, split, frame, value_len: value_len as usize })
+    }
+
+    pub(super) fn dictionary_id(&self) -> Option<NonZeroU32> {
+        zstd_safe::get_dict_id_from_frame(self.frame)
+    }
+
+    /// The length of the whole record.
+    pub(super) fn record_len(&self) -> usize {
+        self.head.len() + field_head_len(self.value_len) + self.value_len
+    }
+
+    /// Replaces the content of `out` by the whole record. `None` if the frame is not one of this dictionary.
+    pub(super) fn decompress(&self, dictionary: &Dictionary, out: &mut Vec<u8>) -> Option<()> {
+        let (before, after) = self.head.split_at(self.split);
+        out.clear();
+        // With room behind the value zstd takes its faster way.
+        out.reserve(self.record_len() + 64);
+        out.extend_from_slice(before);
+        out.push(VALUE_TAG);
+        encode_varint(self.value_len as u64, out);
+        let mut rest = std::io::Cursor::new(&mut *out);
+        rest.set_position(rest.get_ref().len() as u64);
+        let len = CONTEXT.with_borrow_mut(|context| {
+            context.decompress_using_ddict(&mut rest, self.frame, &dictionary.prepared)
+        });
+        out.extend_from_slice(after);
+        (len == Ok(self.value_len)).then_some(())
+    }
+}

@@ -1,0 +1,214 @@
+//! The dictionaries of a database file: when one is learnt, from what, and which one compresses.
+//!
+//! Objects of one kind differ little, so a dictionary shrinks them several times more than compressing each by itself does. The
+//! first one is learnt from the newest records when the database has [`DATABASE_BYTES_MIN`]. Later ones are tried at growing
+//! intervals, and taken if they are clearly better. Old ones stay until the file is defragmented.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use retcd_state_machine::backend::Encoded;
+use retcd_state_machine::mvcc::RecordKey;
+use retcd_state_machine::schema::Bucket;
+
+use super::compressed::{Compressed, Compressor, Dictionary, promising_value};
+use super::env::Env;
+use super::{Error, files};
+
+/// A smaller database is not compressed: there is little to save, and older releases can read it.
+pub(super) const DATABASE_BYTES_MIN: u64 = 16 << 20;
+/// Bytes of compressible values between two tries; each interval is four times the one before.
+const INTERVAL_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
+/// Each takes twice its size in memory.
+const DICTIONARIES_MAX: usize = 64;
+const DICTIONARY_BYTES: usize = 64 << 10;
+/// Learning from so much takes a tenth of a second or two.
+const SAMPLES_BYTES: usize = 2 << 20;
+const SAMPLE_BYTES_MAX: usize = 16 << 10;
+/// Of the stored records that are looked at for samples.
+const SEARCH_BYTES_MAX: usize = 32 << 20;
+/// One of so many stored records is looked at, since neighbours are much alike.
+const SEARCH_STEP: usize = 7;
+/// One of so many samples is not learnt from, but shows what the dictionary is worth.
+const TEST_EVERY: usize = 8;
+
+#[derive(Debug)]
+pub(super) struct Dictionaries {
+    /// Oldest first. Each is in the file.
+    all: RwLock<Vec<Arc<Dictionary>>>,
+    writing: Mutex<Writing>,
+}
+
+/// What the writer of the file needs.
+#[derive(Debug)]
+pub(super) struct Writing {
+    /// Of the newest dictionary, once something was written with it.
+    pub(super) compressor: Option<Compressor>,
+    /// Bytes of compressible values until the next try.
+    remaining: u64,
+    interval: u64,
+}
+
+impl Dictionaries {
+    pub(super) fn new(all: Vec<Arc<Dictionary>>) -> Self {
+        let interval = *INTERVAL_BYTES.start();
+        let remaining = if all.is_empty() { 0 } else { interval };
+        let writing = Mutex::new(Writing { compressor: None, remaining, interval });
+        Dictionaries { all: RwLock::new(all), writing }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.read().len()
+    }
+
+    pub(super) fn newest(&self) -> Option<Arc<Dictionary>> {
+        self.all.read().last().cloned()
+    }
+
+    /// Runs `with` on the dictionary of a record; `None` if there is none.
+    pub(super) fn of<T>(
+        &self,
+        record: &Compressed<'_>,
+        with: impl FnOnce(&Arc<Dictionary>) -> Option<T>,
+    ) -> Option<T> {
+        let id = record.dictionary_id()?;
+        with(self.all.read().iter().rfind(|dictionary| dictionary.id == id)?)
+    }
+
+    pub(super) fn writing(&self) -> MutexGuard<'_, Writing> {
+        let mut writing = self.writing.lock();
+        if writing.compressor.is_none() {
+            writing.compressor = self.newest().as_deref().map(Compressor::new);
+        }
+        writing
+    }
+
+    /// Counts bytes of compressible values. Returns whether it is time for a try.
+    fn is_due_after(&self, bytes: u64) -> bool {
+        let mut writing = self.writing.lock();
+        writing.remaining = writing.remaining.saturating_sub(bytes);
+        bytes > 0 && writing.remaining == 0 && self.count() < DICTIONARIES_MAX
+    }
+
+    fn note_try(&self) {
+        let mut writing = self.writing.lock();
+        writing.remaining = writing.interval;
+        writing.interval = (4 * writing.interval).min(*INTERVAL_BYTES.end());
+    }
+}
+
+/// Learns a dictionary before these records are written, if it is time for one.
+pub(super) fn prepare_for(
+    env: &Env,
+    path: &Path,
+    records: &[(RecordKey, Encoded)],
+) -> Result<(), Error> {
+    let values = || records.iter().filter_map(|(_, record)| promising_value(record));
+    let bytes = values().map(|value| value.len() as u64).sum();
+    if !env.dictionaries.is_due_after(bytes) {
+        return Ok(());
+    }
+    let size = env.size().map_err(|source| files::database_error("measure", path, source))?;
+    if env.dictionaries.count() == 0 && size.in_use_bytes + bytes < DATABASE_BYTES_MIN {
+        return Ok(());
+    }
+    env.dictionaries.note_try();
+    let mut samples = Samples::default();
+    let step = usize::try_from(bytes).unwrap_or(usize::MAX) / (4 * SAMPLES_BYTES) + 1;
+    values().step_by(step).for_each(|value| samples.add(value));
+    samples.add_newest(env, path)?;
+    let learnt = samples.learn(env.dictionaries.writing().compressor.as_mut());
+    learnt.map_or(Ok(()), |dictionary| add(env, path, Arc::new(dictionary)))
+}
+
+/// Gives an empty file the dictionary for the records of `from`, if they are to be compressed.
+pub(super) fn prepare_copy(from: &Env, to: &Env, path: &Path) -> Result<(), Error> {
+    if let Some(newest) = from.dictionaries.newest() {
+        return add(to, path, newest);
+    }
+    let size = from.size().map_err(|source| files::database_error("measure", path, source))?;
+    if size.in_use_bytes < DATABASE_BYTES_MIN {
+        return Ok(());
+    }
+    let mut samples = Samples::default();
+    samples.add_newest(from, path)?;
+    samples.learn(None).map_or(Ok(()), |dictionary| add(to, path, Arc::new(dictionary)))
+}
+
+/// Stores a dictionary in a commit of its own, so that none is used that the file may not have.
+fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error> {
+    if env.dictionaries.all.read().iter().any(|other| other.id == dictionary.id) {
+        return Ok(());
+    }
+    env.store_dictionary(env.dictionaries.count(), &dictionary.bytes)
+        .map_err(|source| files::database_error("write", path, env.explain(source)))?;
+    env.dictionaries.all.write().push(dictionary);
+    let mut writing = env.dictionaries.writing.lock();
+    writing.compressor = None;
+    writing.remaining = writing.remaining.max(*INTERVAL_BYTES.start());
+    Ok(())
+}
+
+#[derive(Default)]
+struct Samples {
+    /// To learn from, one after the other.
+    bytes: Vec<u8>,
+    lengths: Vec<usize>,
+    tests: Vec<Vec<u8>>,
+}
+
+impl Samples {
+    fn is_full(&self) -> bool {
+        self.bytes.len() >= SAMPLES_BYTES
+    }
+
+    fn add(&mut self, value: &[u8]) {
+        if self.is_full() {
+            return;
+        }
+        let sample = &value[..value.len().min(SAMPLE_BYTES_MAX)];
+        if (self.lengths.len() + self.tests.len()).is_multiple_of(TEST_EVERY) {
+            self.tests.push(sample.to_vec());
+        } else {
+            self.bytes.extend_from_slice(sample);
+            self.lengths.push(sample.len());
+        }
+    }
+
+    /// Fills up with the newest records of a file: the next ones will be most like them.
+    fn add_newest(&mut self, env: &Env, path: &Path) -> Result<(), Error> {
+        let failed = |source| files::database_error("read", path, source);
+        let txn = env.read_txn().map_err(failed)?;
+        let (mut buffer, mut searched) = (Vec::new(), 0);
+        for entry in env.bucket(Bucket::Key).rev_iter(&txn).map_err(failed)?.step_by(SEARCH_STEP) {
+            if self.is_full() || searched > SEARCH_BYTES_MAX {
+                break;
+            }
+            let (key, stored) = entry.map_err(failed)?;
+            let record = env.value(path, Bucket::Key, key, stored, &mut buffer)?;
+            searched += key.len() + record.len();
+            if let Some(value) = promising_value(record) {
+                self.add(value);
+            }
+        }
+        Ok(())
+    }
+
+    /// A dictionary that leaves a tenth less of the tests than `present` does, if there is one.
+    fn learn(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
+        let learnt = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
+        let dictionary = Dictionary::new(learnt.ok()?)?;
+        let before = self.size_of_tests(present);
+        let after = self.size_of_tests(Some(&mut Compressor::new(&dictionary)));
+        (after < before - before / 10).then_some(dictionary)
+    }
+
+    fn size_of_tests(&self, mut compressor: Option<&mut Compressor>) -> usize {
+        let size = |test: &Vec<u8>| {
+            let frame = compressor.as_mut().and_then(|compressor| compressor.frame(test));
+            frame.map_or(test.len(), <[u8]>::len)
+        };
+        self.tests.iter().map(size).sum()
+    }
+}
