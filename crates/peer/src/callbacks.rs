@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
@@ -11,7 +12,8 @@ use retcd_api::retcdpb::MemberState;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::HashKv;
 
-use super::chunks::Chunks;
+use super::chunks::{ChunkSender, Chunks};
+use super::wire::own::{Open, Opened};
 
 /// The future of a method in a trait that is used as an object.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -23,6 +25,8 @@ pub struct Callbacks {
     pub requests: Arc<dyn PeerRequests>,
     pub snapshot_source: Arc<dyn SnapshotSource>,
     pub snapshot_receiver: Arc<dyn SnapshotReceiver>,
+    /// `None`: databases travel in etcd's form only.
+    pub database_files: Option<Arc<dyn DatabaseFiles>>,
 }
 
 /// Raft messages and connection events. Called on the background runtime, with none of the transport's locks held; a
@@ -141,4 +145,48 @@ pub struct IncomingSnapshot {
     /// The length of the file, if the sender has announced it.
     pub bytes: Option<u64>,
     pub chunks: Chunks,
+}
+
+/// Databases that travel as the files in which they are stored: the parts of the leader, the source and the receiver.
+pub trait DatabaseFiles: Send + Sync + 'static {
+    /// This leader has a member fetch a database for Raft's `message`.
+    fn lead(&self, message: &Message) -> Box<dyn Lead>;
+
+    /// Pins this member's file, or returns the one that was pinned for the same receiver before, if that still fits.
+    fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>>;
+
+    fn read(&self, id: u64, offset: u64, len: usize) -> BoxFuture<io::Result<Bytes>>;
+
+    fn close(&self, id: u64);
+
+    /// The newest file format that this member takes.
+    fn format_max(&self) -> u32;
+
+    /// Begins to save a file of so many bytes for the snapshot at `index`, or goes on with it.
+    fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>>;
+}
+
+/// A leader's part in a transfer. Its log keeps the entries that the receiver needs next as long as this exists.
+pub trait Lead: Send + Sync {
+    /// Differs from that of every other transfer.
+    fn id(&self) -> u64;
+
+    /// The followers that are caught up, the furthest first.
+    fn followers(&self) -> Vec<u64>;
+
+    /// Whether this member still leads in the term of the message.
+    fn goes_on(&self) -> bool;
+
+    /// The receiver has the database.
+    fn complete(self: Box<Self>);
+}
+
+/// A file that is being saved.
+pub struct Download {
+    /// So many bytes are there already.
+    pub offset: u64,
+    /// For the rest. If it is dropped before the end, what was sent stays for the next download of the same file.
+    pub sender: ChunkSender,
+    /// Ends when the file is checked and durable; with [`io::ErrorKind::InvalidData`] if it is damaged.
+    pub saved: BoxFuture<io::Result<()>>,
 }

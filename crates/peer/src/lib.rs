@@ -35,6 +35,8 @@
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
 //! | [`client`], `kept_connections` | the client for these requests |
+//! | `own_requests` | requests that only retcd's members exchange |
+//! | `database_offer`, `database_fetch` | by these: a database that travels as the file in which it is stored |
 //! | `callbacks` | the traits by which the transport calls the member |
 //! | `wire/` | formats |
 
@@ -42,11 +44,14 @@ mod body;
 mod callbacks;
 mod chunks;
 pub mod client;
+mod database_fetch;
+mod database_offer;
 mod ids;
 mod kept_connections;
 mod metrics;
 mod network;
 mod outbox;
+mod own_requests;
 mod pipeline;
 mod probe;
 pub mod requests;
@@ -65,11 +70,12 @@ pub mod wire;
 mod tests;
 
 pub use callbacks::{
-    BoxFuture, Callbacks, Follower, Inbox, IncomingSnapshot, LeaseError, OutgoingSnapshot,
-    PeerRequests, SnapshotReceiver, SnapshotSource, Versions,
+    BoxFuture, Callbacks, DatabaseFiles, Download, Follower, Inbox, IncomingSnapshot, Lead,
+    LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource, Versions,
 };
 pub use chunks::{ChunkSender, Chunks, chunks};
 pub use ids::Ids;
 pub use kept_connections::KeptConnections;
 pub use network::Network;
 pub use shared::Settings;
+pub use snapshot_stream::snapshot_index;

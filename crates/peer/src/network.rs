@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb::Message;
 use retcd_config::logging;
 use retcd_net::Dialer;
@@ -41,6 +41,7 @@ impl Network {
             peers: RwLock::default(),
             has_work: Notify::new(),
             running: OnceLock::new(),
+            fetch: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };

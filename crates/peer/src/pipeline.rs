@@ -27,6 +27,8 @@ pub(crate) enum Error {
     Removed(#[from] Removed),
     #[error("{0}")]
     Mismatch(Mismatch),
+    #[error("this member does not lead any more")]
+    Deposed,
     #[error("unexpected http status {status} while posting to {url:?}: {text}")]
     Status { status: StatusCode, url: String, text: String },
 }

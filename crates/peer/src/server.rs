@@ -32,7 +32,7 @@ use super::stream_response::write_headers;
 use super::wire::frame::MESSAGE_BYTES_MAX;
 use super::wire::headers::{self, CLUSTER_ID, RAFT_TO, SERVER_VERSION, with_cluster_id};
 use super::wire::stream_kind::StreamKind;
-use super::{body, probe, requests, stream_writer, tasks};
+use super::{body, own_requests, probe, requests, stream_writer, tasks};
 
 /// How long a connection may be idle between two requests, and a request's head may take.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -166,6 +166,12 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
             };
             with_cluster_id(cluster, response)
         }
+        path if own_requests::PATHS.contains(&path) => {
+            match check_sender(shared, &head.method, &Method::POST, &head.headers) {
+                Some(refusal) => refusal,
+                None => own_requests::answer(shared, &head, body).await,
+            }
+        }
         "/raft/probing" => probe::answer(),
         path if path.starts_with("/raft/stream/") => {
             let answer = match check(shared, &head.method, &Method::GET, &head.headers) {
@@ -264,7 +270,7 @@ fn accepted() -> Response<Bytes> {
 /// The answer to a message that was not accepted. A member that gets "removed member" takes itself for removed and
 /// stops, so one that only forwarded the message gets a success. etcd stops at any answer with this status, also if it only has the
 /// old address of another member: that has another one.
-fn forbidden(refusal: Refusal, headers: &HeaderMap) -> Response<Bytes> {
+pub(crate) fn forbidden(refusal: Refusal, headers: &HeaderMap) -> Response<Bytes> {
     let is_forwarded = |writer| headers::sender(headers).is_some_and(|(id, _)| id != writer);
     match refusal {
         Refusal::Removed(writer) if is_forwarded(writer) => accepted(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_net::Dialer;
 use retcd_telemetry::metrics::Metrics;
@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::callbacks::{Callbacks, Inbox};
+use super::database_fetch::Fetch;
 use super::metrics::{PeerMetrics, StatusMetrics};
 use super::outbox::Outbox;
 use super::status::Status;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     /// Wakes [`notify_senders`](super::network::notify_senders).
     pub(super) has_work: Notify,
     pub(super) running: OnceLock<Running>,
+    pub(super) fetch: Mutex<Option<Fetch>>,
     pub(super) stop: CancellationToken,
     pub(super) tasks: TaskTracker,
 }
@@ -130,6 +132,13 @@ impl Shared {
 
     /// Hands any message to Raft; the database of a snapshot was received.
     pub(crate) fn step_received(&self, message: Message) -> Result<(), Refusal> {
+        self.check_received(&message)?;
+        self.inbox().step(message);
+        Ok(())
+    }
+
+    /// Checks sender and receiver of a message.
+    pub(crate) fn check_received(&self, message: &Message) -> Result<(), Refusal> {
         if self.inbox().is_removed(message.from) {
             tracing::warn!(
                 local_member_id = %format!("{:x}", self.identity.member),
@@ -148,7 +157,6 @@ impl Shared {
             }
             return Err(Refusal::Mismatch);
         }
-        self.inbox().step(message);
         Ok(())
     }
 

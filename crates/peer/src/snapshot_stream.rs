@@ -4,6 +4,8 @@
 //! POST /raft/snapshot        length: u64 | raftpb.Message (MsgSnap) | the bbolt file, to the end of the body
 //! ```
 //!
+//! This is how a database travels to and from members of etcd. Our own are first [offered](super::database_offer) one.
+//!
 //! Neither side has more than a few pieces in memory: a bounded queue ([`Chunks`](super::Chunks)) passes them between
 //! the connection and the thread that reads or writes the file. The receiver steps the message into Raft when the file
 //! is durable.
@@ -27,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::callbacks::{IncomingSnapshot, OutgoingSnapshot};
 use super::chunks::{ChunkSender, Chunks, chunks};
+use super::database_offer;
 use super::pipeline::{self, Error};
 use super::shared::{Peer, Refusal, Shared};
 use super::wire::frame::{self, Item, SNAPSHOT_HEAD_BYTES_MAX};
@@ -40,7 +43,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const BYTES_HEADER: HeaderName = HeaderName::from_static("x-snapshot-bytes");
 
 /// Index of the state that a snapshot message carries.
-fn snapshot_index(message: &Message) -> u64 {
+pub fn snapshot_index(message: &Message) -> u64 {
     let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
     metadata.map_or(0, |metadata| metadata.index)
 }
@@ -80,18 +83,11 @@ enum SendError {
 
 async fn send(shared: &Shared, peer: &Peer, id: &str, message: Message) -> Result<(), SendError> {
     let started = Instant::now();
-    let opened = shared.callbacks().snapshot_source.open(message).await;
-    let snapshot = opened.map_err(SendError::Open)?;
-    let (index, bytes) = (snapshot_index(&snapshot.message), snapshot.bytes);
+    let mut transfer = Transfer { to: id.to_owned(), index: snapshot_index(&message), bytes: 0 };
+    let sent = deliver(shared, peer, message, &mut transfer).await;
+    let Transfer { index, bytes, .. } = transfer;
     let size = logging::size(bytes);
-    tracing::info!(
-        snapshot_index = index,
-        remote_peer_id = id,
-        bytes,
-        size,
-        "sending database snapshot"
-    );
-    if let Err(error) = post(shared, peer, snapshot).await {
+    if let Err(SendError::Post(error)) = &sent {
         tracing::warn!(
             snapshot_index = index,
             remote_peer_id = id,
@@ -100,10 +96,9 @@ async fn send(shared: &Shared, peer: &Peer, id: &str, message: Message) -> Resul
             %error,
             "failed to send database snapshot"
         );
-        return Err(error.into());
     }
+    sent?;
     peer.status.activate();
-    peer.metrics.sent_bytes.add(bytes);
     shared.metrics.network_snapshot_send_success.with([id]).increment();
     let durations = &shared.metrics.network_snapshot_send_total_duration_seconds;
     durations.with([id]).observe_duration(started.elapsed());
@@ -115,6 +110,53 @@ async fn send(shared: &Shared, peer: &Peer, id: &str, message: Message) -> Resul
         "sent database snapshot"
     );
     Ok(())
+}
+
+/// Has the peer fetch a database, or else sends it one.
+async fn deliver(
+    shared: &Shared,
+    peer: &Peer,
+    message: Message,
+    transfer: &mut Transfer,
+) -> Result<(), SendError> {
+    if let Some(files) = &shared.callbacks().database_files
+        && database_offer::offer(shared, &**files, peer, &message, transfer).await?
+    {
+        return Ok(());
+    }
+    let opened = shared.callbacks().snapshot_source.open(message).await;
+    let snapshot = opened.map_err(SendError::Open)?;
+    let bytes = snapshot.bytes;
+    transfer.begins(snapshot_index(&snapshot.message), bytes, shared.identity.member);
+    post(shared, peer, snapshot).await?;
+    peer.metrics.sent_bytes.add(bytes);
+    Ok(())
+}
+
+/// The database that is on its way to a peer, for the log.
+pub(crate) struct Transfer {
+    to: String,
+    index: u64,
+    /// 0 while there is none.
+    bytes: u64,
+}
+
+impl Transfer {
+    /// Logs it, unless it is the same as before. `source`: the member whose database it is.
+    pub(crate) fn begins(&mut self, index: u64, bytes: u64, source: u64) {
+        if (self.index, self.bytes) == (index, bytes) {
+            return;
+        }
+        (self.index, self.bytes) = (index, bytes);
+        tracing::info!(
+            snapshot_index = index,
+            remote_peer_id = self.to,
+            bytes,
+            size = logging::size(bytes),
+            source_member_id = %format!("{source:x}"),
+            "sending database snapshot"
+        );
+    }
 }
 
 async fn post(shared: &Shared, peer: &Peer, snapshot: OutgoingSnapshot) -> Result<(), Error> {
@@ -213,7 +255,6 @@ async fn take(
     bytes: Option<u64>,
     mut body: PieceReader,
 ) -> Result<(), ReceiveError> {
-    let started = Instant::now();
     let (message, rest) = read_head(&mut body).await.inspect_err(|_| {
         shared
             .metrics
@@ -221,21 +262,14 @@ async fn take(
             .with(["UNKNOWN_SNAPSHOT_SENDER"])
             .increment();
     })?;
-    let from = format!("{:x}", message.from);
-    let in_flight = shared.metrics.network_snapshot_receive_inflights_total.with([&from]);
-    in_flight.increment();
-    let received = save_and_step(shared, message, bytes, rest, &mut body).await;
-    in_flight.decrement();
-    let metrics = &shared.metrics;
-    match &received {
-        Ok(()) => {
-            metrics.network_snapshot_receive_success.with([&from]).increment();
-            let durations = &metrics.network_snapshot_receive_total_duration_seconds;
-            durations.with([&from]).observe_duration(started.elapsed());
-        }
-        Err(_) => metrics.network_snapshot_receive_failures.with([&from]).increment(),
+    let receipt = Receipt::begin(shared, &message);
+    let (sender, chunks) = chunks();
+    let incoming = IncomingSnapshot { message: message.clone(), bytes, chunks };
+    let saved = shared.callbacks().snapshot_receiver.receive(incoming);
+    match tokio::join!(forward(rest, &mut body, sender), saved) {
+        (bytes, Ok(())) => receipt.saved(message, bytes),
+        (_, Err(error)) => Err(receipt.failed(error)),
     }
-    received
 }
 
 /// Reads the message in front of the database. Returns it with the bytes of the database that were read with it.
@@ -258,50 +292,70 @@ async fn read_head(body: &mut PieceReader) -> Result<(Message, Bytes), ReceiveEr
     }
 }
 
-async fn save_and_step(
-    shared: &Shared,
-    message: Message,
-    announced: Option<u64>,
-    rest: Bytes,
-    body: &mut PieceReader,
-) -> Result<(), ReceiveError> {
-    let started = Instant::now();
-    let local_member_id = format!("{:x}", shared.identity.member);
-    let remote_snapshot_sender_id = format!("{:x}", message.from);
-    let index = snapshot_index(&message);
-    tracing::info!(
-        local_member_id,
-        remote_snapshot_sender_id,
-        incoming_snapshot_index = index,
-        "receiving database snapshot"
-    );
-    let (sender, chunks) = chunks();
-    let incoming = IncomingSnapshot { message: message.clone(), bytes: announced, chunks };
-    let saved = shared.callbacks().snapshot_receiver.receive(incoming);
-    let (bytes, saved) = tokio::join!(forward(rest, body, sender), saved);
-    if let Err(error) = saved {
-        tracing::warn!(
+/// A database that this member is receiving, for log and metrics.
+pub(crate) struct Receipt<'a> {
+    shared: &'a Shared,
+    started: Instant,
+    local_member_id: String,
+    sender_id: String,
+    index: u64,
+}
+
+impl<'a> Receipt<'a> {
+    pub(crate) fn begin(shared: &'a Shared, message: &Message) -> Self {
+        let local_member_id = format!("{:x}", shared.identity.member);
+        let (sender_id, index) = (format!("{:x}", message.from), snapshot_index(message));
+        shared.metrics.network_snapshot_receive_inflights_total.with([&sender_id]).increment();
+        tracing::info!(
             local_member_id,
-            remote_snapshot_sender_id,
+            remote_snapshot_sender_id = sender_id,
             incoming_snapshot_index = index,
+            "receiving database snapshot"
+        );
+        Receipt { shared, started: Instant::now(), local_member_id, sender_id, index }
+    }
+
+    pub(crate) fn failed(self, error: io::Error) -> ReceiveError {
+        tracing::warn!(
+            local_member_id = self.local_member_id,
+            remote_snapshot_sender_id = self.sender_id,
+            incoming_snapshot_index = self.index,
             %error,
             "failed to save incoming database snapshot"
         );
-        return Err(ReceiveError::Save(error));
+        self.shared.metrics.network_snapshot_receive_failures.with([&self.sender_id]).increment();
+        ReceiveError::Save(error)
     }
-    shared.metrics.network_peer_received_bytes_total.with([&remote_snapshot_sender_id]).add(bytes);
-    tracing::info!(
-        local_member_id,
-        remote_snapshot_sender_id,
-        incoming_snapshot_index = index,
-        incoming_snapshot_size_bytes = bytes,
-        incoming_snapshot_size = logging::size(bytes),
-        download_took = %logging::took(started.elapsed()),
-        "received and saved database snapshot"
-    );
-    shared.step_received(message)?;
-    shared.inbox().stepped();
-    Ok(())
+
+    /// The database of this message is durable: Raft gets the message.
+    pub(crate) fn saved(self, message: Message, bytes: u64) -> Result<(), ReceiveError> {
+        let (metrics, from) = (&self.shared.metrics, [self.sender_id.as_str()]);
+        metrics.network_peer_received_bytes_total.with(from).add(bytes);
+        tracing::info!(
+            local_member_id = self.local_member_id,
+            remote_snapshot_sender_id = self.sender_id,
+            incoming_snapshot_index = snapshot_index(&message),
+            incoming_snapshot_size_bytes = bytes,
+            incoming_snapshot_size = logging::size(bytes),
+            download_took = %logging::took(self.started.elapsed()),
+            "received and saved database snapshot"
+        );
+        let stepped = self.shared.step_received(message);
+        stepped
+            .inspect_err(|_| metrics.network_snapshot_receive_failures.with(from).increment())?;
+        self.shared.inbox().stepped();
+        metrics.network_snapshot_receive_success.with(from).increment();
+        let durations = &metrics.network_snapshot_receive_total_duration_seconds;
+        durations.with(from).observe_duration(self.started.elapsed());
+        Ok(())
+    }
+}
+
+impl Drop for Receipt<'_> {
+    fn drop(&mut self) {
+        let in_flight = &self.shared.metrics.network_snapshot_receive_inflights_total;
+        in_flight.with([&self.sender_id]).decrement();
+    }
 }
 
 /// Passes the pieces of the body on. Returns their bytes.

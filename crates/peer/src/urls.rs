@@ -34,6 +34,10 @@ impl UrlPicker {
         self.state.lock().0.len()
     }
 
+    pub(crate) fn to_strings(&self) -> Vec<String> {
+        self.state.lock().0.iter().map(Url::to_string).collect()
+    }
+
     pub(crate) fn pick(&self) -> Url {
         let (urls, picked) = &*self.state.lock();
         urls[*picked].clone()

@@ -11,13 +11,22 @@ pub enum Unfit {
     Behind { found: u64, wanted: u64 },
     #[error("the database is of term {found}, this member has led in term {led}")]
     NewerTerm { found: u64, led: u64 },
+    #[error(
+        "the database is of term {found}, and cannot stand for that of the leader of term {led}"
+    )]
+    OlderTerm { found: u64, led: u64 },
 }
 
-/// Puts the snapshot of the database that will be sent into Raft's message, which is older.
+/// Puts the snapshot of the database that will be sent into Raft's message, which is older. `source`: the member that has the
+/// database, which may be a follower of the message's sender.
 ///
 /// # Errors
 /// [`Unfit`].
-pub fn with_snapshot(mut message: Message, snapshot: Snapshot) -> Result<Message, Unfit> {
+pub fn with_snapshot(
+    mut message: Message,
+    source: u64,
+    snapshot: Snapshot,
+) -> Result<Message, Unfit> {
     let state = |snapshot: &Snapshot| {
         snapshot.metadata.as_ref().map_or((0, 0), |state| (state.index, state.term))
     };
@@ -29,6 +38,10 @@ pub fn with_snapshot(mut message: Message, snapshot: Snapshot) -> Result<Message
     // Another member leads by now: its entries are no part of what this message may say.
     if term > message.term {
         return Err(Unfit::NewerTerm { found: term, led: message.term });
+    }
+    // The receiver confirms the last entry to the sender, whose log must have it. That is certain for the sender's own entries.
+    if term < message.term && source != message.from {
+        return Err(Unfit::OlderTerm { found: term, led: message.term });
     }
     if !is_on(Mutant::DatabaseAheadOfSnapshot) {
         message.snapshot = Some(snapshot);
@@ -49,9 +62,13 @@ mod tests {
             ..Default::default()
         };
         let message = Message { term: 3, snapshot: Some(snapshot(10, 2)), ..Default::default() };
-        let merged = |index, term| with_snapshot(message.clone(), snapshot(index, term));
+        let merged = |index, term| with_snapshot(message.clone(), 0, snapshot(index, term));
         assert_eq!(merged(12, 3).unwrap().snapshot, Some(snapshot(12, 3)));
         assert_eq!(merged(9, 2), Err(Unfit::Behind { found: 9, wanted: 10 }));
         assert_eq!(merged(12, 4), Err(Unfit::NewerTerm { found: 4, led: 3 }));
+        assert!(merged(12, 2).is_ok());
+        let of_follower = |term| with_snapshot(message.clone(), 7, snapshot(12, term));
+        assert!(of_follower(3).is_ok());
+        assert_eq!(of_follower(2), Err(Unfit::OlderTerm { found: 2, led: 3 }));
     }
 }

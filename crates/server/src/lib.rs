@@ -7,6 +7,7 @@ mod background;
 mod backup;
 mod bootstrap;
 mod damage;
+mod database_files;
 mod discovery;
 mod disk_room;
 mod load;

@@ -43,6 +43,7 @@ use crate::background::{self, Inconsistent};
 use crate::backup::Backup;
 use crate::bootstrap::{self, Boot, Joined, PeerAccess};
 use crate::damage;
+use crate::database_files::MemberFiles;
 use crate::disk_room::DiskRoom;
 use crate::member_thread;
 use crate::memory_lock;
@@ -607,6 +608,11 @@ impl Member {
             requests: Arc::new(PeerService { services: self.services.clone() }),
             snapshot_source: Arc::new(self.services.node.exporter()),
             snapshot_receiver: Arc::new(self.importer.clone()),
+            database_files: Some(Arc::new(MemberFiles::new(
+                self.services.node.clone(),
+                self.services.reader.clone(),
+                self.importer.clone(),
+            ))),
         }
     }
 

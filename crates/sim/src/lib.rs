@@ -120,6 +120,8 @@ pub struct Counts {
     /// Entries that a member has applied before its own log had them.
     pub applied_early: usize,
     pub databases_sent: usize,
+    /// Those among them that a follower has sent in its leader's place.
+    pub databases_of_followers: usize,
     pub crashes: usize,
     /// Processes that ended because their disk failed.
     pub disk_failures: usize,
@@ -150,6 +152,7 @@ impl std::ops::AddAssign for Counts {
             membership_changes,
             applied_early,
             databases_sent,
+            databases_of_followers,
             crashes,
             disk_failures,
             damage_found,
@@ -172,6 +175,7 @@ impl std::ops::AddAssign for Counts {
         self.membership_changes += membership_changes;
         self.applied_early += applied_early;
         self.databases_sent += databases_sent;
+        self.databases_of_followers += databases_of_followers;
         self.crashes += crashes;
         self.disk_failures += disk_failures;
         self.damage_found += damage_found;
@@ -273,6 +277,7 @@ fn counts(world: &World) -> Counts {
         membership_changes: world.workload.changes,
         applied_early: checkers.applied_early,
         databases_sent: world.databases_sent,
+        databases_of_followers: world.databases_of_followers,
         crashes: world.crashes,
         disk_failures: world.disk_failures,
         damage_found: world.damage_found,

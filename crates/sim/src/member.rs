@@ -466,16 +466,19 @@ impl Process {
         &mut self,
         message: Message,
         disk: &mut Disk,
-        now: u64,
     ) -> Result<Option<(Message, Arc<MemoryBackend>)>, Failure> {
         let database = &mut Database { disk, local: &mut self.local };
         // Without room for the newest changes it is the state before them.
         self.writer.flush(database)?;
         let Some(snapshot) = database.durable_snapshot()? else { return Ok(None) };
-        let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index);
-        let Ok(message) = with_snapshot(message, snapshot) else { return Ok(None) };
-        self.local.exports.push((index, now + EXPORT_STEPS));
+        let Ok(message) = with_snapshot(message, self.id, snapshot) else { return Ok(None) };
         Ok(Some((message, Arc::new(disk.database().copy()))))
+    }
+
+    /// Keeps the entries after Raft's snapshot message for a while: its receiver needs them next.
+    pub(crate) fn keep_log_for(&mut self, message: &Message, now: u64) {
+        let metadata = message.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.as_ref());
+        self.local.exports.extend(metadata.map(|metadata| (metadata.index, now + EXPORT_STEPS)));
     }
 }
 

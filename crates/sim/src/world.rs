@@ -38,6 +38,7 @@ pub(crate) struct World {
     pub(crate) disk_failures: usize,
     pub(crate) damage_found: usize,
     pub(crate) databases_sent: usize,
+    pub(crate) databases_of_followers: usize,
 }
 
 /// A member as the cluster knows it.
@@ -73,6 +74,7 @@ impl World {
             disk_failures: 0,
             damage_found: 0,
             databases_sent: 0,
+            databases_of_followers: 0,
         }
     }
 
@@ -300,28 +302,36 @@ impl World {
                 continue;
             }
             let (from, to) = (message.from, message.to);
-            if !self.send_database(message) {
+            if !self.send_database(&message) {
                 self.report_snapshot(from, to, false);
             }
         }
     }
 
-    fn send_database(&mut self, message: Message) -> bool {
-        let environment = &mut self.environment;
-        let Some(member) = self.members.get_mut(&message.from).filter(|member| member.is_up())
-        else {
+    /// The database is that of any other member if it fits, else the leader's.
+    fn send_database(&mut self, message: &Message) -> bool {
+        let leader = message.from;
+        let ids: Vec<u64> = self.members.keys().copied().filter(|id| *id != message.to).collect();
+        let any = ids[self.environment.rng.index(ids.len())];
+        let packet = self.export(any, message.clone());
+        self.databases_of_followers += usize::from(packet.is_some() && any != leader);
+        let Some(packet) = packet.or_else(|| self.export(leader, message.clone())) else {
             return false;
         };
-        let (process, disk) = member.parts();
-        let (id, export) = (message.from, process.export(message, disk, environment.now));
-        if let Err(failure) = &export {
-            self.end(id, failure);
-        }
-        let Ok(Some((message, database))) = export else { return false };
         let environment = &mut self.environment;
+        let leader = self.members.get_mut(&leader).and_then(|member| member.process.as_mut());
+        let Some(leader) = leader else { return false };
+        leader.keep_log_for(message, environment.now);
         self.databases_sent += 1;
-        let packet = Packet { message, database: Some(database) };
         self.network.send(environment.now, &mut environment.rng, &packet)
+    }
+
+    /// The database of member `id`, if it is up and the database fits to the message.
+    fn export(&mut self, id: u64, message: Message) -> Option<Packet> {
+        let (process, disk) = self.members.get_mut(&id).filter(|member| member.is_up())?.parts();
+        let exported = process.export(message, disk);
+        let (message, database) = exported.inspect_err(|failure| self.end(id, failure)).ok()??;
+        Some(Packet { message, database: Some(database) })
     }
 
     fn deliver(&mut self) {

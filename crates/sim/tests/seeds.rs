@@ -98,6 +98,7 @@ fn clusters_survive_everything() {
     assert!(sum.holds > seeds * 5 && sum.repeated_calls > seeds * 5, "{sum:?}");
     assert!(sum.guarded_writes > seeds * 5, "{sum:?}");
     assert!(sum.databases_sent > seeds && sum.membership_changes > seeds / 2, "{sum:?}");
+    assert!(sum.applied_early > seeds * 10 && sum.databases_of_followers > seeds / 4, "{sum:?}");
     assert!(sum.newest_rules > seeds * 50, "{sum:?}");
     assert!(sum.disk_failures > seeds / 10 && sum.damage_found > seeds / 50, "{sum:?}");
 }

@@ -61,6 +61,7 @@ impl Recorder {
             requests: self.clone(),
             snapshot_source: self.clone(),
             snapshot_receiver: Arc::new(Receiver(self.clone())),
+            database_files: None,
         }
     }
 

@@ -173,6 +173,10 @@ impl NodeHandle {
         &self.shared.damage
     }
 
+    pub(crate) fn storage(&self) -> &StorageHandle {
+        &self.shared.storage
+    }
+
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
         &self.shared.limits.memory
     }
@@ -319,7 +323,7 @@ impl NodeHandle {
         Some((raft.term_of(index)?, raft.entry(index).cloned()))
     }
 
-    pub(super) fn new_request_id(&self) -> u64 {
+    pub(crate) fn new_request_id(&self) -> u64 {
         let id = self.shared.request_ids.fetch_add(1, Ordering::Relaxed);
         timeline::proposed(id);
         id

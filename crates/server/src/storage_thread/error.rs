@@ -118,6 +118,12 @@ impl From<Error> for io::Error {
             )
             | Error::Old { .. }
             | Error::NoIndex) => io::Error::new(io::ErrorKind::InvalidData, error),
+            Error::Backend(error)
+                if !error.is_shortage()
+                    && !matches!(error, retcd_storage::backend::Error::Io { .. }) =>
+            {
+                io::Error::new(io::ErrorKind::InvalidData, error)
+            }
             error => io::Error::other(error),
         }
     }

@@ -13,6 +13,7 @@ use retcd_http_server::memory_budget::{Reservation, Use};
 use retcd_peer::{BoxFuture, ChunkSender, Chunks, OutgoingSnapshot, SnapshotSource, chunks};
 use retcd_replica::with_snapshot;
 use retcd_state_machine::DurableState;
+use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::Pinned;
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -112,6 +113,18 @@ impl Exporter {
     }
 }
 
+/// A state of the database as a Raft snapshot; `None` before an entry was applied to it.
+///
+/// # Errors
+/// A fault of the disk or of the data.
+pub(crate) fn snapshot_of(state: &Pinned) -> Result<Option<Snapshot>, Failure> {
+    let Some(DurableState { index, term, conf_state }) = durable_state(state)? else {
+        return Ok(None);
+    };
+    let metadata = Some(SnapshotMetadata { conf_state: Some(conf_state), index, term });
+    Ok(Some(Snapshot { data: Membership::read(state)?.to_store_json().into(), metadata }))
+}
+
 /// The client's error for a local failure, with its causes.
 fn unknown(error: &dyn std::error::Error) -> RpcError {
     let mut text = error.to_string();
@@ -133,7 +146,8 @@ impl SnapshotSource for Exporter {
             let DurableState { index, term, conf_state } = state;
             let metadata = Some(SnapshotMetadata { conf_state: Some(conf_state), index, term });
             let snapshot = Snapshot { data: membership.into(), metadata };
-            let message = with_snapshot(message, snapshot).map_err(Error::from)?;
+            let leader = message.from;
+            let message = with_snapshot(message, leader, snapshot).map_err(Error::from)?;
             Ok(OutgoingSnapshot { message, bytes, chunks })
         })
     }

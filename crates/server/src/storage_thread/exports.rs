@@ -50,7 +50,7 @@ impl Exports {
     }
 
     /// Registers an export to a member.
-    pub(super) fn hold(&self, index: u64) -> Hold {
+    pub(crate) fn hold(&self, index: u64) -> Hold {
         let mut holds = self.holds.lock();
         let number = holds.last_key_value().map_or(0, |(number, _)| number + 1);
         holds.insert(number, Held { index, until: None });
@@ -66,14 +66,14 @@ fn lowest(holds: &mut BTreeMap<u64, Held>, now: Instant) -> Option<u64> {
 
 /// A registered export. Dropped before [`complete`](Self::complete), it is removed at once.
 #[derive(Debug)]
-pub(super) struct Hold {
+pub(crate) struct Hold {
     exports: Exports,
     number: u64,
 }
 
 impl Hold {
     /// The database was sent.
-    pub(super) fn complete(self) {
+    pub(crate) fn complete(self) {
         self.complete_at(Instant::now());
     }
 

@@ -10,7 +10,7 @@ use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_state_machine::ReadError;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::mvcc::HashKv;
-use retcd_storage::backend::{LmdbBackend, Pinned};
+use retcd_storage::backend::{LmdbBackend, Pinned, PinnedFile};
 use tokio::sync::{oneshot, watch};
 
 use super::exports::Exports;
@@ -28,6 +28,7 @@ pub(super) enum Request {
     HashKv(i64, Reply<Result<HashKv, ReadError>>),
     Defragment(Reply<()>),
     Pin(Reply<Result<Pinned, Failure>>),
+    PinFile(Reply<Result<PinnedFile, Failure>>),
     Measure(Reply<()>),
     Install(Install),
     Stop,
@@ -100,6 +101,11 @@ impl StorageHandle {
     /// Writes everything that was applied until now to the database, and pins that state.
     pub(crate) async fn pin(&self) -> Result<Result<Pinned, Failure>, RpcError> {
         self.request(Request::Pin).await
+    }
+
+    /// The same for the bytes of its file.
+    pub(crate) async fn pin_file(&self) -> Result<Result<PinnedFile, Failure>, RpcError> {
+        self.request(Request::PinFile).await
     }
 
     /// Has the known size of the database count what was written until 100 ms ago, as etcd's does. A busy disk is not waited

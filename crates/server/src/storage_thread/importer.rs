@@ -1,13 +1,13 @@
-//! [`Importer`]: receives a database from another member and converts it to LMDB.
+//! [`Importer`]: receives a database from another member: converts one in etcd's form, and checks one in ours.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
-use retcd_peer::{BoxFuture, Chunks, IncomingSnapshot, SnapshotReceiver};
-use retcd_storage::backend::{LmdbBackend, Options};
+use retcd_peer::{BoxFuture, Chunks, Download, IncomingSnapshot, SnapshotReceiver, chunks};
+use retcd_storage::backend::{Format, LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_telemetry::metrics::Metrics;
 
@@ -25,6 +25,8 @@ pub(crate) struct Importer {
     received: Arc<Received>,
     metrics: Arc<Metrics>,
     memory: Arc<MemoryBudget>,
+    /// Held by the download that writes a file.
+    download: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Importer {
@@ -34,7 +36,33 @@ impl Importer {
         metrics: Arc<Metrics>,
         memory: Arc<MemoryBudget>,
     ) -> Self {
-        Importer { received: Arc::new(Received::new(layout, options)), metrics, memory }
+        let received = Arc::new(Received::new(layout, options));
+        Importer { received, metrics, memory, download: Arc::default() }
+    }
+
+    /// The newest format of a file that this member takes as it is.
+    pub(crate) fn format_max(&self) -> Format {
+        if self.received.options.compresses { Format::Compressed } else { Format::Sums }
+    }
+
+    /// Begins to save the file with this id and length, for the snapshot at `index`, or goes on with it.
+    ///
+    /// # Errors
+    /// No room; I/O.
+    pub(crate) async fn download(self, id: u64, bytes: u64, index: u64) -> io::Result<Download> {
+        let alone = self.download.clone().lock_owned().await;
+        let received = self.received.clone();
+        let open = move || Ok((received.part(id, bytes)?, alone));
+        let (part, alone) = paused(tokio::task::spawn_blocking(open).await?).await?;
+        let (offset, started) = (part.len, Instant::now());
+        let (sender, chunks) = chunks();
+        let work = tokio::task::spawn_blocking(move || {
+            let _held = (alone, self.memory.take(Use::Snapshots, IMPORT_BYTES));
+            let sync_took = part.complete(chunks, &self.received.converted_path(index))?;
+            self.note_saved(started, sync_took);
+            Ok(())
+        });
+        Ok(Download { offset, sender, saved: Box::pin(async move { paused(work.await?).await }) })
     }
 
     /// Replaces the member's database by the one that was received for the snapshot at `index`, durably, and opens it.
@@ -50,7 +78,9 @@ impl Importer {
 
     /// Removes received databases of snapshots up to `index`, which are not needed any more. A failure is only logged.
     pub(crate) fn purge(&self, index: u64) {
-        if let Err(error) = self.received.purge(index) {
+        if let Err(error) =
+            self.received.purge(index).and_then(|()| self.received.remove_parts(false))
+        {
             tracing::warn!(%error, "could not remove received databases");
         }
     }
@@ -62,29 +92,39 @@ impl Importer {
         let IncomingSnapshot { message, bytes, chunks } = snapshot;
         let metadata = message.snapshot.and_then(|snapshot| snapshot.metadata);
         let metadata = metadata.filter(|metadata| metadata.index > 0).ok_or(Error::NoIndex)?;
-        self.received.check_room(bytes.unwrap_or_default())?;
+        self.received.remove_parts(true)?;
+        // As it is sent, and converted.
+        self.received.check_room(bytes.unwrap_or_default().saturating_mul(2))?;
         // Never synced, and removed when this returns: only the converted database is kept.
         let temporary = self.received.temporary("snap.db");
         let file = save(&temporary, chunks)?;
         let sync_took = self.received.convert(file, &metadata)?;
+        self.note_saved(started, sync_took);
+        Ok(())
+    }
+
+    fn note_saved(&self, started: Instant, sync_took: Duration) {
         self.metrics.snap_db_fsync_duration_seconds.observe_duration(sync_took);
         self.metrics.snap_db_save_total_duration_seconds.observe_duration(started.elapsed());
-        Ok(())
     }
 }
 
 impl SnapshotReceiver for Importer {
-    fn receive(&self, snapshot: IncomingSnapshot) -> BoxFuture<std::io::Result<()>> {
+    fn receive(&self, snapshot: IncomingSnapshot) -> BoxFuture<io::Result<()>> {
         let importer = self.clone();
         Box::pin(async move {
             let work = tokio::task::spawn_blocking(move || importer.receive_blocking(snapshot));
-            let result = work.await.map_err(std::io::Error::other)?;
-            if result.as_ref().is_err_and(Error::is_shortage) {
-                tokio::time::sleep(REFUSAL_PAUSE).await;
-            }
-            result.map_err(std::io::Error::from)
+            paused(work.await?).await
         })
     }
+}
+
+/// The result, after a [`REFUSAL_PAUSE`] if there was no room.
+async fn paused<T>(result: Result<T, Error>) -> io::Result<T> {
+    if result.as_ref().is_err_and(Error::is_shortage) {
+        tokio::time::sleep(REFUSAL_PAUSE).await;
+    }
+    result.map_err(io::Error::from)
 }
 
 fn save(temporary: &Temporary, mut chunks: Chunks) -> Result<File, Error> {

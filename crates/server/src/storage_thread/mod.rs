@@ -5,7 +5,8 @@
 //! segments of the log can be removed, and answers requests about storage itself. No put and no range waits for it.
 //!
 //! # Sending and receiving databases
-//! The database on disk is LMDB; members and clients get a bbolt file, which etcd's members and tools can read. The
+//! The database on disk is LMDB. Our own members fetch that file as it is ([`database_files`](crate::database_files)), and
+//! check it in place of a conversion. Other members and clients get a bbolt file, which etcd's tools can read. The
 //! buckets are the same, so both directions are plain loops ([`retcd_bbolt`], [`retcd_conversion`]).
 //!
 //! ```text
@@ -28,7 +29,7 @@
 //!
 //! | crash | files at the next start | recovery |
 //! |---|---|---|
-//! | while receiving or converting | incomplete files | removes them |
+//! | while receiving or converting | incomplete files | removes them, but for a download that may go on |
 //! | before the log confirms the snapshot | a database without its snapshot | removes it: the leader sends it again |
 //! | before the received database is installed | `db` behind the log's snapshot | installs it ([`recover`]) |
 //! | afterwards | `db` at the snapshot | nothing to do |
@@ -57,7 +58,8 @@ mod storage_loop;
 mod tests;
 
 pub(crate) use defragment::defragment_at_start;
-pub(crate) use exporter::{Export, Exporter};
+pub(crate) use exporter::{Export, Exporter, snapshot_of};
+pub(crate) use exports::Hold;
 pub(crate) use handle::{StorageHandle, channel};
 pub(crate) use importer::Importer;
 pub(crate) use received::{applied_index, recover};

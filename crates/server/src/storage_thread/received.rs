@@ -1,7 +1,7 @@
 //! Files of received databases: their names, conversion, installation and recovery after a crash.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,12 +11,13 @@ use retcd_api::raftpb::{ConfState, SnapshotMetadata};
 use retcd_api::walpb;
 use retcd_consensus::InitialState;
 use retcd_conversion::BboltFile;
+use retcd_peer::Chunks;
 use retcd_replica::start::{Databases, open_database};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::{self, Bucket, meta};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, is_lmdb};
-use retcd_storage::fs::{Fs, RealFs};
+use retcd_storage::fs::{Fs, RealFs, start_writeback};
 
 use super::error::Error;
 
@@ -26,6 +27,10 @@ const CONVERTED_SUFFIX: &str = ".snap.lmdb";
 const CONVERTED_LOCK_SUFFIX: &str = ".snap.lmdb-lock";
 /// A complete bbolt database that etcd has received, named likewise.
 const BBOLT_SUFFIX: &str = ".snap.db";
+/// The first part of an LMDB database that is being fetched. The name begins with its id. It outlasts a restart.
+const PART_SUFFIX: &str = ".snap.part";
+/// Its source has released it long before.
+const PART_AGE_MAX: Duration = Duration::from_secs(300);
 /// Incomplete files. etcd, too, removes files with such names at its start.
 const TEMPORARY_PREFIX: &str = "tmp.";
 
@@ -69,11 +74,30 @@ impl Received {
         Received { dir: layout.snap_dir(), backend_path: layout.backend_path(), options }
     }
 
-    /// Checks that there is room for a database of so many bytes, as it is sent and converted.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), Error> {
+    /// Checks that there is room for so many bytes.
+    pub(super) fn check_room(&self, needed: u64) -> Result<(), Error> {
         let free = RealFs.free_bytes(&self.dir).map_err(Error::io("inspect", &self.dir))?;
-        let needed = bytes.saturating_mul(2);
         if free < needed { Err(Error::NoRoom { needed, free }) } else { Ok(()) }
+    }
+
+    /// Opens what is there of the database with this id, which has `bytes`. Parts of others are removed.
+    pub(super) fn part(&self, id: u64, bytes: u64) -> Result<Part, Error> {
+        let own = format!("{id:016x}{PART_SUFFIX}");
+        self.remove(|name| name.ends_with(PART_SUFFIX) && name != own)?;
+        let path = self.dir.join(own);
+        let opened = File::options().append(true).create(true).mode(0o600).open(&path);
+        let file = opened.map_err(Error::io("create", &path))?;
+        let name = Temporary { path, dir: self.dir.clone(), is_kept: false };
+        let len = file.metadata().map_err(Error::io("inspect", name.path()))?.len();
+        self.check_room(bytes.saturating_sub(len))?;
+        Ok(Part { name, file, len })
+    }
+
+    /// Removes the parts of databases: all, or those whose download has ended long ago.
+    pub(super) fn remove_parts(&self, all: bool) -> Result<(), Error> {
+        let age = |name: &str| self.dir.join(name).metadata().ok()?.modified().ok()?.elapsed().ok();
+        let is_old = |name: &str| age(name).is_some_and(|age| age > PART_AGE_MAX);
+        self.remove(|name| name.ends_with(PART_SUFFIX) && (all || is_old(name)))
     }
 
     pub(super) fn converted_path(&self, index: u64) -> PathBuf {
@@ -85,7 +109,7 @@ impl Received {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{TEMPORARY_PREFIX}{number}.{what}"));
-        Temporary { path, dir: self.dir.clone(), is_renamed: false }
+        Temporary { path, dir: self.dir.clone(), is_kept: false }
     }
 
     /// Converts a complete bbolt file to an LMDB database, durable under its name when this returns.
@@ -195,12 +219,47 @@ fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
+/// The first `len` bytes of a database in our own format.
+pub(super) struct Part {
+    name: Temporary,
+    file: File,
+    pub(super) len: u64,
+}
+
+impl Part {
+    /// Adds the rest, checks all of it, and gives it its name durably. Returns how long the sync took. If the rest breaks off,
+    /// the file stays; after any other error it is removed.
+    ///
+    /// Nothing is synced before the end. What a power failure has left of an earlier part is found by the check.
+    pub(super) fn complete(mut self, mut rest: Chunks, name: &Path) -> Result<Duration, Error> {
+        loop {
+            match rest.blocking_next() {
+                Ok(Some(piece)) => {
+                    self.file.write_all(&piece).map_err(Error::io("write", self.name.path()))?;
+                    start_writeback(&self.file, self.len, piece.len() as u64);
+                    self.len += piece.len() as u64;
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    self.name.is_kept = true;
+                    return Err(Error::BreaksOff(error));
+                }
+            }
+        }
+        LmdbBackend::check_copy(self.name.path())?;
+        let started = Instant::now();
+        self.file.sync_all().map_err(Error::io("sync", self.name.path()))?;
+        self.name.rename(name)?;
+        Ok(started.elapsed())
+    }
+}
+
 /// An incomplete file. Dropped before [`rename`](Self::rename), it is removed.
 #[derive(Debug)]
 pub(super) struct Temporary {
     path: PathBuf,
     dir: PathBuf,
-    is_renamed: bool,
+    is_kept: bool,
 }
 
 impl Temporary {
@@ -218,7 +277,7 @@ impl Temporary {
     /// Renames the file, which is synced, durably.
     pub(super) fn rename(mut self, to: &Path) -> Result<(), Error> {
         std::fs::rename(&self.path, to).map_err(Error::io("rename", &self.path))?;
-        self.is_renamed = true;
+        self.is_kept = true;
         retcd_failpoints::hit("snapDBRenameBeforeDirSync");
         let fault = retcd_failpoints::error("snapDBDirSyncError").map(io::Error::other);
         let dir = fault.map_or(Ok(()), Err).and_then(|()| File::open(&self.dir)?.sync_all());
@@ -228,7 +287,7 @@ impl Temporary {
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        if !self.is_renamed {
+        if !self.is_kept {
             // A leftover is removed at the next start.
             let _ = std::fs::remove_file(&self.path);
         }

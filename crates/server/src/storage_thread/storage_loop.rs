@@ -8,7 +8,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::{raftpb, walpb};
 use retcd_config::logging;
-use retcd_conversion::{Membership, durable_state};
 use retcd_http_server::memory_budget::Use;
 use retcd_replica::{Compaction, DatabaseEnvironment, DatabaseWriter, SnapshotSaved};
 use retcd_state_machine::Reader;
@@ -22,6 +21,7 @@ use retcd_telemetry::metrics::Metrics;
 
 use super::defragment::Defragmentation;
 use super::error::Error;
+use super::exporter::snapshot_of;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
 use crate::disk_room::DiskRoom;
@@ -185,6 +185,10 @@ impl StorageLoop {
                     // Without room for the newest changes it is the state before them.
                     self.flush()?;
                     let _ = reply.send(Ok(self.database.backend.pin().map_err(Failure::from)));
+                }
+                Ok(Request::PinFile(reply)) => {
+                    self.flush()?;
+                    let _ = reply.send(Ok(self.database.backend.pin_file().map_err(Failure::from)));
                 }
                 Ok(Request::Measure(reply)) => {
                     if self.last_flush.elapsed() >= SIZE_AGE_MAX {
@@ -505,14 +509,7 @@ impl DatabaseEnvironment for Database {
             Err(error) if error.is_shortage() => return Ok(None),
             pinned => pinned?,
         };
-        let Some(state) = durable_state(&pinned)? else { return Ok(None) };
-        let metadata = raftpb::SnapshotMetadata {
-            conf_state: Some(state.conf_state),
-            index: state.index,
-            term: state.term,
-        };
-        let data = Membership::read(&pinned)?.to_store_json().into();
-        Ok(Some(raftpb::Snapshot { data, metadata: Some(metadata) }))
+        snapshot_of(&pinned)
     }
 
     fn saves_snapshot(&mut self, index: u64, last_index: u64) {

@@ -9,7 +9,8 @@ use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Tool, binary, re
 use tokio::task::JoinSet;
 
 /// Flags with which our members keep few log entries in memory.
-const SHORT_LOG: [&str; 4] = ["--snapshot-catchup-entries", "20", "--snapshot-count", "100"];
+pub(crate) const SHORT_LOG: [&str; 4] =
+    ["--snapshot-catchup-entries", "20", "--snapshot-count", "100"];
 /// More entries than a log with [`SHORT_LOG`] has.
 const SHORT_LOG_WRITES: usize = 400;
 /// More entries than the log of etcd 3.5, which always keeps 5000.
@@ -115,7 +116,7 @@ async fn put_many(cluster: &Cluster, slot: usize, count: usize) {
 }
 
 /// Checks that all members have the same keys with the same history.
-async fn expect_equal(cluster: &mut Cluster) {
+pub(crate) async fn expect_equal(cluster: &mut Cluster) {
     cluster.leader().await;
     let hashes: Vec<_> =
         cluster.slots().into_iter().map(|slot| hash_kv(&etcdctl(cluster, slot))).collect();

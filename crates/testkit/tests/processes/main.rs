@@ -10,6 +10,7 @@ mod auth;
 mod bad_input;
 mod cluster;
 mod corruption;
+mod database_files;
 mod discovery;
 mod elections;
 mod etcdctl_commands;

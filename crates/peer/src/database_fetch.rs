@@ -1,0 +1,275 @@
+//! A member fetches the database that its leader has [offered](super::database_offer), as the file in which it is stored.
+//!
+//! ```text
+//!   leader ── offer, again and again ──► receiver ── open, read, read …, close ──► a follower, or else the leader
+//! ```
+//!
+//! Nothing is converted, so this is as fast as disk and network are, and the leader has no work with it. A source keeps the file
+//! pinned for a while after the last read, and the receiver keeps what it has: after a break it opens the file again and goes on
+//! from there. If no source delivers, the leader sends a database as to a member of etcd.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderMap, Response, StatusCode};
+use retcd_api::raftpb::{Message, MessageType};
+use retcd_http_server::http_response::error;
+use retcd_net::url::Url;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::callbacks::{DatabaseFiles, Download};
+use super::chunks::ChunkSender;
+use super::own_requests::{Caller, PIECE_BYTES, decoded, encoded, successful};
+use super::server::forbidden;
+use super::shared::Shared;
+use super::snapshot_stream::{Receipt, ReceiveError, snapshot_index};
+use super::urls::{UrlPicker, parse_urls};
+use super::wire::own::{self, Stage};
+
+/// How long the answer to an offer waits for news.
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
+/// A source writes its newest changes first.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// Reads at a time, so that neither disk waits for the network.
+const READS_MAX: usize = 3;
+/// How long a source that has delivered a part is tried before the next one, with which all begins again.
+const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long all of them are tried.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The latest offer.
+pub(crate) struct Fetch {
+    id: u64,
+    term: u64,
+    progress: watch::Receiver<Result<own::Progress, String>>,
+    _stop: DropGuard,
+}
+
+/// Begins to fetch if the offer is new, and says how far that is.
+pub(crate) async fn answer(
+    shared: &Arc<Shared>,
+    headers: &HeaderMap,
+    offer: own::Offer,
+) -> Response<Bytes> {
+    if offer.message.r#type() != MessageType::MsgSnap {
+        return error(StatusCode::BAD_REQUEST, &ReceiveError::WrongType.to_string());
+    }
+    if let Err(refusal) = shared.check_received(&offer.message) {
+        return forbidden(refusal, headers);
+    }
+    let Some(mut progress) = join(shared, offer) else {
+        return error(StatusCode::CONFLICT, "a later leader has offered a database");
+    };
+    let has_ended = |progress: &Result<own::Progress, String>| {
+        !progress.as_ref().is_ok_and(|progress| progress.stage() == Stage::Running)
+    };
+    let is_stopped =
+        timeout(ANSWER_WAIT, progress.wait_for(has_ended)).await.is_ok_and(|ended| ended.is_err());
+    let progress = progress.borrow().clone();
+    match progress {
+        Ok(_) if is_stopped => error(StatusCode::INTERNAL_SERVER_ERROR, "the transfer was stopped"),
+        Ok(progress) => encoded(&progress),
+        Err(reason) => error(StatusCode::INTERNAL_SERVER_ERROR, &reason),
+    }
+}
+
+fn join(
+    shared: &Arc<Shared>,
+    offer: own::Offer,
+) -> Option<watch::Receiver<Result<own::Progress, String>>> {
+    let mut latest = shared.fetch.lock();
+    let (id, term) = (offer.id, offer.message.term);
+    match &*latest {
+        Some(fetch) if fetch.id == id => return Some(fetch.progress.clone()),
+        Some(fetch) if fetch.term > term => return None,
+        _ => {}
+    }
+    let files = shared.callbacks().database_files.clone()?;
+    let (sender, progress) = watch::channel(Ok(own::Progress::default()));
+    let stop: CancellationToken = shared.stopped().child_token();
+    let task = Task { shared: shared.clone(), files, progress: sender, delivered: Instant::now() };
+    shared.spawn(&stop, task.run(offer));
+    *latest = Some(Fetch { id, term, progress: progress.clone(), _stop: stop.drop_guard() });
+    Some(progress)
+}
+
+/// Why a source has not delivered.
+enum Failed {
+    /// It may be reached again.
+    Connection(String),
+    /// It has no database that fits, or a damaged one.
+    Source(String),
+    /// Another source would not help.
+    Local(io::Error),
+}
+
+struct Task {
+    shared: Arc<Shared>,
+    files: Arc<dyn DatabaseFiles>,
+    progress: watch::Sender<Result<own::Progress, String>>,
+    /// When the last piece came.
+    delivered: Instant,
+}
+
+impl Task {
+    async fn run(mut self, offer: own::Offer) {
+        let shared = self.shared.clone();
+        let receipt = Receipt::begin(&shared, &offer.message);
+        let stage = match self.fetch_from_any(&offer).await {
+            Ok(Some((message, bytes))) => receipt.saved(message, bytes).map(|()| Stage::Done),
+            Ok(None) => Ok(Stage::Unavailable),
+            Err(error) => Err(receipt.failed(error)),
+        };
+        self.progress.send_modify(|progress| match stage {
+            Ok(stage) => progress.iter_mut().for_each(|progress| progress.set_stage(stage)),
+            Err(error) => *progress = Err(error.to_string()),
+        });
+    }
+
+    /// Returns the message for Raft, and the length of its database, which is durable. `None`: no source has delivered.
+    async fn fetch_from_any(&mut self, offer: &own::Offer) -> io::Result<Option<(Message, u64)>> {
+        let usable = |source: &own::Source| {
+            let urls = parse_urls(source.id, &source.urls);
+            (!urls.is_empty()).then(|| (source.id, UrlPicker::new(urls)))
+        };
+        let mut sources: VecDeque<_> = offer.sources.iter().filter_map(usable).collect();
+        // Failures are logged once after each piece that has come.
+        let mut reported = None;
+        while let Some((source, urls)) = sources.pop_front() {
+            let url = urls.pick();
+            let source_member_id = format!("{source:x}");
+            match self.fetch_from(source, &url, &offer.message).await {
+                Ok(fetched) => return Ok(Some(fetched)),
+                Err(Failed::Local(error)) => return Err(error),
+                Err(Failed::Source(error)) => {
+                    tracing::warn!(
+                        source_member_id,
+                        error,
+                        "a member has no usable database for this one"
+                    );
+                }
+                Err(Failed::Connection(error)) => {
+                    if reported.replace(self.delivered) != Some(self.delivered) {
+                        tracing::warn!(
+                            source_member_id,
+                            error,
+                            "could not fetch a database, trying again"
+                        );
+                    }
+                    let waited = self.delivered.elapsed();
+                    if waited > PATIENCE {
+                        break;
+                    }
+                    urls.avoid(&url);
+                    let has_begun = self
+                        .progress
+                        .borrow()
+                        .as_ref()
+                        .is_ok_and(|progress| progress.source == source);
+                    if has_begun && waited < SOURCE_PATIENCE {
+                        sources.push_front((source, urls));
+                    } else {
+                        sources.push_back((source, urls));
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    async fn fetch_from(
+        &mut self,
+        source: u64,
+        url: &Url,
+        offered: &Message,
+    ) -> Result<(Message, u64), Failed> {
+        let mut caller = Caller::default();
+        let open = own::Open { message: offered.clone(), format_max: self.files.format_max() };
+        let answer = caller.call(&self.shared, (url, own::OPEN), &open, OPEN_TIMEOUT).await;
+        let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
+        let own::Opened { id, bytes, snapshot } = decoded(&answer).map_err(Failed::Source)?;
+        drop(caller);
+        let message = Message { snapshot: Some(snapshot), ..offered.clone() };
+        let index = snapshot_index(&message);
+        let download = self.files.download(id, bytes, index).await.map_err(Failed::Local)?;
+        let Download { offset, sender, saved } = download;
+        let stage = Stage::Running.into();
+        drop(self.progress.send_replace(Ok(own::Progress { stage, index, bytes, source })));
+        tracing::info!(
+            source_member_id = %format!("{source:x}"),
+            incoming_snapshot_index = index,
+            incoming_snapshot_size_bytes = bytes,
+            offset,
+            "fetching the database of another member"
+        );
+        let read = self.read(url, id, offset..bytes, sender).await;
+        if !matches!(read, Err(Failed::Connection(_))) {
+            self.close(url, id);
+        }
+        match (read, saved.await) {
+            (_, Ok(())) => Ok((message, bytes)),
+            (Err(failed), Err(_)) => Err(failed),
+            (Ok(()), Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(Failed::Source(error.to_string()))
+            }
+            (Ok(()), Err(error)) => Err(Failed::Local(error)),
+        }
+    }
+
+    /// Passes a part of the file on. It is no failure of the source if the pieces are not taken.
+    async fn read(
+        &mut self,
+        url: &Url,
+        id: u64,
+        part: std::ops::Range<u64>,
+        sender: ChunkSender,
+    ) -> Result<(), Failed> {
+        let end = part.end;
+        let mut offsets = part.step_by(PIECE_BYTES as usize);
+        let shared = self.shared.clone();
+        let start = |mut caller: Caller, offset: u64| {
+            let (shared, url) = (shared.clone(), url.clone());
+            let len = u32::try_from(end - offset).map_or(PIECE_BYTES, |rest| rest.min(PIECE_BYTES));
+            AbortOnDropHandle::new(tokio::spawn(async move {
+                let read = own::Read { id, offset, len };
+                let answer = caller.call(&shared, (&url, own::READ), &read, READ_TIMEOUT).await;
+                let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
+                match successful(&answer).map_err(Failed::Source)? {
+                    piece if piece.len() == len as usize => Ok((caller, piece)),
+                    _ => Err(Failed::Source("its file is shorter than it has said".to_owned())),
+                }
+            }))
+        };
+        let first = offsets.by_ref().take(READS_MAX);
+        let mut reads: VecDeque<_> = first.map(|offset| start(Caller::default(), offset)).collect();
+        while let Some(read) = reads.pop_front() {
+            let (caller, piece) =
+                read.await.map_err(|error| Failed::Local(io::Error::other(error)))??;
+            reads.extend(offsets.next().map(|offset| start(caller, offset)));
+            if sender.send(piece).await.is_err() {
+                return Ok(());
+            }
+            self.delivered = Instant::now();
+        }
+        let _ = sender.finish().await;
+        Ok(())
+    }
+
+    /// Lets the source release its file now, instead of a minute later.
+    fn close(&self, url: &Url, id: u64) {
+        let (shared, url) = (self.shared.clone(), url.clone());
+        self.shared.spawn(self.shared.stopped(), async move {
+            let close = own::Close { id };
+            drop(Caller::default().call(&shared, (&url, own::CLOSE), &close, OPEN_TIMEOUT).await);
+        });
+    }
+}

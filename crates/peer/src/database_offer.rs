@@ -1,0 +1,72 @@
+//! The leader's side of a database that a member [fetches](super::database_fetch): offers it, and asks until that has ended.
+
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use retcd_api::raftpb::Message;
+
+use super::callbacks::DatabaseFiles;
+use super::database_fetch::ANSWER_WAIT;
+use super::own_requests::{Caller, decoded};
+use super::pipeline::{self, Error};
+use super::shared::{Peer, Shared};
+use super::snapshot_stream::Transfer;
+use super::wire::own::{self, Stage};
+
+/// How long a member that has begun may not answer. It goes on where it was, also after a restart.
+const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Returns false if the member cannot fetch a database: it has to be sent one. `transfer` learns what it is fetching.
+pub(crate) async fn offer(
+    shared: &Shared,
+    files: &dyn DatabaseFiles,
+    peer: &Peer,
+    message: &Message,
+    transfer: &mut Transfer,
+) -> Result<bool, Error> {
+    let lead = files.lead(message);
+    let follower = |id| {
+        let follower = shared.member(id).filter(|follower| follower.status.is_active())?;
+        Some(own::Source { id, urls: follower.urls.to_strings() })
+    };
+    let mut sources: Vec<_> = lead.followers().into_iter().filter_map(follower).collect();
+    sources.push(own::Source { id: message.from, urls: shared.settings.peer_urls.clone() });
+    let offer = own::Offer { id: lead.id(), message: message.clone(), sources };
+    let limit = ANSWER_WAIT + shared.settings.read_timeout;
+    let mut caller = Caller::default();
+    let mut answered: Option<Instant> = None;
+    loop {
+        let url = peer.urls.pick();
+        let answer = match caller.call(shared, (&url, own::OFFER), &offer, limit).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                peer.urls.avoid(&url);
+                if answered.is_none_or(|at| at.elapsed() > PATIENCE) || !lead.goes_on() {
+                    return Err(error.into());
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+        };
+        answered = Some(Instant::now());
+        if answer.status() == StatusCode::NOT_FOUND {
+            return Ok(false);
+        }
+        let Ok(progress) = decoded::<own::Progress>(&answer) else {
+            return pipeline::check_answer(&url, &answer, true).map(|()| false);
+        };
+        if progress.bytes > 0 {
+            transfer.begins(progress.index, progress.bytes, progress.source);
+        }
+        match progress.stage() {
+            Stage::Running if lead.goes_on() => {}
+            Stage::Running => return Err(Error::Deposed),
+            Stage::Done => {
+                lead.complete();
+                return Ok(true);
+            }
+            Stage::Unavailable => return Ok(false),
+        }
+    }
+}

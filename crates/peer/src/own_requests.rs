@@ -1,0 +1,131 @@
+//! Sends and answers the requests of [`wire::own`](super::wire::own).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{Response, StatusCode};
+use hyper::body::Incoming;
+use retcd_http_server::http_response::{error, not_found, respond};
+use retcd_net::http_connection::{self as connection, Connection};
+use retcd_net::url::Url;
+use tokio::time::timeout;
+
+use super::pipeline::{self, PROTOBUF};
+use super::shared::Shared;
+use super::wire::{headers, own};
+use super::{body, database_fetch};
+
+/// The largest is a message with all members.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// Of a database, in one response.
+pub(crate) const PIECE_BYTES: u32 = 1 << 20;
+
+pub(crate) const PATHS: [&str; 4] = [own::OFFER, own::OPEN, own::READ, own::CLOSE];
+
+/// Makes requests to one member, one after the other, on a connection that it keeps.
+#[derive(Default)]
+pub(crate) struct Caller(Option<(Url, Connection)>);
+
+impl Caller {
+    /// The request may arrive twice.
+    pub(crate) async fn call(
+        &mut self,
+        shared: &Shared,
+        (url, path): (&Url, &'static str),
+        request: &impl prost::Message,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, connection::Error> {
+        let body = Bytes::from(request.encode_to_vec());
+        let exchange = async {
+            loop {
+                let kept = self.0.take().filter(|(at, _)| at == url);
+                let is_kept = kept.is_some();
+                let mut connection = match kept {
+                    Some((_, connection)) => connection,
+                    None => pipeline::dial(shared, url, limit).await?,
+                };
+                let body = connection::full_body(body.clone());
+                match connection.call(pipeline::post_request(shared, path, PROTOBUF, body)).await {
+                    // The peer may have closed it.
+                    Err(_) if is_kept => {}
+                    Err(error) => return Err(error),
+                    Ok(answer) => {
+                        self.0 = Some((url.clone(), connection));
+                        return Ok(answer);
+                    }
+                }
+            }
+        };
+        timeout(limit, exchange).await.unwrap_or(Err(connection::Error::Timeout(limit)))
+    }
+}
+
+/// The message in a response, or the reason why there is none.
+pub(crate) fn decoded<M: prost::Message + Default>(answer: &Response<Bytes>) -> Result<M, String> {
+    M::decode(successful(answer)?).map_err(|error| error.to_string())
+}
+
+/// The body of a response, or the reason for a refusal.
+pub(crate) fn successful(answer: &Response<Bytes>) -> Result<Bytes, String> {
+    if answer.status() == StatusCode::OK {
+        return Ok(answer.body().clone());
+    }
+    let text: String =
+        String::from_utf8_lossy(answer.body()).trim_end().chars().take(300).collect();
+    Err(format!("{}: {text}", answer.status()))
+}
+
+/// Answers a request to one of the [`PATHS`], from a member of this cluster.
+pub(crate) async fn answer(shared: &Arc<Shared>, head: &Parts, body: Incoming) -> Response<Bytes> {
+    let sender = headers::sender(&head.headers).map_or(0, |(id, _)| id);
+    if shared.inbox().is_removed(sender) {
+        return error(StatusCode::GONE, "removed member");
+    }
+    let answer = match body::read(body, REQUEST_BYTES_MAX).await {
+        Ok(body) => serve(shared, head, sender, body).await.map_err(|reason| reason.to_string()),
+        Err(reason) => Err(reason.to_string()),
+    };
+    answer.unwrap_or_else(|reason| error(StatusCode::BAD_REQUEST, &reason))
+}
+
+async fn serve(
+    shared: &Arc<Shared>,
+    head: &Parts,
+    sender: u64,
+    body: Bytes,
+) -> Result<Response<Bytes>, prost::DecodeError> {
+    use prost::Message as _;
+    let path = head.uri.path();
+    let Some(files) = &shared.callbacks().database_files else { return Ok(not_found()) };
+    let refused = |reason: std::io::Error| error(StatusCode::CONFLICT, &reason.to_string());
+    Ok(match path {
+        own::OFFER => {
+            database_fetch::answer(shared, &head.headers, own::Offer::decode(body)?).await
+        }
+        own::OPEN => {
+            let opened = files.open(own::Open::decode(body)?).await;
+            opened.map_or_else(refused, |opened| encoded(&opened))
+        }
+        own::READ => {
+            let own::Read { id, offset, len } = own::Read::decode(body)?;
+            let piece = files.read(id, offset, len.min(PIECE_BYTES) as usize).await;
+            if let (Ok(piece), Some(peer)) = (&piece, shared.member(sender)) {
+                peer.metrics.sent_bytes.add(piece.len() as u64);
+            }
+            piece.map_or_else(refused, |piece| {
+                respond(StatusCode::OK, "application/octet-stream", piece)
+            })
+        }
+        own::CLOSE => {
+            files.close(own::Close::decode(body)?.id);
+            encoded(&())
+        }
+        _ => not_found(),
+    })
+}
+
+pub(crate) fn encoded(message: &impl prost::Message) -> Response<Bytes> {
+    respond(StatusCode::OK, "application/protobuf", message.encode_to_vec())
+}

@@ -1,0 +1,95 @@
+//! Requests that only retcd's members exchange: POSTs with a protocol buffer each way. Other members answer 404.
+
+use retcd_api::raftpb;
+
+/// [`Offer`] → [`Progress`]
+pub const OFFER: &str = "/retcd/database/offer";
+/// [`Open`] → [`Opened`]
+pub const OPEN: &str = "/retcd/database/open";
+/// [`Read`] → the bytes, as they are
+pub const READ: &str = "/retcd/database/read";
+/// [`Close`] → nothing
+pub const CLOSE: &str = "/retcd/database/close";
+
+/// A leader asks a member to fetch a database. It repeats this until that has ended.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Offer {
+    /// The same in all repetitions.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Raft's, without a database.
+    #[prost(message, required, tag = "2")]
+    pub message: raftpb::Message,
+    /// Who may have one, best first.
+    #[prost(message, repeated, tag = "3")]
+    pub sources: Vec<Source>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Source {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub urls: Vec<String>,
+}
+
+/// How far the member is with an offer. A failure of its own is an HTTP error.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Progress {
+    #[prost(enumeration = "Stage", tag = "1")]
+    pub stage: i32,
+    /// Of the database, once one is opened; 0 before.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub source: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+pub enum Stage {
+    Running = 0,
+    /// The database is durable, and Raft has the message.
+    Done = 1,
+    /// No source has delivered one.
+    Unavailable = 2,
+}
+
+/// The receiver asks a source for a database that fits to the leader's message.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Open {
+    #[prost(message, required, tag = "1")]
+    pub message: raftpb::Message,
+    /// The newest file format that it takes.
+    #[prost(uint32, tag = "2")]
+    pub format_max: u32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Opened {
+    /// A file with the same id has the same content.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Index, term and members of exactly what the file holds.
+    #[prost(message, required, tag = "3")]
+    pub snapshot: raftpb::Snapshot,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Read {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(uint32, tag = "3")]
+    pub len: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Close {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}

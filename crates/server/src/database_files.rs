@@ -1,0 +1,180 @@
+//! [`MemberFiles`]: this member's parts when a database travels as the file in which it is stored.
+//!
+//! As the leader it names sources and keeps its log; as a source it pins its file and reads from it; as the receiver it saves the
+//! file ([`Importer`]). The transport has the protocol.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use retcd_api::raftpb::{Message, Snapshot};
+use retcd_consensus::ProgressState;
+use retcd_peer::wire::own::{Open, Opened};
+use retcd_peer::{BoxFuture, DatabaseFiles, Download, Lead, snapshot_index};
+use retcd_replica::with_snapshot;
+use retcd_state_machine::Reader;
+use retcd_storage::backend::{Format, PinnedFile};
+
+use crate::node::NodeHandle;
+use crate::storage_thread::{Hold, Importer, snapshot_of};
+
+/// How long a file stays pinned without a read: its receiver may be restarting.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a follower may take to apply what its leader has.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+const APPLY_POLL: Duration = Duration::from_millis(5);
+/// Receivers at a time.
+const PINNED_MAX: usize = 16;
+
+#[derive(Clone)]
+pub(crate) struct MemberFiles {
+    node: NodeHandle,
+    reader: Reader,
+    importer: Importer,
+    /// By their receivers.
+    pinned: Arc<Mutex<BTreeMap<u64, Export>>>,
+}
+
+struct Export {
+    id: u64,
+    file: Arc<PinnedFile>,
+    snapshot: Snapshot,
+    used: Instant,
+}
+
+impl MemberFiles {
+    pub(crate) fn new(node: NodeHandle, reader: Reader, importer: Importer) -> Self {
+        MemberFiles { node, reader, importer, pinned: Arc::default() }
+    }
+
+    /// Checks that an export fits, and counts that as a use.
+    fn describe(&self, export: &mut Export, open: &Open) -> io::Result<Opened> {
+        let format = export.file.format();
+        // Without checksums the receiver could not tell what it has got.
+        if format == Format::Plain || format as u32 > open.format_max {
+            let text = format!("the receiver does not take a database of format {}", format as u32);
+            return Err(io::Error::other(text));
+        }
+        let fitted =
+            with_snapshot(open.message.clone(), self.node.member_id(), export.snapshot.clone());
+        let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
+        export.used = Instant::now();
+        Ok(Opened { id: export.id, bytes: export.file.bytes(), snapshot })
+    }
+
+    async fn open_file(self, open: Open) -> io::Result<Opened> {
+        let receiver = open.message.to;
+        {
+            let mut pinned = self.pinned.lock();
+            let known = pinned.get_mut(&receiver).map(|export| self.describe(export, &open));
+            if let Some(Ok(opened)) = known {
+                return Ok(opened);
+            }
+            pinned.remove(&receiver);
+            if pinned.len() >= PINNED_MAX {
+                return Err(io::Error::other("too many members fetch this database"));
+            }
+        }
+        let (wanted, began) = (snapshot_index(&open.message), Instant::now());
+        while self.reader.applied_index() < wanted && began.elapsed() < APPLY_TIMEOUT {
+            tokio::time::sleep(APPLY_POLL).await;
+        }
+        if self.reader.member(receiver).is_none() {
+            return Err(io::Error::other("the receiver is not known as a member"));
+        }
+        let file = self.node.storage().pin_file().await;
+        let file =
+            file.map_err(|error| io::Error::other(error.to_string()))?.map_err(io::Error::other)?;
+        let snapshot = file.with_state(snapshot_of).map_err(io::Error::other)?;
+        let snapshot = snapshot.ok_or_else(|| io::Error::other("the database is empty"))?;
+        let id = self.node.new_request_id();
+        let mut export = Export { id, file: Arc::new(file), snapshot, used: Instant::now() };
+        let opened = self.describe(&mut export, &open)?;
+        self.pinned.lock().insert(receiver, export);
+        tokio::spawn(self.close_when_idle(id));
+        Ok(opened)
+    }
+
+    fn with_export<T>(&self, id: u64, with: impl FnOnce(&mut Export) -> T) -> Option<T> {
+        self.pinned.lock().values_mut().find(|export| export.id == id).map(with)
+    }
+
+    async fn close_when_idle(self, id: u64) {
+        let left = |export: &mut Export| IDLE_MAX.checked_sub(export.used.elapsed());
+        while let Some(left) = self.with_export(id, left).flatten() {
+            tokio::time::sleep(left).await;
+        }
+        self.close(id);
+    }
+}
+
+impl DatabaseFiles for MemberFiles {
+    fn lead(&self, message: &Message) -> Box<dyn Lead> {
+        let node = self.node.clone();
+        let hold = node.storage().exports().hold(snapshot_index(message));
+        Box::new(Leader { id: node.new_request_id(), term: message.term, node, hold })
+    }
+
+    fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>> {
+        Box::pin(self.clone().open_file(open))
+    }
+
+    fn read(&self, id: u64, offset: u64, len: usize) -> BoxFuture<io::Result<Bytes>> {
+        let file = self.with_export(id, |export| {
+            export.used = Instant::now();
+            export.file.clone()
+        });
+        Box::pin(async move {
+            let file =
+                file.ok_or_else(|| io::Error::other("the database is not pinned any more"))?;
+            let piece = tokio::task::spawn_blocking(move || file.read(offset, len)).await?;
+            piece.map(Bytes::from).map_err(io::Error::other)
+        })
+    }
+
+    fn close(&self, id: u64) {
+        self.pinned.lock().retain(|_, export| export.id != id);
+    }
+
+    fn format_max(&self) -> u32 {
+        self.importer.format_max() as u32
+    }
+
+    fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>> {
+        Box::pin(self.importer.clone().download(id, bytes, index))
+    }
+}
+
+struct Leader {
+    id: u64,
+    term: u64,
+    node: NodeHandle,
+    hold: Hold,
+}
+
+impl Lead for Leader {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn followers(&self) -> Vec<u64> {
+        let mut peers = self.node.raft_status().progress;
+        peers.retain(|peer| {
+            peer.id != self.node.member_id() && peer.state == ProgressState::Replicate
+        });
+        peers.sort_by_key(|peer| Reverse(peer.matched));
+        peers.into_iter().map(|peer| peer.id).collect()
+    }
+
+    fn goes_on(&self) -> bool {
+        self.node.leading_term() == Some(self.term)
+    }
+
+    fn complete(self: Box<Self>) {
+        self.hold.complete();
+    }
+}
