@@ -110,8 +110,13 @@ async fn propose_attributes(
 
 async fn propose_until_done(node: &NodeHandle, request: Request, message: &[u8]) {
     loop {
+        let installed = node.database_installed();
         let outcome = match node.propose(request, message, None) {
-            Ok(pending) => pending.await.map(drop),
+            Ok(pending) => tokio::select! {
+                outcome = pending => outcome.map(drop),
+                // If it has the request, no answer will come.
+                () = installed => continue,
+            },
             Err(error) => Err(error),
         };
         match outcome {

@@ -247,5 +247,8 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
             "{}",
             if is_done { "applied snapshot" } else { "applying snapshot" }
         );
+        if is_done {
+            self.shared().database_installed.notify_waiters();
+        }
     }
 }

@@ -70,6 +70,8 @@ pub(crate) struct Shared {
     pub(super) sync_took: AtomicU64,
     /// The first entry of a term was applied.
     pub(super) term_began: Notify,
+    /// A database of another member has replaced the state.
+    pub(super) database_installed: Notify,
     /// Other members as the network knows them, with their URLs.
     pub(super) peers: Mutex<BTreeMap<u64, Vec<String>>>,
     /// The members by the applied log, this one included.
@@ -146,6 +148,7 @@ impl NodeHandle {
             heartbeats_left: AtomicU64::new(0),
             sync_took: AtomicU64::new(u64::MAX),
             term_began: Notify::new(),
+            database_installed: Notify::new(),
             peers: Mutex::default(),
             members: Mutex::default(),
             removed: RwLock::default(),
@@ -192,6 +195,11 @@ impl NodeHandle {
     /// Waits until this member has applied the first entry of a new leader, which may be itself.
     pub(crate) async fn term_began(&self) {
         self.shared.term_began.notified().await;
+    }
+
+    /// Ends when the next database of another member has replaced the state, counted from this call.
+    pub(crate) fn database_installed(&self) -> impl Future<Output = ()> {
+        self.shared.database_installed.notified()
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {
