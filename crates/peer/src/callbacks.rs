@@ -1,5 +1,6 @@
 //! Callbacks: the traits by which the transport hands messages, requests and databases to the member.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use retcd_api::raftpb::Message;
 use retcd_api::retcdpb::MemberState;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::HashKv;
+use retcd_state_machine::watch::Topic;
 
 use super::chunks::{ChunkSender, Chunks};
 use super::wire::own::{Open, Opened};
@@ -61,6 +63,9 @@ pub trait PeerRequests: Send + Sync + 'static {
     fn members(&self) -> Vec<Member>;
 
     fn versions(&self) -> Versions;
+
+    /// Takes reads that another member has answered, with their revisions. Returns the topics that this one wants to know of.
+    fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic>;
 
     /// Makes a learner a voter, for a caller with this auth token. Returns the members afterwards.
     fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>>;

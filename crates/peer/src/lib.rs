@@ -37,6 +37,7 @@
 //! | [`client`], `kept_connections` | the client for these requests |
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | by these: a database that travels as the file in which it is stored |
+//! | `read_notices` | by these: reads after which watchers at other members want progress |
 //! | `callbacks` | the traits by which the transport calls the member |
 //! | `wire/` | formats |
 
@@ -54,6 +55,7 @@ mod outbox;
 mod own_requests;
 mod pipeline;
 mod probe;
+mod read_notices;
 pub mod requests;
 mod server;
 mod shared;

@@ -9,6 +9,7 @@ use retcd_config::logging;
 use retcd_net::Dialer;
 use retcd_ports::connection_limit::ConnectionLimit;
 use retcd_ports::listeners::TlsMode;
+use retcd_state_machine::watch::Topic;
 use retcd_telemetry::metrics::Metrics;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -20,7 +21,7 @@ use super::outbox::{MessageKind, Waiting};
 use super::shared::{Running, Settings, Shared};
 use super::urls::parse_urls;
 use super::wire::headers::Identity;
-use super::{server, tasks};
+use super::{read_notices, server, tasks};
 
 /// The transport. Cheap to clone; any thread may use it.
 ///
@@ -158,6 +159,15 @@ impl Network {
             updated_remote_peer_urls = %logging::strings(urls),
             "updated remote peer"
         );
+    }
+
+    /// Tells the members that want to know of it that a read has returned `revision`. Never waits.
+    pub fn announce_read(&self, topic: Topic, revision: i64) {
+        if self.shared.running.get().is_some() {
+            for peer in self.shared.peers.read().members.values() {
+                read_notices::announce(&self.shared, peer, topic, revision);
+            }
+        }
     }
 
     /// The messages that wait for all peers together.

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use retcd_http_server::http_response::{error, not_found, respond};
 use retcd_net::http_connection::{self as connection, Connection};
 use retcd_net::url::Url;
+use retcd_state_machine::watch::Topic;
 use tokio::time::timeout;
 
 use super::pipeline::{self, PROTOBUF};
@@ -22,7 +23,7 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Of a database, in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
 
-pub(crate) const PATHS: [&str; 4] = [own::OFFER, own::OPEN, own::READ, own::CLOSE];
+pub(crate) const PATHS: [&str; 5] = [own::READS, own::OFFER, own::OPEN, own::READ, own::CLOSE];
 
 /// Makes requests to one member, one after the other, on a connection that it keeps.
 #[derive(Default)]
@@ -98,6 +99,12 @@ async fn serve(
 ) -> Result<Response<Bytes>, prost::DecodeError> {
     use prost::Message as _;
     let path = head.uri.path();
+    if path == own::READS {
+        let own::Reads { topics, revisions } = own::Reads::decode(body)?;
+        let reads: Vec<_> = topics.into_iter().map(Topic).zip(revisions).collect();
+        let topics = shared.callbacks().requests.note_reads(&reads);
+        return Ok(encoded(&own::Topics { topics: topics.iter().map(|topic| topic.0).collect() }));
+    }
     let Some(files) = &shared.callbacks().database_files else { return Ok(not_found()) };
     let refused = |reason: std::io::Error| error(StatusCode::CONFLICT, &reason.to_string());
     Ok(match path {

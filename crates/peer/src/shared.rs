@@ -17,6 +17,7 @@ use super::callbacks::{Callbacks, Inbox};
 use super::database_fetch::Fetch;
 use super::metrics::{PeerMetrics, StatusMetrics};
 use super::outbox::Outbox;
+use super::read_notices::ReadNotices;
 use super::status::Status;
 use super::urls::{UrlPicker, parse_urls};
 use super::wire::headers::Identity;
@@ -95,6 +96,7 @@ pub(crate) struct Peer {
     pub outbox: Outbox,
     pub status: Status,
     pub metrics: PeerMetrics,
+    pub read_notices: Mutex<ReadNotices>,
     pub(super) stop: CancellationToken,
 }
 
@@ -190,6 +192,7 @@ impl Shared {
             outbox: Outbox::new(),
             status: Status::new(id, Arc::new(status)),
             metrics: PeerMetrics::new(&self.metrics, id),
+            read_notices: Mutex::default(),
             stop: self.stop.child_token(),
         }))
     }

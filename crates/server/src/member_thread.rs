@@ -49,7 +49,7 @@ pub(crate) async fn deliver_answers(node: NodeHandle, runtime: u16) {
             biased;
             delivery = std::future::poll_fn(|context| mailbox.poll_deliver(context, &mut scratch)) => {
                 if delivery.has_events {
-                    watch::deliver_events();
+                    watch::deliver_events(&delivery.reads);
                 }
                 node.forget_given_up();
             }

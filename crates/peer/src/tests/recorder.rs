@@ -12,6 +12,7 @@ use retcd_api::raftpb::{Message, MessageType};
 use retcd_api::retcdpb::MemberState;
 use retcd_state_machine::cluster::Member as ClusterMember;
 use retcd_state_machine::mvcc::HashKv;
+use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
 
 use super::member::DEADLINE;
@@ -168,6 +169,10 @@ impl SnapshotReceiver for Receiver {
 }
 
 impl PeerRequests for Recorder {
+    fn note_reads(&self, _: &[(Topic, i64)]) -> BTreeSet<Topic> {
+        BTreeSet::new()
+    }
+
     fn members(&self) -> Vec<ClusterMember> {
         vec![
             ClusterMember {

@@ -2,6 +2,8 @@
 
 use retcd_api::raftpb;
 
+/// [`Reads`] → [`Topics`]
+pub const READS: &str = "/retcd/reads";
 /// [`Offer`] → [`Progress`]
 pub const OFFER: &str = "/retcd/database/offer";
 /// [`Open`] → [`Opened`]
@@ -10,6 +12,23 @@ pub const OPEN: &str = "/retcd/database/open";
 pub const READ: &str = "/retcd/database/read";
 /// [`Close`] → nothing
 pub const CLOSE: &str = "/retcd/database/close";
+
+/// Linearizable reads that the sender has answered.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Reads {
+    #[prost(fixed32, repeated, tag = "1")]
+    pub topics: Vec<u32>,
+    /// One for each topic.
+    #[prost(int64, repeated, tag = "2")]
+    pub revisions: Vec<i64>,
+}
+
+/// The reads that a member wants to know of.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Topics {
+    #[prost(fixed32, repeated, tag = "1")]
+    pub topics: Vec<u32>,
+}
 
 /// A leader asks a member to fetch a database. It repeats this until that has ended.
 #[derive(Clone, PartialEq, prost::Message)]

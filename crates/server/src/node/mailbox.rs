@@ -9,15 +9,17 @@
 //! is noted, so that no more work is done for it ([`take_given_up`]).
 
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::task::{Context, Poll, Waker};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use retcd_api::error::RpcError;
 use retcd_state_machine::Response;
+use retcd_state_machine::watch::Topic;
 
 /// The answer to a request.
 pub(crate) type Outcome = Result<Response, RpcError>;
@@ -42,6 +44,8 @@ pub(crate) struct Mailbox {
     state: Mutex<MailboxState>,
     /// This thread has watchers. Without any, changes of the store do not wake it.
     has_watchers: AtomicBool,
+    /// Reads that its watchers want to know of.
+    topics: RwLock<BTreeSet<Topic>>,
 }
 
 #[derive(Default)]
@@ -49,12 +53,15 @@ struct MailboxState {
     answers: Vec<(ReplyTo, Outcome)>,
     /// The store has new revisions: watchers of this thread may have events to read.
     has_events: bool,
+    /// The highest revision that a read of each topic has returned.
+    reads: BTreeMap<Topic, i64>,
     waker: Option<Waker>,
 }
 
 /// The part of a delivery that is not an answer to a call.
 pub(crate) struct Delivery {
     pub(crate) has_events: bool,
+    pub(crate) reads: BTreeMap<Topic, i64>,
 }
 
 impl Mailbox {
@@ -83,6 +90,28 @@ impl Mailbox {
         }
     }
 
+    /// Passes a linearizable read on to the watchers of this thread that want to know of it.
+    pub(crate) fn post_read(&self, topic: Topic, revision: i64) {
+        if !(self.has_watchers() && self.topics.read().contains(&topic)) {
+            return;
+        }
+        let mut state = self.state.lock();
+        let highest = state.reads.entry(topic).or_default();
+        *highest = revision.max(*highest);
+        state.has_events = true;
+        let waker = state.waker.take();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    pub(crate) fn topics(&self) -> BTreeSet<Topic> {
+        self.topics.read().clone()
+    }
+
+    pub(crate) fn set_topics(&self, topics: BTreeSet<Topic>) {
+        *self.topics.write() = topics;
+    }
+
     pub(super) fn has_watchers(&self) -> bool {
         self.has_watchers.load(Ordering::Relaxed)
     }
@@ -99,21 +128,22 @@ impl Mailbox {
         context: &mut Context<'_>,
         scratch: &mut Vec<(ReplyTo, Outcome)>,
     ) -> Poll<Delivery> {
-        let has_events = {
+        let delivery = {
             let mut state = self.state.lock();
             if state.answers.is_empty() && !state.has_events {
                 state.waker = Some(context.waker().clone());
                 return Poll::Pending;
             }
             std::mem::swap(&mut state.answers, scratch);
-            std::mem::take(&mut state.has_events)
+            let has_events = std::mem::take(&mut state.has_events);
+            Delivery { has_events, reads: std::mem::take(&mut state.reads) }
         };
         SLOTS.with_borrow_mut(|slots| {
             for (to, outcome) in scratch.drain(..) {
                 slots.fill(to.slot, outcome);
             }
         });
-        Poll::Ready(Delivery { has_events })
+        Poll::Ready(delivery)
     }
 }
 

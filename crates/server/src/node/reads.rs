@@ -4,6 +4,7 @@
 //! first names the index that must be applied ([`Replica::join_reads`](retcd_replica::Replica::join_reads)).
 
 use retcd_api::error::RpcError;
+use retcd_state_machine::watch::Topic;
 
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, RUNTIME, millis};
@@ -19,5 +20,19 @@ impl NodeHandle {
         let (pending, reply_to) = Pending::new(RUNTIME.get(), deadline, WaitsFor::Read);
         self.shared.replica.join_reads(reply_to, &mut ServerEnvironment::new(self));
         pending.await.map(drop)
+    }
+
+    /// Has progress sent to the watchers whose client may wait for the revision that a read has returned. They may be at any
+    /// member, since clients spread their calls over all.
+    pub(crate) fn announce_read(&self, topic: Topic, revision: i64) {
+        self.post_read(topic, revision);
+        self.shared.network.announce_read(topic, revision);
+    }
+
+    /// The same for this member's watchers alone.
+    pub(crate) fn post_read(&self, topic: Topic, revision: i64) {
+        for mailbox in self.shared.mailboxes.iter() {
+            mailbox.post_read(topic, revision);
+        }
     }
 }

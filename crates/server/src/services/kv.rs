@@ -17,6 +17,7 @@ use retcd_http_server::grpc::{
 };
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::mvcc::{self, Chunk};
+use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, check};
 
 use super::{Answer, HeaderKind, Services, decode, guard};
@@ -60,10 +61,18 @@ pub(super) async fn range(
     let caller = guard::authorize(services, metadata, read_action(&request)).await?;
     let started = Instant::now();
     let is_long = services.reader.is_long_range(&request);
+    let key = (!request.serializable && request.range_end.is_empty()).then(|| request.key.clone());
     let read = move |reader: &Reader, limits| reader.answer_range(&request, limits);
     let answer = services.large_answers.read(&services.reader, is_long, read).await;
     services.node.metrics().range_took(answer.is_ok(), started.elapsed());
     guard::check_auth_revision(services, caller.as_ref())?;
+    // A key that does not exist may be the prefix of a watch, and read only for the revision.
+    if let (Some(key), Ok(Answer { header: HeaderKind::Full { revision }, body, .. })) =
+        (key, &answer)
+        && body.is_empty()
+    {
+        services.node.announce_read(Topic::of(&key), *revision);
+    }
     answer
 }
 

@@ -1,5 +1,6 @@
 //! Requests of other members besides Raft messages: members, versions, promotion, leases, hashes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,10 @@ use retcd_state_machine::auth::Action;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::lease::KeepAliveError;
 use retcd_state_machine::mvcc::HashKv;
+use retcd_state_machine::watch::Topic;
 
 use super::{Services, cluster, guard, inspection, lease};
+use crate::node::mailbox::Mailbox;
 
 /// How long the renewal of an expired lease waits for its revoke.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,6 +35,14 @@ impl PeerRequests for PeerService {
     fn versions(&self) -> Versions {
         let cluster = self.services.reader.cluster_version();
         Versions { storage: cluster.clone(), cluster }
+    }
+
+    fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic> {
+        let node = &self.services.node;
+        for (topic, revision) in reads {
+            node.post_read(*topic, *revision);
+        }
+        node.mailboxes().iter().flat_map(Mailbox::topics).collect()
     }
 
     fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>> {

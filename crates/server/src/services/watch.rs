@@ -22,7 +22,7 @@ use retcd_ports::calls::Requests;
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::backend::{Encoded, Failure};
 use retcd_state_machine::mvcc::Record;
-use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId};
+use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId, Topic};
 use tokio::sync::Notify;
 
 use super::{Services, decode, guard};
@@ -221,6 +221,9 @@ impl LocalHub {
         let held = std::mem::replace(&mut self.held_bytes, counters.pending_bytes);
         self.store.node.memory().change(Use::Watches, held, counters.pending_bytes);
         self.store.node.set_watch_counters(self.runtime, counters);
+        if let Some(topics) = self.hub.changed_topics() {
+            self.store.node.mailboxes()[usize::from(self.runtime)].set_topics(topics);
+        }
     }
 }
 
@@ -230,10 +233,17 @@ fn random_byte() -> u8 {
     std::collections::hash_map::RandomState::new().build_hasher().finish().to_le_bytes()[0]
 }
 
-/// Lets this thread's hub deliver new events. Called by the mailbox task.
-pub(crate) fn deliver_events() {
+/// Lets this thread's hub deliver new events, and progress after these reads. Called by the mailbox task.
+pub(crate) fn deliver_events(reads: &BTreeMap<Topic, i64>) {
     LocalHub::with(|local| {
-        if local.run_slice() {
+        for (topic, revision) in reads {
+            local.hub.note_read(*topic, *revision);
+        }
+        let has_more = local.run_slice();
+        if local.hub.next_prompt().is_some() {
+            local.notify_progress();
+        }
+        if has_more || local.hub.next_prompt().is_some() {
             local.work.notify_one();
         }
     });

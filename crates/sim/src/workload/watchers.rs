@@ -4,7 +4,7 @@ use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchResponse};
 use retcd_checkers::{Filter, Reply, Session, Timeline, Trace};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::watch::StreamId;
+use retcd_state_machine::watch::{StreamId, Topic};
 
 use super::{KEYS, Members};
 use crate::environment::{Environment, clock};
@@ -72,6 +72,11 @@ impl Watcher {
             process.hub.close_stream(stream.id);
             self.stream = None;
             return;
+        }
+        if environment.rng.one_in(4) {
+            // Perhaps at a member that is ahead of this one.
+            let revision = environment.checkers.states.timeline.last();
+            process.hub.note_read(Topic::of(b"k"), revision);
         }
         turn(process, environment);
         if environment.rng.one_in(20) {

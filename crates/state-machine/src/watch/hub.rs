@@ -9,6 +9,7 @@ use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use super::History;
 use super::encode::{Events, Header, Span};
 use super::interests::{Interests, Subscriber};
+use super::prompts::Prompts;
 use super::slab::Slab;
 use super::stream::Stream;
 use super::watcher::{State, Watcher};
@@ -80,6 +81,7 @@ pub struct Hub {
     pub(super) slice_records: usize,
     /// When a stream's periodic progress is due.
     pub(super) progress_due: BTreeSet<(Duration, u32)>,
+    pub(super) prompts: Prompts,
     pub(super) ready: Vec<StreamId>,
     pub(super) synced_watchers: usize,
     compacted_watchers: usize,
@@ -116,6 +118,7 @@ impl Hub {
             round: 0,
             slice_records: super::catch_up::SLICE_RECORDS_FIRST,
             progress_due: BTreeSet::new(),
+            prompts: Prompts::default(),
             ready: Vec::new(),
             synced_watchers: 0,
             compacted_watchers: 0,
@@ -289,6 +292,7 @@ impl Hub {
     /// Removes a watcher that its stream does not list any more.
     pub(super) fn remove_watcher(&mut self, watcher: u32) {
         self.leave_state(watcher);
+        self.prompts.remove(watcher);
         let Watcher { interest, position, .. } = self.watchers.remove(watcher);
         if let Some(moved) = self.interests.remove(interest, position) {
             self.watchers[moved].position = position;

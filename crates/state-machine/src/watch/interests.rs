@@ -106,6 +106,11 @@ impl Interests {
         }
     }
 
+    /// The first key of an interest's range.
+    pub(super) fn start(&self, interest: u32) -> &[u8] {
+        &self.by_id[interest].range.start
+    }
+
     /// Visits the interests that cover a key.
     pub(super) fn visit(&mut self, key: &[u8], mut visit: impl FnMut(u32, &mut Interest)) {
         let Interests { singles, ranges, by_id } = self;

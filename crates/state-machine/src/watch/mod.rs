@@ -42,6 +42,7 @@ mod hub;
 mod interests;
 mod interval_tree;
 mod progress;
+mod prompts;
 mod requests;
 mod slab;
 mod stream;
@@ -49,3 +50,4 @@ mod watcher;
 
 pub use history::{History, HistoryError};
 pub use hub::{Config, Counters, Hub, StreamId};
+pub use prompts::Topic;

@@ -19,8 +19,8 @@ use crate::backend::Failure;
 pub(super) const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 impl Hub {
-    /// Sends the periodic progress notifications that are due at `now`: to each watcher that asked for them, unless it
-    /// got events since the last time.
+    /// Sends the progress notifications that are due at `now`. Periodic ones go to each watcher that asked for them, unless
+    /// it got events since the last time; the others follow [reads](Hub::note_read).
     pub fn notify_progress(
         &mut self,
         now: Duration,
@@ -30,6 +30,7 @@ impl Hub {
             return Ok(());
         }
         self.advance(history)?;
+        self.send_prompts(now, history);
         while let Some((due, stream)) = self.progress_due.first().copied() {
             if due > now {
                 break;
@@ -47,7 +48,8 @@ impl Hub {
 
     /// When [`Hub::notify_progress`] has work next.
     pub fn next_progress(&self) -> Option<Duration> {
-        self.progress_due.first().map(|(due, _)| *due)
+        let periodic = self.progress_due.first().map(|(due, _)| *due);
+        periodic.into_iter().chain(self.next_prompt()).min()
     }
 
     /// Sends one notification for the whole stream if it is true for all of its watchers, else none.
@@ -58,6 +60,12 @@ impl Hub {
     ) -> Result<(), Failure> {
         self.advance(history)?;
         let watchers = &self.streams[stream].watchers;
+        for &watcher in watchers.values() {
+            let Watcher { progress_notify, interest, .. } = self.watchers[watcher];
+            if progress_notify {
+                self.prompts.add(watcher, self.interests.start(interest));
+            }
+        }
         if !watchers.is_empty() && watchers.values().all(|watcher| self.is_up_to_date(*watcher)) {
             self.put_progress(stream, NO_WATCH_ID, history);
         }
@@ -79,7 +87,7 @@ impl Hub {
     }
 
     /// Whether everything that the hub has delivered was sent to the watcher, and its start revision was reached.
-    fn is_up_to_date(&self, watcher: u32) -> bool {
+    pub(super) fn is_up_to_date(&self, watcher: u32) -> bool {
         // `from` is `i64::MAX` unless the watcher is synced.
         (self.subscriber(watcher).from <= self.next_revision
             || is_on(Mutant::ProgressAheadOfEvents))
@@ -87,7 +95,7 @@ impl Hub {
     }
 
     /// Dropped when the buffer is full: the client will get a later revision.
-    fn put_progress(&mut self, stream: u32, watch_id: i64, history: &impl History) {
+    pub(super) fn put_progress(&mut self, stream: u32, watch_id: i64, history: &impl History) {
         if self.streams[stream].is_full(self.buffer_bytes()) {
             return;
         }

@@ -11,7 +11,7 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
-use retcd_state_machine::watch::{Config, Hub, StreamId};
+use retcd_state_machine::watch::{Config, History as _, Hub, StreamId, Topic};
 
 use super::client::Reader;
 use super::store::{Op, RAFT_TERM, Store};
@@ -94,6 +94,13 @@ enum Command {
     Sync,
     /// Advances the clock by seconds and sends the periodic progress notifications that are due.
     Tick(u64),
+    /// Takes a linearizable read of a key at the current revision, or at this one, and sends the notifications that are due.
+    NoteRead {
+        key: String,
+        revision: Option<i64>,
+    },
+    /// Prints how many topics there are, if they have changed.
+    Topics,
     /// Prints the streams to be woken.
     Ready,
     Counters,
@@ -260,6 +267,15 @@ impl goldenscript::Runner for Runner {
             Command::Tick(seconds) => {
                 self.now += Duration::from_secs(*seconds);
                 self.hub.notify_progress(self.now, &self.store)?;
+            }
+            Command::NoteRead { key, revision } => {
+                let revision = revision.unwrap_or_else(|| self.store.current_revision());
+                self.hub.note_read(Topic::of(key.as_bytes()), revision);
+                self.hub.advance(&self.store)?;
+                self.hub.notify_progress(self.now, &self.store)?;
+            }
+            Command::Topics => {
+                return Ok(format!("{:?}\n", self.hub.changed_topics().map(|topics| topics.len())));
             }
             Command::Ready => return Ok(self.ready()),
             Command::Counters => return Ok(format!("{:?}\n", self.hub.counters())),

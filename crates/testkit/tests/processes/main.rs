@@ -9,6 +9,7 @@
 mod auth;
 mod bad_input;
 mod cluster;
+mod consistent_lists;
 mod corruption;
 mod database_files;
 mod discovery;
