@@ -54,6 +54,8 @@ pub struct Plan {
     pub has_damage: bool,
     /// Files are damaged again and again, and members are replaced.
     pub replaces: bool,
+    /// The leader and one follower are cut off again and again, and the others take the leader for dead.
+    pub splits_leader_off: bool,
 }
 
 impl Plan {
@@ -74,6 +76,7 @@ impl Plan {
             // Enough others must be left.
             has_damage: seed % 8 == 5 && !changes_members,
             replaces: false,
+            splits_leader_off: false,
         }
     }
 
@@ -93,7 +96,13 @@ impl Plan {
             has_bad_disks: false,
             has_damage: false,
             replaces: true,
+            splits_leader_off: false,
         }
+    }
+
+    /// A run that is about leaders that have been replaced and do not know it yet.
+    pub fn with_splits(seed: u64) -> Self {
+        Plan { members: 5, changes_members: false, splits_leader_off: true, ..Plan::of(seed) }
     }
 }
 

@@ -86,6 +86,15 @@ impl Network {
         }
     }
 
+    /// Disconnects these members from the others.
+    pub(crate) fn split_off(&mut self, these: &[u64], members: &[u64]) {
+        for &one in these {
+            for &other in members.iter().filter(|other| !these.contains(other)) {
+                self.cut.extend([(one, other), (other, one)]);
+            }
+        }
+    }
+
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }

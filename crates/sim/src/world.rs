@@ -181,6 +181,10 @@ impl World {
             let far = ids[environment.rng.index(ids.len())];
             self.with(far, |replica, around| replica.transfer_leader(any, around));
         }
+        let environment = &mut self.environment;
+        if environment.plan.splits_leader_off && environment.rng.one_in(200) && environment.acts() {
+            self.split_leader_off(any, &ids);
+        }
         if self.environment.rng.one_in(400) && self.environment.acts() {
             self.crash(any);
         }
@@ -235,7 +239,20 @@ impl World {
         if environment.rng.one_in(2) {
             return;
         }
-        let others: Vec<u64> = self.members.keys().copied().collect();
+        self.forget_leader(id, self.members.keys().copied().collect());
+    }
+
+    /// Cuts a member and its leader off. The others find their connections refused, and elect another leader at once.
+    fn split_leader_off(&mut self, id: u64, ids: &[u64]) {
+        let Some(leader) = self.with(id, |replica, _| replica.leader()).flatten() else { return };
+        self.environment.trace(format_args!("{leader} and {id} are cut off"));
+        self.network.heal();
+        self.network.split_off(&[leader, id], ids);
+        self.forget_leader(leader, ids.iter().copied().filter(|other| *other != id).collect());
+    }
+
+    /// These members take member `id` for dead.
+    fn forget_leader(&mut self, id: u64, others: Vec<u64>) {
         for other in others {
             let place = self.with(other, |replica, around| replica.forget_leader(id, around));
             if let Some(place) = place.flatten() {

@@ -16,42 +16,40 @@ const SEEDS: u64 = 3000;
 /// Where to begin, to save time: the mistake was found there once. When histories change, another seed finds it later.
 fn first_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::ForgetVotes => 548,
-        Mutant::RepeatInstalled => 337,
-        Mutant::TakeOldReadIndex => 2608,
-        Mutant::JoinRunningRound => 133,
-        Mutant::TrustLeaderLease => 340,
-        Mutant::ConfirmByAnyFollower => 948,
-        Mutant::CutUnconfirmed => 199,
-        Mutant::BeginLostLogAgain => 37,
-        Mutant::JoinThoughRemoved => 105,
-        Mutant::ReplaceWithoutLimit => 1614,
-        Mutant::ForgetRoleOfUser => 461,
-        Mutant::CheckpointOutlivesRenewal => 2685,
+        Mutant::ForgetVotes => 100,
+        Mutant::JoinRunningRound => 45,
+        Mutant::DatabaseAheadOfSnapshot => 75,
+        Mutant::CutUnconfirmed => 474,
+        Mutant::ReplaceWithoutLimit => 326,
+        Mutant::CompactByMainRevision => 40,
+        Mutant::ForgetRoleOfUser => 160,
+        Mutant::CheckpointOutlivesRenewal => 735,
+        Mutant::WinWithoutReadIndex => 66,
+        Mutant::TakeOldReadIndex => 1059,
         _ => 0,
     }
 }
 
-fn is_about_replacements(mutant: Mutant) -> bool {
-    matches!(
-        mutant,
+/// The kind of run in which the mistake has an effect.
+fn plan(mutant: Mutant, seed: u64) -> Plan {
+    match mutant {
         Mutant::LeaveBeforeJoining
-            | Mutant::GiveUpFilesEarly
-            | Mutant::BeginLostLogAgain
-            | Mutant::JoinThoughRemoved
-            | Mutant::PromoteBeforeRemoval
-            | Mutant::TrustOldNote
-            | Mutant::ReplaceWithoutLimit
-    )
+        | Mutant::GiveUpFilesEarly
+        | Mutant::BeginLostLogAgain
+        | Mutant::JoinThoughRemoved
+        | Mutant::PromoteBeforeRemoval
+        | Mutant::TrustOldNote
+        | Mutant::ReplaceWithoutLimit => Plan::with_replacements(seed),
+        Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
+        _ => Plan::of(seed),
+    }
 }
 
 /// Runs one seed with a mistake. Returns what was found.
 fn find(mutant: Mutant, seed: u64) -> Option<String> {
     switch(Some(mutant));
-    let plan =
-        if is_about_replacements(mutant) { Plan::with_replacements(seed) } else { Plan::of(seed) };
     // An assertion of the shipped code may fail first.
-    let run = catch_unwind(|| simulate(plan, false));
+    let run = catch_unwind(|| simulate(plan(mutant, seed), false));
     switch(None);
     match run {
         Ok(run) => run.violations.into_iter().next(),

@@ -111,6 +111,13 @@ fn damaged_members_are_replaced_without_harm() {
     assert!(seeds < 100 || sum.damage_found > seeds && sum.replaced > seeds / 4, "{sum:?}");
 }
 
+/// The same variables choose the seeds.
+#[test]
+fn leaders_that_are_cut_off_answer_nothing_stale() {
+    let sum = run_seeds(Plan::with_splits, Duration::ZERO);
+    assert!(sum.runs < 100 || sum.reads > sum.runs * 20, "{sum:?}");
+}
+
 #[test]
 fn a_seed_always_gives_the_same_history() {
     for seed in [3, 10, 15] {
