@@ -1,11 +1,12 @@
 //! Start: reads the state from a backend and builds the key index.
 //!
 //! Records are stored in revision order, but the index is built in key order. So the scan collects rows, which are
-//! sorted by key and then merged, key by key, into entries. The sort compares the eight bytes after the common prefix
-//! of all keys, and whole keys only when those are equal.
+//! sorted by key and then merged, key by key, into entries. The sort takes eight bytes of the keys at a time, and the next
+//! eight only where those are equal: comparing whole keys would wait for main memory at each comparison, and Kubernetes' keys
+//! have long parts in common.
 //!
-//! With many records, two threads read the older and the newer half of the revisions, and each sorts half of the rows:
-//! at a start no other work needs the cores. The result is the same.
+//! With many records, two threads read the older and the newer half of the revisions: at a start no other work needs the
+//! cores. The result is the same.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -217,39 +218,33 @@ impl Rows {
     /// The positions of all rows by key, and by revision within a key.
     fn sorted(&self) -> Vec<usize> {
         let key = |position: usize| self.key(&self.all[position]);
-        let prefix = self.common_prefix();
-        let mut order: Vec<(u64, usize)> = (0..self.all.len())
-            .map(|position| (head(&key(position)[prefix..]), position))
-            .collect();
-        let compare = |(a_head, a): &(u64, usize), (b_head, b): &(u64, usize)| {
-            a_head.cmp(b_head).then_with(|| key(*a).cmp(key(*b))).then(a.cmp(b))
-        };
-        if order.len() < TWO_THREADS_MIN {
-            order.sort_unstable_by(compare);
-        } else {
-            let half = order.len() / 2;
-            let (left, right) = order.split_at_mut(half);
-            std::thread::scope(|scope| {
-                scope.spawn(|| left.sort_unstable_by(compare));
-                right.sort_unstable_by(compare);
-            });
-            // The stable sort finds the two sorted runs and merges them.
-            order.sort_by(compare);
+        let mut order: Vec<(u64, usize)> =
+            (0..self.all.len()).map(|position| (0, position)).collect();
+        // Rows whose keys begin with the same bytes, if zeros follow each key, and the number of these bytes.
+        let mut runs = vec![(&mut order[..], 0)];
+        while let Some((run, known)) = runs.pop() {
+            let mut longest = 0;
+            for (next_bytes, position) in &mut *run {
+                let key = key(*position);
+                *next_bytes = head(key.get(known..).unwrap_or_default());
+                longest = longest.max(key.len());
+            }
+            run.sort_unstable();
+            for equal in run.chunk_by_mut(|a, b| a.0 == b.0).filter(|equal| equal.len() > 1) {
+                if longest > known + 8 {
+                    runs.push((equal, known + 8));
+                } else {
+                    equal.sort_unstable_by_key(|(_, position)| {
+                        (self.all[*position].key_len, *position)
+                    });
+                }
+            }
         }
         order.into_iter().map(|(_, position)| position).collect()
     }
-
-    /// Bytes that all keys begin with.
-    fn common_prefix(&self) -> usize {
-        let mut keys = self.all.iter().map(|row| self.key(row));
-        let Some(first) = keys.next() else { return 0 };
-        keys.fold(first.len(), |len, key| {
-            first[..len].iter().zip(key).take_while(|(a, b)| a == b).count()
-        })
-    }
 }
 
-/// Fewer records than this are read and sorted by one thread.
+/// Fewer records than this are read by one thread.
 const TWO_THREADS_MIN: usize = 50_000;
 
 /// A revision with about as many revisions before as after it.
@@ -390,6 +385,23 @@ mod tests {
         assert!(order.is_sorted_by_key(|&position| (whole.key(&whole.all[position]), position)));
         let middle = middle_revision(&backend).unwrap().unwrap();
         assert!((count / 3..count).contains(&middle), "{middle}");
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn rows_are_sorted_by_key_and_revision(
+            keys in proptest::collection::vec("(/registry/pods/)?(a{7})?[\\x00a]{0,4}", 0..60),
+        ) {
+            let mut rows = Rows::default();
+            for (key, main) in keys.iter().zip(1..) {
+                let kv = KeyValue { key: key.as_bytes(), mod_revision: main, ..KeyValue::default() };
+                let record = kv.to_encoded(&mut Vec::new());
+                rows.add(&record_key(main), &record, record.len()).unwrap();
+            }
+            let mut expected: Vec<usize> = (0..keys.len()).collect();
+            expected.sort_by_key(|position| &keys[*position]);
+            proptest::prop_assert_eq!(rows.sorted(), expected);
+        }
     }
 
     #[test]
