@@ -65,7 +65,7 @@ use crate::engine::{
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Kubernetes {
     /// Nodes of the cluster; the rates of all requests follow from it
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=999_999))]
     nodes: u64,
     /// Apiservers, each with its own watches, and with up to 600 requests at the same time
     #[arg(long, default_value = "3")]

@@ -1,7 +1,8 @@
 //! Keys and values of objects as apiservers store them.
 //!
 //! A value is `k8s\0` and a protobuf message: the type, and the object in bytes. The object begins with its metadata. Most of
-//! a real one is text, such as field names and images, so the rest is text here, too.
+//! a real one is text, such as field names and images, so the rest is text here, too. Ids, addresses and times make a part
+//! of it differ from that of all other objects, which limits what compression can save.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -154,12 +155,23 @@ impl Name {
         encode_varint((field_len(metadata.len()) + field_len(rest)) as u64, &mut out);
         put_field(&mut out, 1, &metadata);
         put_field(&mut out, 2, text);
+        let text_start = out.len() - rest;
+        for part in out[text_start..].chunks_exact_mut(UNIQUE_EVERY_BYTES) {
+            let digits =
+                random.next().to_le_bytes().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+            for (byte, digit) in part.iter_mut().zip(digits) {
+                *byte = b"0123456789abcdef"[usize::from(digit)];
+            }
+        }
         out.freeze()
     }
 }
 
 /// The magic bytes, and about what the tags and lengths of the fields take.
 const HEAD_BYTES: usize = 18;
+
+/// Of so many bytes of text, 16 are hexadecimal digits that only this object has.
+const UNIQUE_EVERY_BYTES: usize = 200;
 
 /// What most of a value consists of. No value is longer.
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
