@@ -123,7 +123,8 @@ const EVENT_BYTES: usize = VALUE_BYTES / 3 * 4 * 4000;
 
 #[test]
 fn a_slow_watch_delays_no_other_and_loses_no_event() {
-    let mut member = Member::start(&server_binary(), &[]);
+    // Learning a dictionary takes about as much memory for a moment as is allowed here.
+    let mut member = Member::start(&server_binary(), &["--compress-values=false"]);
     let all = json!({"key": "aw==", "range_end": "bA=="});
     let mut slow = Watch::open(&member, &all);
     let mut others = [Watch::open(&member, &all), Watch::open(&member, &json!({"key": "aw=="}))];
