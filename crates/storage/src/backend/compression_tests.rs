@@ -204,10 +204,12 @@ fn a_loaded_database_is_compressed() {
 fn flip_after(path: &Path, text: &[u8], distance: usize) {
     let bytes = std::fs::read(path).unwrap();
     let file = std::fs::File::options().write(true).open(path).unwrap();
-    let places = bytes.windows(text.len()).enumerate().filter(|(_, window)| *window == text);
-    let flip =
-        |(at, _)| file.write_at(&[bytes[at + distance] ^ 1], (at + distance) as u64).unwrap();
-    assert!(places.map(flip).count() > 0);
+    let is_text = |at: &usize| bytes[*at..].starts_with(text);
+    let places: Vec<usize> = (0..bytes.len()).filter(is_text).map(|at| at + distance).collect();
+    assert!(!places.is_empty());
+    for at in places {
+        file.write_at(&[bytes[at] ^ 1], at as u64).unwrap();
+    }
 }
 
 #[test]

@@ -18,14 +18,14 @@ const FETCHING: &str = "fetching the database of another member";
 const PUTS: usize = 100;
 
 /// A cluster one of whose members is down, and has missed more than the log has.
-struct Lagging {
+struct Setup {
     cluster: Cluster,
     leader: usize,
     follower: usize,
     lagging: usize,
 }
 
-impl Lagging {
+impl Setup {
     async fn start(plan: Plan, value: impl Fn(usize) -> Vec<u8>) -> Option<Self> {
         if !is_ours() {
             skip("etcd sends its database as a whole, from the leader");
@@ -44,7 +44,7 @@ impl Lagging {
             };
             client.put(put).await.unwrap();
         }
-        Some(Lagging { cluster, leader, follower, lagging })
+        Some(Setup { cluster, leader, follower, lagging })
     }
 
     /// Waits until the lagging member fetches a database. Returns its source, and the offset at which it begins.
@@ -105,7 +105,7 @@ fn text(number: usize) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_compressed_database_comes_from_a_follower_as_it_is() {
-    let Some(mut test) = Lagging::start(Plan::new(3), text).await else { return };
+    let Some(mut test) = Setup::start(Plan::new(3), text).await else { return };
     test.cluster.start_again(test.lagging);
     assert_eq!(test.fetches(), (test.follower, 0));
     test.expect_caught_up().await;
@@ -146,7 +146,7 @@ async fn a_member_that_does_not_compress_is_sent_a_database_in_etcds_form() {
 
 #[tokio::test]
 async fn a_download_goes_on_after_a_broken_connection_and_after_a_crash() {
-    let Some(mut test) = Lagging::start(Plan::new(3).with_links(), noise).await else { return };
+    let Some(mut test) = Setup::start(Plan::new(3).with_links(), noise).await else { return };
     test.fetch_a_part().await;
     test.cluster.links().between(&[test.lagging], &[test.follower], Fault::Refused);
     test.cluster.process(test.lagging).expect("could not fetch a database", CLUSTER_TIMEOUT);
@@ -165,7 +165,7 @@ async fn a_download_goes_on_after_a_broken_connection_and_after_a_crash() {
 
 #[tokio::test]
 async fn the_leader_delivers_when_the_followers_file_is_damaged() {
-    let Some(mut test) = Lagging::start(Plan::new(3), noise).await else { return };
+    let Some(mut test) = Setup::start(Plan::new(3), noise).await else { return };
     // A hash has everything written to the file first.
     let channel = test.cluster.channel(test.follower);
     MaintenanceClient::new(channel).hash(HashRequest {}).await.unwrap();
