@@ -25,6 +25,8 @@ const KEEPS_TO_TERMS: Bytes = Bytes::from_static(b"terms");
 pub(crate) struct Forwarding {
     /// What this leader has got from followers, for the next [`propose`](Node::propose).
     received: Vec<eraftpb::Message>,
+    /// A change of members that waits until this leader has applied the one before.
+    deferred: Option<eraftpb::Message>,
     /// The last term whose leader drops proposals of other terms.
     strict_term: u64,
 }
@@ -62,6 +64,34 @@ impl Node {
 
     pub(crate) fn take_forwarded(&mut self) -> Vec<eraftpb::Message> {
         mem::take(&mut self.forwarding.received)
+    }
+
+    /// Whether a forwarded change of members has to wait for this leader to apply one that is committed. The follower may have
+    /// applied and answered that one already, and its client has sent the next. The library would replace it by an empty
+    /// entry, and the client would wait in vain.
+    pub(crate) fn must_defer(&self, message: &eraftpb::Message) -> bool {
+        let raft = &self.raft.raft;
+        let is_change =
+            |entry: &eraftpb::Entry| entry.entry_type == eraftpb::EntryType::EntryConfChange;
+        self.is_leader()
+            && raft.has_pending_conf()
+            && raft.pending_conf_index <= self.commit_index()
+            && self.forwarding.deferred.is_none()
+            && message.entries.iter().any(is_change)
+    }
+
+    pub(crate) fn defer(&mut self, change: eraftpb::Message) {
+        self.forwarding.deferred = Some(change);
+    }
+
+    /// The deferred change, once it may be proposed.
+    pub(crate) fn take_deferred(&mut self) -> Option<eraftpb::Message> {
+        self.forwarding.deferred.take_if(|_| !self.raft.raft.has_pending_conf())
+    }
+
+    pub(crate) fn drop_forwarded(&mut self) {
+        self.forwarding.received.clear();
+        self.forwarding.deferred = None;
     }
 
     /// They wait until it is certain whether this member goes on to lead.

@@ -11,9 +11,9 @@ impl Node {
     /// Proposes one membership change. Its bytes go into the log as etcd writes them.
     ///
     /// Only one change may be pending: a leader refuses the next one until the last is applied, and also right after
-    /// its election, when it does not know whether one is pending. A follower forwards the change; if the leader
-    /// refuses it, the entry becomes an empty normal one, as in etcd, and the proposer must detect that its change is
-    /// never committed.
+    /// its election, when it does not know whether one is pending. A follower forwards the change. If the pending one is
+    /// committed, it waits at the leader; otherwise the entry becomes an empty normal one, as in etcd, and the proposer
+    /// must detect that its change is never committed.
     pub fn propose_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<(), Refusal> {
         let data = change.encode_to_vec();
         self.may_propose(data.len() as u64)?;

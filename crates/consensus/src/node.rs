@@ -171,6 +171,7 @@ impl Node {
             MessageType::MsgReadIndex => self.step_read(message),
             MessageType::MsgPropose if !self.is_for_this_term(&message) => return Ok(()),
             MessageType::MsgPropose if self.may_group(&message) => self.group(message),
+            MessageType::MsgPropose if self.must_defer(&message) => self.defer(message),
             _ => match self.step_other(message) {
                 Ok(()) => {}
                 Err(raft::Error::ProposalDropped) => {
@@ -331,6 +332,10 @@ impl Node {
             self.conf_state = snapshot.conf_state.unwrap_or_default();
         }
         self.raft.mut_store().set_applied(index, &self.conf_state);
+        if let Some(change) = self.take_deferred() {
+            // What is refused now is lost, like any forwarded proposal.
+            let _ = self.step_other(change);
+        }
         self.update();
     }
 
@@ -596,7 +601,7 @@ impl Node {
             self.last_state = now;
             self.notices = CommitNotices::default();
             // As if the messages were lost.
-            drop(self.take_forwarded());
+            self.drop_forwarded();
         }
         // Replaces the timeout if the library has chosen a random one meanwhile.
         self.raft.raft.set_randomized_election_timeout(self.election_timeout);

@@ -3,7 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use bytes::Bytes;
-use retcd_api::raftpb::{ConfChange, ConfState, Entry, Message, MessageType};
+use prost::Message as _;
+use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType, Message, MessageType};
 use retcd_consensus::{Audience, Config, InitialState, Node, Refusal};
 
 /// Member 1, which leads in term 1 and has committed its first entry.
@@ -249,6 +250,29 @@ fn a_change_of_members_waits_for_the_own_disk_and_so_does_what_follows_it() {
     assert!(!node.has_output());
     node.persisted(early.number);
     assert_eq!(indexes(&node.take_output().committed), [2, 3]);
+}
+
+#[test]
+fn a_change_from_a_follower_that_is_ahead_waits_until_the_leader_has_applied_the_one_before() {
+    let add = |node_id| ConfChange { node_id, ..ConfChange::default() };
+    let mut node = leader();
+    node.propose_conf_change(&add(4)).unwrap();
+    let writing = node.take_output();
+    confirm(&mut node, 2);
+
+    let r#type = EntryType::EntryConfChange.into();
+    let entries = vec![Entry { r#type, data: add(5).encode_to_vec().into(), ..Entry::default() }];
+    node.step(Message { entries, ..answer(MessageType::MsgProp, 2, 0) }).unwrap();
+    node.persisted(writing.number);
+    let output = node.take_output();
+    assert_eq!((indexes(&output.committed), node.last_index()), (vec![2], 2));
+    node.persisted(output.number);
+    node.apply_conf_change(&add(4)).unwrap();
+    node.applied(2);
+
+    let proposed = node.take_output().persist.entries;
+    assert_eq!(indexes(&proposed), [3]);
+    assert_eq!(ConfChange::decode(proposed[0].data.clone()).unwrap(), add(5));
 }
 
 #[test]
