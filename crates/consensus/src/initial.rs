@@ -98,6 +98,9 @@ impl InitialState {
     ///   committed.
     /// - A torn last write may have entries of a term without its hard state. Then this member has not voted in that
     ///   term, so the term is set without a vote.
+    /// - It may also have several changes of members without the commit index that came with them. All but the last are
+    ///   committed, since a leader proposes one after the other. Without knowing that, this member could be elected by
+    ///   a majority of the members of two changes ago, which need not overlap with a majority of today's.
     pub(crate) fn checked(mut self) -> Result<Self, Error> {
         if !check::is_possible(&self.conf_state) {
             return Err(Error::InvalidState(format!("impossible members: {:?}", self.conf_state)));
@@ -108,7 +111,10 @@ impl InitialState {
             self.hard_state = HardState { term: last_term, vote: 0, ..self.hard_state };
         }
         self.applied = self.applied.max(self.snapshot_index);
-        self.hard_state.commit = self.hard_state.commit.max(self.applied);
+        let is_change = |entry: &&Entry| entry.r#type() == EntryType::EntryConfChange;
+        let change_before_last = self.entries.iter().filter(is_change).nth_back(1);
+        let committed = self.applied.max(change_before_last.map_or(0, |entry| entry.index));
+        self.hard_state.commit = self.hard_state.commit.max(committed);
         if self.hard_state.commit > self.last_index() {
             return Err(Error::InvalidState(format!(
                 "commit index {} (applied {}) is above the last entry {}",

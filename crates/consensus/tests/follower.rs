@@ -336,3 +336,36 @@ fn an_append_that_only_tells_the_commit_index_is_answered_once_in_a_tick() {
     node.step(append(3, 3, (6, 2), Vec::new(), 6)).unwrap();
     assert_eq!((answers(&mut node), node.commit_index()), (1, 6));
 }
+
+/// Members 4 and 5 are removed. Member 2 gets both changes in one append, and the power fails before its hard state is written.
+/// With the old five, it and those two would be a majority, beside that of members 1 and 3.
+#[test]
+fn after_a_torn_write_a_member_does_not_count_on_the_voters_of_two_changes_ago() {
+    let r#type = ConfChangeType::ConfChangeRemoveNode.into();
+    let removal = |node_id| ConfChange { r#type, node_id, ..ConfChange::default() };
+    let change = |index, id| Entry {
+        r#type: EntryType::EntryConfChange.into(),
+        data: removal(id).encode_to_vec().into(),
+        ..entry(index, 1)
+    };
+    let initial = InitialState {
+        hard_state: HardState { term: 1, vote: 0, commit: 1 },
+        conf_state: voters(&[1, 2, 3, 4, 5]),
+        entries: vec![entry(1, 1), change(2, 5), change(3, 4)],
+        applied: 1,
+        ..InitialState::default()
+    };
+    let mut node = Node::new(&Config::new(2, 1), initial).unwrap();
+    node.campaign();
+    assert_eq!((node.role(), node.commit_index()), (Role::Follower, 2));
+
+    let output = node.take_output();
+    assert_eq!(output.committed, [change(2, 5)]);
+    node.persisted(output.number);
+    node.apply_conf_change(&removal(5)).unwrap();
+    node.applied(2);
+    node.campaign();
+    let mut asked: Vec<_> = node.take_messages().iter().map(|message| message.to).collect();
+    asked.sort_unstable();
+    assert_eq!(asked, [1, 3, 4]);
+}
