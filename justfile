@@ -48,10 +48,12 @@ client-cost:
 sim SEED:
     SIM_SEED={{SEED}} cargo test --locked -p retcd-sim --test seeds clusters_survive -- --nocapture
 
-# Runs for hours: many simulated clusters, deliberate bugs that they must find, longer faults, etcd's robustness suite.
-prove SEEDS="100000" ROUNDS="25":
+# Runs for hours: many simulated clusters, deliberate bugs that they must find, etcd's model of Raft, longer faults, etcd's robustness suite.
+prove SEEDS="100000" ROUNDS="25" TRACES="10000":
     SIM_SEEDS={{SEEDS}} cargo test --release --locked -p retcd-sim --test seeds -- --nocapture
     SIM_MUTANT_SEEDS=10000 cargo test --release --locked -p retcd-sim --test mutants -- --nocapture
+    MODEL_TRACES={{TRACES}} cargo test --release --locked -p retcd-sim --test model -- --nocapture
+    for bounds in crates/sim/model/Small*.cfg; do crates/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
     FAULT_SECONDS=60 cargo test --locked -p retcd-testkit --test faults -- --nocapture
     cargo build --locked --bin etcd --bin etcdctl --bin etcdutl --features retcd-etcd/failpoints
     ETCD_BIN=$PWD/target/debug/etcd ROUNDS={{ROUNDS}} interop/run.sh etcd-robustness

@@ -98,6 +98,7 @@ impl Node {
             self.raft.raft.send_append(*follower);
         }
         self.note_messages();
+        self.write_journal();
         uninformed.len() < count
     }
 

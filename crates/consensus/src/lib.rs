@@ -43,6 +43,7 @@ mod early_apply;
 mod error;
 mod forwarding;
 mod initial;
+pub mod journal;
 mod log;
 mod logger;
 mod membership;

@@ -18,10 +18,12 @@ use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{RawNode, StateRole};
 use retcd_api::raftpb;
+use retcd_mutants::{Mutant, is_on};
 
 use crate::commit_notices::{CommitNotices, Confirmed};
 use crate::early_apply::CommittedOutput;
 use crate::forwarding::Forwarding;
+use crate::journal::{Call, Journal};
 use crate::log::Log;
 use crate::random::Random;
 use crate::{
@@ -63,6 +65,7 @@ pub struct Node {
     /// entries. Until the log has them again the member neither votes nor campaigns, since it could elect a leader
     /// without entries that are committed.
     lost_to: u64,
+    pub(crate) journal: Option<Box<Journal>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,6 +125,7 @@ impl Node {
             conf_state,
             restored: None,
             lost_to: 0,
+            journal: None,
         };
         node.update();
         Ok(node)
@@ -154,6 +158,7 @@ impl Node {
         check::message(&message, self.id())?;
         self.check_position(&mut message)?;
         let from = message.from;
+        let mut result = Ok(());
         match message.msg_type {
             // See `lost_to`.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
@@ -172,17 +177,21 @@ impl Node {
             MessageType::MsgPropose if !self.is_for_this_term(&message) => return Ok(()),
             MessageType::MsgPropose if self.may_group(&message) => self.group(message),
             MessageType::MsgPropose if self.must_defer(&message) => self.defer(message),
-            _ => match self.step_other(message) {
-                Ok(()) => {}
-                Err(raft::Error::ProposalDropped) => {
-                    tracing::debug!("dropped a forwarded proposal");
-                }
-                Err(raft::Error::StepPeerNotFound) => return Err(Error::UnknownPeer(from)),
-                Err(_) => return Err(Error::Malformed("refused by raft")),
-            },
+            _ => {
+                self.journal_step(&message);
+                result = match self.step_other(message) {
+                    Ok(()) => Ok(()),
+                    Err(raft::Error::ProposalDropped) => {
+                        tracing::debug!("dropped a forwarded proposal");
+                        Ok(())
+                    }
+                    Err(raft::Error::StepPeerNotFound) => Err(Error::UnknownPeer(from)),
+                    Err(_) => Err(Error::Malformed("refused by raft")),
+                };
+            }
         }
         self.update();
-        Ok(())
+        result
     }
 
     /// Proposes `payloads` as consecutive normal entries, in one step, and with them what followers have
@@ -285,6 +294,8 @@ impl Node {
             self.add_early(&mut output.committed);
         }
         self.raft.advance_append_async(ready);
+        self.journal_call(Call::TakeOutput(output.number));
+        self.write_journal();
         output
     }
 
@@ -300,6 +311,7 @@ impl Node {
         let messages = mem::take(&mut self.raft.raft.msgs);
         let (at_once, later) = self.split(messages);
         self.raft.raft.msgs = later;
+        self.write_journal();
         at_once.into_iter().map(convert::message_from_raft).collect()
     }
 
@@ -316,7 +328,12 @@ impl Node {
         let position = position.unwrap_or_else(|| panic!("output {number} is not being written"));
         self.durable_ballot = self.in_flight[position].ballot;
         self.in_flight.drain(..=position);
+        self.journal_call(Call::Persisted(number));
         self.raft.on_persist_ready(number);
+        if is_on(Mutant::CommitAlone) && self.is_leader() {
+            let (term, log) = (self.term(), &mut self.raft.raft.raft_log);
+            log.maybe_commit(log.persisted, term);
+        }
         self.update();
     }
 
@@ -606,6 +623,7 @@ impl Node {
         // Replaces the timeout if the library has chosen a random one meanwhile.
         self.raft.raft.set_randomized_election_timeout(self.election_timeout);
         self.start_waiting_reads();
+        self.write_journal();
     }
 
     fn log_change(&self, now: ElectionState) {

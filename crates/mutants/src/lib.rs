@@ -25,6 +25,8 @@ mutants! {
     PromiseBeforeSync,
     /// Votes are not written to the log.
     ForgetVotes,
+    /// A leader commits what only its own disk has.
+    CommitAlone,
     /// A leader that was deposed still revokes the leases that have ended by its clock.
     DeposedLeaderRevokes,
     /// A leader accepts what was forwarded to it in an earlier term, though it may have been proposed again.

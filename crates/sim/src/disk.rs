@@ -111,7 +111,7 @@ fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-fn applied_index(database: &MemoryBackend) -> u64 {
+pub(crate) fn applied_index(database: &MemoryBackend) -> u64 {
     durable_state(database).map_or(0, |state| state.index)
 }
 

@@ -12,6 +12,7 @@ use retcd_state_machine::Response;
 
 use crate::Plan;
 use crate::checkers::Checkers;
+use crate::model::Recorder;
 
 /// Milliseconds of simulated time.
 const STEP_MS: u64 = 10;
@@ -64,6 +65,8 @@ pub(crate) struct Environment {
     pub(crate) replies: Vec<(u64, Reply)>,
     /// Ids of all members that were ever added.
     pub(crate) known: BTreeSet<u64>,
+    /// Of the trace for the model of Raft.
+    pub(crate) recorder: Option<Recorder>,
     trace: Option<String>,
     actions: u64,
     left_out: BTreeSet<u64>,
@@ -80,6 +83,7 @@ impl Environment {
             outbox: Vec::new(),
             replies: Vec::new(),
             known: BTreeSet::new(),
+            recorder: None,
             trace: is_traced.then(String::new),
             actions: 0,
             left_out: left_out.clone(),

@@ -16,12 +16,13 @@
 //! small part of a failing run that still fails.
 //!
 //! The checkers are tested twice: each with wrong histories, and all of them with members that make a known mistake
-//! ([`Mutant`](retcd_mutants::Mutant)).
+//! ([`Mutant`](retcd_mutants::Mutant)). A judge that is not ours, etcd's model of Raft, gets traces from [`model`].
 
 mod checkers;
 mod disk;
 mod environment;
 mod member;
+pub mod model;
 mod network;
 mod shorten;
 mod tasks;
@@ -33,8 +34,12 @@ use std::collections::BTreeSet;
 
 use retcd_checkers::history::{Answer, Outcome, Record};
 
+use environment::Environment;
 pub use shorten::shortest;
 use world::World;
+
+/// The length of the phase with faults.
+const FAULT_STEPS: u64 = 3000;
 
 /// The cluster and features of a run, as derived from its seed.
 #[allow(clippy::struct_excessive_bools, reason = "each switches something of its own on")]
@@ -56,6 +61,8 @@ pub struct Plan {
     pub replaces: bool,
     /// The leader and one follower are cut off again and again, and the others take the leader for dead.
     pub splits_leader_off: bool,
+    /// Faults come and go so many times as often as usual.
+    pub fault_rate: u64,
 }
 
 impl Plan {
@@ -77,6 +84,7 @@ impl Plan {
             has_damage: seed % 8 == 5 && !changes_members,
             replaces: false,
             splits_leader_off: false,
+            fault_rate: 1,
         }
     }
 
@@ -97,6 +105,7 @@ impl Plan {
             has_damage: false,
             replaces: true,
             splits_leader_off: false,
+            fault_rate: 1,
         }
     }
 
@@ -216,8 +225,8 @@ pub fn simulate(plan: Plan, is_traced: bool) -> Run {
 
 /// The same without some actions of clients, operator and faults, by their number.
 fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
-    let mut world = World::new(plan, left_out, is_traced);
-    world.run(3000);
+    let mut world = World::new(Environment::new(plan, left_out, is_traced));
+    world.run(FAULT_STEPS);
     world.check_logs();
 
     world.end_faults();

@@ -205,8 +205,11 @@ impl Process {
             max_inflight: 4,
             ..Config::new(id, environment.rng.number())
         };
-        let raft = start::start_raft(&config, initial, &machine)
+        let mut raft = start::start_raft(&config, initial, &machine)
             .map_err(|error| StartError::Damaged(error.to_string()))?;
+        if let Some(recorder) = &environment.recorder {
+            raft.keep_journal(recorder.journal());
+        }
         let replica = Arc::new(Replica::new(raft, reader.clone(), clock(ELECTION_STEPS)));
         let hub = watch::Config {
             cluster_id: 1,
@@ -573,6 +576,9 @@ impl retcd_replica::Environment for Around<'_> {
     }
 
     fn send(&mut self, messages: Vec<Message>) {
+        if let Some(recorder) = &mut self.environment.recorder {
+            recorder.sent(&messages);
+        }
         self.environment.outbox.extend(messages);
     }
 
@@ -672,6 +678,9 @@ impl CommitEnvironment for Around<'_> {
     fn applied(&mut self, entries: &[Entry], results: &[Applied], _: Duration) {
         let Around { local, reader, environment, disk, .. } = self;
         environment.checkers.committed(local.id, entries, &disk.durable);
+        if let Some(recorder) = &mut environment.recorder {
+            recorder.applied(local.id, entries, results);
+        }
         for result in results {
             environment.checkers.applied(local.id, result, environment.now);
         }

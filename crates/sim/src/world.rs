@@ -12,8 +12,7 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster;
 
 use self::replacements::Replacements;
-use crate::Plan;
-use crate::disk::{Log, StartError};
+use crate::disk::{Log, StartError, applied_index};
 use crate::environment::Environment;
 use crate::member::{Around, Member};
 use crate::network::{Network, Packet};
@@ -48,11 +47,11 @@ pub(crate) fn member(id: u64) -> cluster::Member {
 }
 
 impl World {
-    pub(crate) fn new(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Self {
+    pub(crate) fn new(mut environment: Environment) -> Self {
+        let plan = environment.plan;
         let ids = 1..=plan.members;
         let first = |id| FirstMember { id, context: member(id).to_json().into() };
         let initial = InitialState::bootstrap(ids.clone().map(first).collect());
-        let mut environment = Environment::new(plan, left_out, is_traced);
         environment.known.extend(ids.clone());
         let voters = ConfState { voters: ids.clone().collect(), ..ConfState::default() };
         environment.checkers.agreement.bootstrap(&initial.entries, voters);
@@ -88,10 +87,12 @@ impl World {
         }
     }
 
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         self.environment.now += 1;
         if !self.environment.is_calm {
-            self.inject_faults();
+            for _ in 0..self.environment.plan.fault_rate {
+                self.inject_faults();
+            }
         }
         self.deliver();
         self.campaign();
@@ -292,6 +293,9 @@ impl World {
                 if self.damage != Some(id) {
                     let text = format!("member {id} finds its files damaged: {what}");
                     environment.checkers.violations.push(text);
+                    if let Some(recorder) = &mut environment.recorder {
+                        recorder.unreadable(id);
+                    }
                 }
                 self.damage_found += 1;
                 member.is_removed = true;
@@ -330,9 +334,9 @@ impl World {
         let leader = message.from;
         let ids: Vec<u64> = self.members.keys().copied().filter(|id| *id != message.to).collect();
         let any = ids[self.environment.rng.index(ids.len())];
-        let packet = self.export(any, message.clone());
+        let packet = self.export(any, message);
         self.databases_of_followers += usize::from(packet.is_some() && any != leader);
-        let Some(packet) = packet.or_else(|| self.export(leader, message.clone())) else {
+        let Some(packet) = packet.or_else(|| self.export(leader, message)) else {
             return false;
         };
         let environment = &mut self.environment;
@@ -344,11 +348,14 @@ impl World {
     }
 
     /// The database of member `id`, if it is up and the database fits to the message.
-    fn export(&mut self, id: u64, message: Message) -> Option<Packet> {
+    fn export(&mut self, id: u64, message: &Message) -> Option<Packet> {
         let (process, disk) = self.members.get_mut(&id).filter(|member| member.is_up())?.parts();
-        let exported = process.export(message, disk);
-        let (message, database) = exported.inspect_err(|failure| self.end(id, failure)).ok()??;
-        Some(Packet { message, database: Some(database) })
+        let exported = process.export(message.clone(), disk);
+        let (sent, database) = exported.inspect_err(|failure| self.end(id, failure)).ok()??;
+        if let Some(recorder) = &mut self.environment.recorder {
+            recorder.attached(id, message, applied_index(&database), &sent);
+        }
+        Some(Packet { message: sent, database: Some(database) })
     }
 
     fn deliver(&mut self) {

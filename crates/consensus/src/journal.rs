@@ -1,0 +1,119 @@
+//! Journal: what a node has done, call by call, for a judge outside of it.
+//!
+//! The simulation turns the journals of a cluster into a trace for etcd's TLA+ model of Raft. Only its tests have the feature
+//! `journal`. Without it the compiler knows that no node has a journal, and a server does nothing for one.
+
+use std::sync::mpsc::Sender;
+
+use raft::GetEntriesContext;
+use raft::eraftpb;
+use retcd_api::raftpb::{Entry, Message};
+
+use crate::node::Node;
+use crate::{Status, convert};
+
+/// One call of a node, and the state after it.
+#[derive(Debug, Clone)]
+pub struct Record {
+    pub call: Call,
+    /// With the members that Raft counts: those of a received snapshot as soon as it is accepted.
+    pub status: Status,
+    pub last_term: u64,
+    /// What the call has appended to a leader's log. At the start, the whole log in memory.
+    pub entries: Vec<Entry>,
+    /// The messages that the call has created. They may still have to wait for the disk.
+    pub messages: Vec<Message>,
+}
+
+#[derive(Debug, Clone)]
+pub enum Call {
+    /// With the term of the entry before the first one in memory.
+    Start { base_term: u64 },
+    /// [`Node::step`].
+    Step(Box<Message>),
+    /// [`Node::take_output`], with the number of the output.
+    TakeOutput(u64),
+    /// [`Node::persisted`].
+    Persisted(u64),
+    /// A tick, a proposal, or any other call.
+    Other,
+}
+
+pub(crate) struct Journal {
+    records: Sender<Record>,
+    /// The call that is running.
+    call: Call,
+    /// The end of the log, and the number of the library's messages, as of the last record.
+    last_index: u64,
+    message_count: usize,
+}
+
+impl Node {
+    /// Sends a record for the start, and from now on one for every call that may change something.
+    ///
+    /// # Panics
+    /// The crate was built without the feature `journal`.
+    pub fn keep_journal(&mut self, records: Sender<Record>) {
+        let last_index = self.first_index() - 1;
+        let call = Call::Start { base_term: self.term_of(last_index).unwrap_or(0) };
+        self.journal = Some(Box::new(Journal { records, call, last_index, message_count: 0 }));
+        assert!(self.journal().is_some(), "a journal needs the feature of that name");
+        self.write_journal();
+    }
+
+    /// Names the call of the next record.
+    #[inline]
+    pub(crate) fn journal_call(&mut self, call: Call) {
+        if let Some(journal) = self.journal() {
+            journal.call = call;
+        }
+    }
+
+    /// The same for a message, which is copied only if there is a journal.
+    #[inline]
+    pub(crate) fn journal_step(&mut self, message: &eraftpb::Message) {
+        if let Some(journal) = self.journal() {
+            journal.call = Call::Step(Box::new(convert::message_from_raft(message.clone())));
+        }
+    }
+
+    /// To be called at the end of a call, and whenever messages were taken from the library.
+    #[inline]
+    pub(crate) fn write_journal(&mut self) {
+        if self.journal().is_some()
+            && let Some(mut journal) = self.journal.take()
+        {
+            let record = self.record(&mut journal);
+            // The reader may have seen enough.
+            let _ = journal.records.send(record);
+            self.journal = Some(journal);
+        }
+    }
+
+    #[inline]
+    fn journal(&mut self) -> Option<&mut Journal> {
+        if cfg!(feature = "journal") { self.journal.as_deref_mut() } else { None }
+    }
+
+    fn record(&self, journal: &mut Journal) -> Record {
+        let raft = &self.raft.raft;
+        let call = std::mem::replace(&mut journal.call, Call::Other);
+        let first = std::mem::replace(&mut journal.last_index, self.last_index()) + 1;
+        let mut entries = Vec::new();
+        if self.is_leader() || matches!(call, Call::Start { .. }) {
+            let found = raft.raft_log.entries(first, None, GetEntriesContext::empty(false));
+            let found = found.expect("new entries are not compacted");
+            entries.extend(found.into_iter().map(convert::entry_from_raft));
+        }
+        let known = std::mem::replace(&mut journal.message_count, raft.msgs.len());
+        let messages = raft.msgs.iter().skip(known).cloned().map(convert::message_from_raft);
+        let conf_state = convert::conf_state_from_raft(raft.prs().conf().to_conf_state());
+        Record {
+            call,
+            status: Status { conf_state, ..self.status() },
+            last_term: raft.raft_log.last_term(),
+            entries,
+            messages: messages.collect(),
+        }
+    }
+}
