@@ -52,8 +52,8 @@ pub(crate) fn is_available() -> bool {
         let may_skip = from_environment::<String>("CI").is_none();
         assert!(output.status.code() == Some(MISSING) && may_skip, "{said}");
         // Not `eprintln`: the test harness keeps what a passed test prints to itself.
-        write!(std::io::stderr(), "skipped: etcd's model of Raft judges no traces: {said}")
-            .unwrap();
+        let notice = format!("skipped: etcd's model of Raft judges no traces: {said}");
+        std::io::stderr().write_all(notice.as_bytes()).unwrap();
         false
     });
     *IS_AVAILABLE
