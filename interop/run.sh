@@ -8,7 +8,7 @@ for candidate in ../target/release/etcd ../target/debug/etcd; do
 done
 [ -x "${ETCD_BIN:-}" ] || { echo "no server: build one, or name it in ETCD_BIN" >&2; exit 2; }
 ETCD_BIN=$(realpath "$ETCD_BIN")
-export COLUMNS=160 ETCD_BIN GOFLAGS=-mod=mod PYTHONDONTWRITEBYTECODE=1 PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python
+export COLUMNS=160 ETCD_BIN GOFLAGS="${GOFLAGS:-} -mod=mod" PYTHONDONTWRITEBYTECODE=1 PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python
 cache=$PWD/.cache bad=0 etcd_source=https://raw.githubusercontent.com/etcd-io/etcd/v3.7.4
 mkdir -p "$cache"
 
@@ -120,7 +120,7 @@ run_openapi() {
 # The continuous backup to an object store on this machine, and back after all disks are lost.
 run_object_store() {
   local port server code
-  [ -x "$cache/moto/bin/moto_server" ] || { python3 -m venv "$cache/moto" && "$cache/moto/bin/pip" install -q 'moto[server,s3]==5.2.7'; } || return
+  [ -x "$cache/moto/bin/moto_server" ] || { python3 -m venv "$cache/moto" && "$cache/moto/bin/pip" install -q 'moto[s3]==5.2.7' flask flask-cors; } || return
   port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
   "$cache/moto/bin/moto_server" -H 127.0.0.1 -p "$port" &
   server=$!
@@ -151,7 +151,14 @@ run_minio() {
 }
 
 pytest='-q -rap --no-fold-skipped' # Prints one line for each test at the end.
-[ $# -gt 0 ] || set -- go python python-upstream etcd3gw openapi node java rust object-store
+if [ $# = 0 ]; then
+  # Two at a time, since they wait much. Suites that share Python's packages run one after the other.
+  ./run.sh java etcd3gw openapi node >"$cache/second-half.log" 2>&1 &
+  ./run.sh go python python-upstream rust object-store || bad=1
+  wait $! || bad=1
+  cat "$cache/second-half.log"
+  exit $bad
+fi
 for name in "$@"; do
   case $name in
     go | etcd | etcd-proxy | etcd-robustness) suite "$name" go '^--- PASS' '^--- FAIL' '^--- SKIP' ;;
