@@ -144,9 +144,9 @@ fn the_model_refuses_known_mistakes() {
         let (mut tried, mut traces) = (Vec::new(), Vec::new());
         for (mutant, seeds) in &mut left {
             assert!(!seeds.is_empty(), "{mutant:?} is not refused");
-            for seed in seeds.take(size) {
+            for (number, seed) in (done..).zip(seeds.take(size)) {
                 let trace = bad_trace(*mutant, seed);
-                if done < UNFILTERED_TRACES || !trace.violations.is_empty() {
+                if number < UNFILTERED_TRACES || !trace.violations.is_empty() {
                     tried.push((*mutant, seed));
                     traces.push(trace.lines);
                 }
