@@ -6,6 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 packages=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/packages}")
+# The caller's settings are not those of these servers, and etcdctl warns of variables that it does not know.
+unset "${!ETCDCTL_@}"
 case $(uname -m) in aarch64) arch=arm64 ;; *) arch=amd64 ;; esac
 work=$(mktemp -d)
 server=
