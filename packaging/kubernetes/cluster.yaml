@@ -80,8 +80,8 @@ spec:
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls=http://$(ETCD_NAME).etcd:2379
             - --initial-advertise-peer-urls=http://$(ETCD_NAME).etcd:2380
-            - --initial-cluster=etcd-0=http://etcd-0.etcd:2380,etcd-1=http://etcd-1.etcd:2380,etcd-2=http://etcd-2.etcd:2380
-            - --initial-cluster-token=etcd
+            # These three found the cluster. Further replicas join it, and a pod that has lost its volume takes its former place.
+            - --join=http://etcd-0.etcd:2380,http://etcd-1.etcd:2380,http://etcd-2.etcd:2380
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}

@@ -1,10 +1,13 @@
 //! Members of the cluster.
 
+use std::time::Duration;
+
 use retcd_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,
 };
+use retcd_api::retcdpb::{JoinTokenRequest, JoinTokenResponse};
 
 use crate::attempts::Retry;
 use crate::{Client, Error};
@@ -87,6 +90,40 @@ impl Client {
     ) -> Result<MemberAddResponse, Error> {
         let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
         self.add_member(peer_urls, suffrage).await
+    }
+
+    /// Adds an observer with these peer URLs: a member that serves clients and never votes. Members of etcd refuse this as
+    /// `Unimplemented`.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
+    /// client.add_observer(["http://10.1.0.8:2380"]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn add_observer(
+        &self,
+        peer_urls: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<MemberAddResponse, Error> {
+        let peer_ur_ls = peer_urls.into_iter().map(Into::into).collect();
+        let request = MemberAddRequest { peer_ur_ls, is_learner: true };
+        self.unary(Retry::Once, "/retcdpb.Operations/AddObserver", &request).await
+    }
+
+    /// A token for `etcd --join-token` that is valid for `ttl`, in whole seconds. Members of etcd refuse this as `Unimplemented`.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
+    /// println!("{}", client.join_token(std::time::Duration::from_secs(600)).await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn join_token(&self, ttl: Duration) -> Result<String, Error> {
+        let request =
+            JoinTokenRequest { ttl_seconds: ttl.as_secs().max(1).try_into().unwrap_or(i64::MAX) };
+        let reply: JoinTokenResponse =
+            self.unary(Retry::Repeatable, "/retcdpb.Operations/JoinToken", &request).await?;
+        Ok(reply.token)
     }
 
     /// Removes a member for good; its id never comes back.

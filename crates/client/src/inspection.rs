@@ -1,9 +1,9 @@
 //! Inspection: what lies in the store, and what the members do. Only members of retcd have this service.
 
 use retcd_api::retcdpb::{
-    ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, LoadRequest, LoadResponse,
-    LocksRequest, LocksResponse, MembersRequest, MembersResponse, RulesRequest, RulesResponse,
-    UsageRequest, UsageResponse,
+    ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, KindsRequest,
+    KindsResponse, LoadRequest, LoadResponse, LocksRequest, LocksResponse, MembersRequest,
+    MembersResponse, RulesRequest, RulesResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -97,6 +97,11 @@ impl Inspection {
     /// By which rules the cluster computes.
     pub async fn rules(&self) -> Result<RulesResponse, Error> {
         self.ask("/retcdpb.Inspection/Rules", &RulesRequest {}).await
+    }
+
+    /// Which members are observers, and which are arbiters.
+    pub async fn kinds(&self) -> Result<KindsResponse, Error> {
+        self.ask("/retcdpb.Inspection/Kinds", &KindsRequest {}).await
     }
 
     async fn ask<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Error>

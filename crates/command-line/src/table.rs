@@ -1,23 +1,24 @@
 //! Tables: `-w table`.
 
 /// Draws a box of light lines: header centred, cells to the right.
-pub fn draw<const N: usize>(header: &[&str; N], rows: &[[String; N]]) -> String {
+pub fn draw(header: &[&str], rows: &[impl AsRef<[String]>]) -> String {
     let width = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].as_str());
+        let cells = rows.iter().map(|row| row.as_ref()[column].as_str());
         cells.chain([header[column]]).map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
-    let widths: [usize; N] = std::array::from_fn(width);
+    let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let rule = |left: &str, middle: &str, right: &str| {
-        let lines = widths.map(|width| "─".repeat(width + 2));
+        let lines: Vec<_> = widths.iter().map(|width| "─".repeat(width + 2)).collect();
         format!("{left}{}{right}\n", lines.join(middle))
     };
-    let line = |cells: [String; N]| format!("│ {} │\n", cells.join(" │ "));
+    let line = |cell: &dyn Fn(usize) -> String| {
+        format!("│ {} │\n", (0..header.len()).map(cell).collect::<Vec<_>>().join(" │ "))
+    };
     let mut table = rule("┌", "┬", "┐");
-    table += &line(std::array::from_fn(|column| format!("{:^1$}", header[column], widths[column])));
+    table += &line(&|column| format!("{:^1$}", header[column], widths[column]));
     table += &rule("├", "┼", "┤");
     for row in rows {
-        table +=
-            &line(std::array::from_fn(|column| format!("{:>1$}", row[column], widths[column])));
+        table += &line(&|column| format!("{:>1$}", row.as_ref()[column], widths[column]));
     }
     table + &rule("└", "┴", "┘")
 }

@@ -13,6 +13,7 @@ use super::allow_list::AllowList;
 use super::error::Error;
 use super::feature_gates::{FeatureGates, Gate};
 use super::flags::Flag;
+use super::joining;
 use super::member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
@@ -113,6 +114,10 @@ pub(super) fn check(
             reuse_port: settings.bool("socket-reuse-port"),
             reuse_address: settings.bool("socket-reuse-address"),
         },
+        joining: joining::read(&settings, &initial_cluster)?,
+        is_arbiter: settings.bool("arbiter"),
+        leader_priority: u32::try_from(settings.uint("leader-priority"))
+            .map_err(|_| Error::TooLarge("leader-priority"))?,
         initial_cluster,
         initial_cluster_token,
         is_new_cluster: settings.text("initial-cluster-state") == "new",

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::error::Error;
 use super::flags::Known;
+use super::secrets::shown;
 use super::settings::Settings;
 use super::warnings::Warning;
 
@@ -38,16 +39,7 @@ pub(super) fn read(
         })?;
         settings
             .warnings
-            .push(Warning::VariableUsed { name: name.clone(), value: shown(*known, value) });
+            .push(Warning::VariableUsed { name: name.clone(), value: shown(known.name(), value) });
     }
     Ok(())
-}
-
-/// The value for the log; a password stays out of it.
-fn shown(known: Known, value: &str) -> String {
-    if matches!(known.name(), "discovery-password" | "discovery-user") {
-        "(hidden)".to_owned()
-    } else {
-        value.to_owned()
-    }
 }

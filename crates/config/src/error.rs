@@ -75,6 +75,10 @@ pub enum Error {
         "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""
     )]
     ConflictingBootstrapFlags,
+    #[error("--{0} and --{1} cannot be used together")]
+    Conflict(&'static str, &'static str),
+    #[error("--{0} needs --join")]
+    NeedsJoin(&'static str),
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryHalfSet,
     #[error("unexpected clusterState {0:?}")]

@@ -23,9 +23,11 @@ mod file;
 pub mod flags;
 pub mod help;
 pub mod host;
+mod joining;
 mod load;
 pub mod logging;
 mod member_config;
+mod secrets;
 mod security;
 mod settings;
 mod startup_log;
@@ -37,12 +39,14 @@ mod yaml;
 pub use allow_list::AllowList;
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};
+pub use joining::Joining;
 pub use load::{Command, Sources, load};
 pub use member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
 };
 pub use retcd_net::InitialCluster;
+pub use secrets::without_secrets;
 pub use security::{Security, UrlKind};
 pub use value::{Kind, Value};
 pub use warnings::Warning;

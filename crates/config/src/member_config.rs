@@ -10,6 +10,7 @@ use super::allow_list::AllowList;
 use super::error::Error;
 use super::feature_gates::FeatureGates;
 use super::host;
+use super::joining::Joining;
 use super::security::Security;
 use super::warnings::Warning;
 use crate::logging;
@@ -48,6 +49,10 @@ pub struct Config {
     pub force_new_cluster: bool,
     /// How the members of a new cluster are found; none: `initial_cluster` lists them. Otherwise that holds this member only.
     pub discovery: Option<Discovery>,
+    pub joining: Joining,
+    /// It votes and holds no keys.
+    pub is_arbiter: bool,
+    pub leader_priority: u32,
     pub strict_reconfig_check: bool,
     pub max_learners: u64,
     /// How often the leader looks whether a downgrade has finished; none: never.
@@ -257,8 +262,12 @@ impl Config {
         usize::try_from(ticks).expect("the election timeout is below 50 s and a tick at least 1 ms")
     }
 
+    pub fn learners_max(&self) -> usize {
+        usize::try_from(self.max_learners).unwrap_or(usize::MAX)
+    }
+
     pub fn member_dir(&self) -> PathBuf {
-        self.data_dir.join("member")
+        self.data_dir.join(if self.is_arbiter { "arbiter" } else { "member" })
     }
 
     /// How much RAM current values may take. By default 128 MiB, or a quarter of a small machine: the system's page
@@ -278,6 +287,7 @@ impl Config {
     /// Threads that serve clients: one per core, but from four cores up one core is left for consensus and disk.
     pub fn client_threads(&self) -> usize {
         match usize::try_from(self.client_threads).unwrap_or(usize::MAX) {
+            0 if self.is_arbiter => 1,
             0 => host::client_threads(),
             threads => threads,
         }

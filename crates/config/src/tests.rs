@@ -798,3 +798,30 @@ fn a_file_with_too_much_in_it_is_refused() {
         .map(|line| format!("a{line}: &a{line} [{}]\n", format!("*a{},", line - 1).repeat(10)));
     file_refused(&format!("a0: &a0 [x]\n{}", lines.collect::<String>()));
 }
+
+#[test]
+fn a_member_that_joins_asks_the_first_members_too() {
+    let config = configured(
+        "--name a --join http://c:2380 --initial-advertise-peer-urls http://a:2380 \
+         --initial-cluster a=http://a:2380,b=http://b:2380 --join-token secret --replace-after 10m",
+    );
+    let urls: Vec<String> = config.joining.urls.iter().map(ToString::to_string).collect();
+    assert_eq!(urls, ["http://a:2380", "http://b:2380", "http://c:2380"]);
+    assert_eq!(config.joining.replace_after, Some(Duration::from_secs(600)));
+    assert!(!format!("{config:?}").contains("secret"));
+    assert!(file("join: http://c:2380\nobserver: true").joining.is_observer);
+}
+
+#[test]
+fn flags_that_do_not_go_with_the_kind_of_member_are_refused() {
+    assert_eq!(refused("--observer"), "--observer needs --join");
+    assert_eq!(refused("--join-token t"), "--join-token needs --join");
+    assert_eq!(
+        refused("--arbiter --leader-priority 1"),
+        "--arbiter and --leader-priority cannot be used together"
+    );
+    assert_eq!(
+        refused("--join http://c:2380 --force-new-cluster"),
+        "--join and --force-new-cluster cannot be used together"
+    );
+}

@@ -83,8 +83,8 @@ impl Node {
         self.note_messages();
         let committed = self.commit_index();
         let due = self.notices.awaited.partition_point(|(_, index)| *index <= committed);
-        let waiting: Vec<_> =
-            self.notices.awaited.drain(..due).map(|(follower, _)| follower).collect();
+        let waiting = self.notices.awaited.drain(..due);
+        let waiting: Vec<_> = waiting.map(|(sender, _)| self.relay.informant(sender)).collect();
         let mut uninformed = self.uninformed(committed);
         if uninformed.is_empty() {
             return false;

@@ -1,5 +1,7 @@
 //! Configuration of a Raft node: timing in ticks, sizes in bytes.
 
+use std::ops::Range;
+
 use retcd_mutants::{Mutant, is_on};
 
 use crate::Error;
@@ -31,6 +33,10 @@ pub struct Config {
     pub max_uncommitted_bytes: u64,
     /// Seed of the election timeouts. Members need different ones, or they would start elections at the same time.
     pub seed: u64,
+    /// The member holds no keys: it leads only to give entries to another one.
+    pub is_arbiter: bool,
+    /// Reported to the leader, which may hand over to a member with a higher one.
+    pub priority: u32,
 }
 
 impl Config {
@@ -46,13 +52,23 @@ impl Config {
             max_inflight: 128,
             max_uncommitted_bytes: u64::MAX,
             seed,
+            is_arbiter: false,
+            priority: 0,
         }
+    }
+
+    /// An arbiter lets all others try first.
+    pub(crate) fn election_timeouts(&self) -> Range<usize> {
+        let shortest = if self.is_arbiter { 3 * self.election_ticks } else { self.election_ticks };
+        shortest..shortest + self.election_ticks
     }
 
     pub(crate) fn to_raft(&self, applied: u64) -> Result<raft::Config, Error> {
         let config = raft::Config {
             id: self.id,
             election_tick: self.election_ticks,
+            min_election_tick: self.election_timeouts().start,
+            max_election_tick: self.election_timeouts().end,
             heartbeat_tick: self.heartbeat_ticks,
             applied,
             max_size_per_msg: self.max_message_bytes,

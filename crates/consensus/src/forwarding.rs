@@ -117,8 +117,12 @@ impl Node {
     /// Learns from an append whether the leader keeps to terms.
     pub(crate) fn note_leader(&mut self, append: &eraftpb::Message) {
         if append.context == KEEPS_TO_TERMS {
-            self.forwarding.strict_term = append.term.max(self.forwarding.strict_term);
+            self.note_strict_term(append.term);
         }
+    }
+
+    pub(crate) fn note_strict_term(&mut self, term: u64) {
+        self.forwarding.strict_term = term.max(self.forwarding.strict_term);
     }
 }
 

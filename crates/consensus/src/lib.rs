@@ -35,6 +35,7 @@
 //! - outputs that are being written at the same time belong to one term;
 //! - everything random (the election timeouts) comes from [`Config::seed`].
 
+mod arbiter;
 mod check;
 mod commit_notices;
 mod config;
@@ -49,14 +50,18 @@ mod logger;
 mod membership;
 mod node;
 mod output;
+mod priority;
 mod random;
 mod read_index;
+mod relay;
 mod status;
 
+pub use arbiter::MissingEntries;
 pub use commit_notices::Audience;
 pub use config::Config;
 pub use error::{Error, Refusal};
 pub use initial::{FirstMember, InitialState};
 pub use node::Node;
 pub use output::{Output, Persist, ReadState, SoftState};
+pub use relay::is_relayed;
 pub use status::{PeerProgress, ProgressState, Role, Status};

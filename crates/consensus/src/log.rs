@@ -8,7 +8,7 @@
 //!
 //! It has everything that the member may still have to send or apply: [`Node`](crate::Node) appends each output's
 //! entries before the caller writes them, and only applied entries are compacted. A peer that needs an entry at or
-//! below the base gets a snapshot, as in etcd; so entries are never read back from the disk.
+//! below the base gets a snapshot, as in etcd; so only an arbiter reads entries back from the disk.
 //!
 //! Invariants
 //! - entries have consecutive indexes, the first one is base + 1;
@@ -34,6 +34,8 @@ pub(crate) struct Log {
     initial: RaftState,
     /// Metadata for a snapshot of the applied state.
     applied: raftpb::SnapshotMetadata,
+    /// False for an arbiter, whose state no other member can use.
+    pub(crate) gives_snapshots: bool,
 }
 
 impl Log {
@@ -44,7 +46,14 @@ impl Log {
         initial: RaftState,
         applied: raftpb::SnapshotMetadata,
     ) -> Self {
-        let mut log = Self { base_index, base_term, entries: VecDeque::new(), initial, applied };
+        let mut log = Self {
+            base_index,
+            base_term,
+            entries: VecDeque::new(),
+            initial,
+            applied,
+            gives_snapshots: true,
+        };
         log.append(entries);
         log
     }
@@ -168,7 +177,7 @@ impl Storage for Log {
 
     /// A snapshot of the applied state, with metadata only; the caller sends the database itself.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<eraftpb::Snapshot> {
-        if self.applied.index == 0 || self.applied.index < request_index {
+        if !self.gives_snapshots || self.applied.index == 0 || self.applied.index < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         Ok(convert::snapshot_to_raft(raftpb::Snapshot {

@@ -3,6 +3,7 @@
 use prost::Message as _;
 use raft::eraftpb;
 use retcd_api::raftpb;
+use retcd_mutants::{Mutant, is_on};
 
 use crate::node::Node;
 use crate::{Error, Refusal, Role, convert};
@@ -55,6 +56,17 @@ impl Node {
         Ok(self.conf_state().clone())
     }
 
+    /// Sets which members are observers and which are arbiters, by the applied state.
+    pub fn set_kinds(&mut self, observers: Vec<u64>, arbiters: Vec<u64>) {
+        (self.observers, self.arbiters) = (observers, arbiters);
+    }
+
+    /// The other voters that hold keys, as far as this member knows.
+    pub(crate) fn other_full_voters(&self) -> impl Iterator<Item = u64> {
+        let voters = self.conf_state().voters.iter().copied();
+        voters.filter(|id| *id != self.id() && !self.arbiters.contains(id))
+    }
+
     /// Otherwise the library would continue to lead without its own progress entry, and panic on the next commit.
     fn step_down_unless_voter(&mut self) {
         let raft = &mut self.raft.raft;
@@ -74,9 +86,15 @@ impl Node {
 
     /// Starts an election now instead of at the end of the election timeout; with pre-vote on, a pre-vote.
     ///
-    /// Does nothing on a leader, a learner, or a member whose first changes are not applied. While entries are being
-    /// written the election is delayed until the first tick after that.
+    /// Does nothing on a leader, a learner, an arbiter, or a member whose first changes are not applied. While entries are
+    /// being written the election is delayed until the first tick after that.
     pub fn campaign(&mut self) {
+        if !self.is_arbiter() {
+            self.start_election();
+        }
+    }
+
+    pub(crate) fn start_election(&mut self) {
         if self.role() == Role::Leader || !self.raft.raft.promotable() {
             return;
         }
@@ -95,11 +113,18 @@ impl Node {
     }
 
     /// Steps a request for a vote or a pre-vote.
-    pub(crate) fn step_candidacy(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+    pub(crate) fn step_candidacy(&mut self, mut message: eraftpb::Message) -> raft::Result<()> {
+        if self.is_arbiter() && is_on(Mutant::ArbiterVotesForAny) {
+            message.log_term = message.term;
+        }
         let before = self.raft.raft.msgs.len();
+        let lags = !self.raft.raft.raft_log.is_up_to_date(message.index, message.log_term);
         self.raft.step(message)?;
         let responses = self.raft.raft.msgs.iter().skip(before);
         self.supported += responses.filter(|response| !response.reject).count() as u64;
+        if lags {
+            self.note_lagging_candidate();
+        }
         Ok(())
     }
 
@@ -121,6 +146,9 @@ impl Node {
 
     /// Reports whether a snapshot was delivered to `id`. Must be called for every `MsgSnap` of an output.
     pub fn report_snapshot(&mut self, id: u64, delivered: bool) {
+        if self.relay.serves(id) {
+            return;
+        }
         let status =
             if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
         self.raft.report_snapshot(id, status);

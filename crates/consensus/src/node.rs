@@ -20,15 +20,18 @@ use raft::{RawNode, StateRole};
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
+use crate::arbiter::Arbiter;
 use crate::commit_notices::{CommitNotices, Confirmed};
 use crate::early_apply::CommittedOutput;
 use crate::forwarding::Forwarding;
 use crate::journal::{Call, Journal};
 use crate::log::Log;
+use crate::priority::Priorities;
 use crate::random::Random;
+use crate::relay::{self, Relay};
 use crate::{
-    Config, Error, InitialState, Output, PeerProgress, Persist, ReadState, Refusal, Role,
-    SoftState, Status, check, convert, logger,
+    Config, Error, InitialState, Output, PeerProgress, Persist, ProgressState, ReadState, Refusal,
+    Role, SoftState, Status, check, convert, logger,
 };
 
 /// One member of the cluster. See the crate's description for how it is driven.
@@ -44,6 +47,13 @@ pub struct Node {
     /// See [`set_writes_fast`](Node::set_writes_fast).
     writes_fast: bool,
     pub(crate) forwarding: Forwarding,
+    pub(crate) relay: Relay,
+    /// `None` unless this member is one.
+    pub(crate) arbiter: Option<Arbiter>,
+    pub(crate) priorities: Priorities,
+    /// See [`set_kinds`](Node::set_kinds).
+    pub(crate) observers: Vec<u64>,
+    pub(crate) arbiters: Vec<u64>,
     /// See [`supported_count`](Node::supported_count).
     pub(crate) supported: u64,
     max_uncommitted_bytes: u64,
@@ -100,9 +110,11 @@ impl Node {
         let hard_state = initial.hard_state;
         let conf_state = initial.conf_state.clone();
         let committed_output = CommittedOutput::at(initial.applied);
-        let raft = RawNode::new(&raft_config, initial.into_log(), &logger::logger())
+        let mut log = initial.into_log();
+        log.gives_snapshots = !config.is_arbiter || is_on(Mutant::ArbiterSendsDatabase);
+        let raft = RawNode::new(&raft_config, log, &logger::logger())
             .map_err(|error| Error::InvalidState(error.to_string()))?;
-        let election_ticks = config.election_ticks..2 * config.election_ticks;
+        let election_ticks = config.election_timeouts();
         let mut random = Random::new(config.seed);
         let election_timeout = random.in_range(election_ticks.clone());
         let mut node = Self {
@@ -113,6 +125,11 @@ impl Node {
             has_watchers: false,
             writes_fast: false,
             forwarding: Forwarding::default(),
+            relay: Relay::new(config),
+            arbiter: config.is_arbiter.then(Arbiter::default),
+            priorities: Priorities::new(config.priority),
+            observers: Vec::new(),
+            arbiters: Vec::new(),
             supported: 0,
             max_uncommitted_bytes: config.max_uncommitted_bytes,
             random,
@@ -135,6 +152,9 @@ impl Node {
     ///
     /// While entries are being written, a member whose election is due ignores ticks until they are durable.
     pub fn tick(&mut self) {
+        self.tick_relay();
+        self.tick_arbiter();
+        self.tick_priority();
         if self.is_election_due() && !self.may_campaign() {
             return;
         }
@@ -154,6 +174,9 @@ impl Node {
     /// # Errors
     /// [`Error::Malformed`], [`Error::LocalMessage`] and [`Error::UnknownPeer`]; the message is dropped.
     pub fn step(&mut self, message: raftpb::Message) -> Result<(), Error> {
+        if relay::is_own(&message) {
+            return self.step_relay(message);
+        }
         let mut message = convert::message_to_raft(message)?;
         check::message(&message, self.id())?;
         self.check_position(&mut message)?;
@@ -171,6 +194,9 @@ impl Node {
             _ if from == self.id() && !self.is_leader() => return Ok(()),
             // Late: a leader transfers only to a member that has acknowledged the whole log.
             MessageType::MsgTimeoutNow if !self.may_campaign() => return Ok(()),
+            MessageType::MsgTimeoutNow if self.is_arbiter() => return Ok(()),
+            // Its sender proposes it again to the next leader.
+            MessageType::MsgPropose if self.is_arbiter() && self.is_leader() => return Ok(()),
             // Forwarded to a member that no longer leads. The library would reject its term.
             MessageType::MsgTransferLeader if !self.is_leader() => return Ok(()),
             MessageType::MsgReadIndex => self.step_read(message),
@@ -267,7 +293,8 @@ impl Node {
             ready.take_entries().into_iter().map(convert::entry_from_raft).collect();
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
-        let (at_once, later) = self.split(messages);
+        let (mut at_once, later) = self.split(messages);
+        self.adapt_heartbeats(&mut at_once);
         let mut output = Output {
             number: ready.number(),
             messages: at_once.into_iter().map(convert::message_from_raft).collect(),
@@ -302,17 +329,21 @@ impl Node {
     /// Takes only the messages that need no sync: heartbeats, a leader's appends, responses that depend on no durable
     /// state.
     ///
-    /// For threads that step messages or ticks while the commit thread waits for the disk.
+    /// For threads that step messages or ticks while the commit thread waits for the disk. Messages between observers and
+    /// their sources leave only here.
     pub fn take_messages(&mut self) -> Vec<raftpb::Message> {
+        let mut relayed = self.take_relayed();
         if self.raft.raft.msgs.is_empty() {
-            return Vec::new();
+            return relayed;
         }
         self.note_messages();
         let messages = mem::take(&mut self.raft.raft.msgs);
-        let (at_once, later) = self.split(messages);
+        let (mut at_once, later) = self.split(messages);
+        self.adapt_heartbeats(&mut at_once);
         self.raft.raft.msgs = later;
         self.write_journal();
-        at_once.into_iter().map(convert::message_from_raft).collect()
+        relayed.extend(at_once.into_iter().map(convert::message_from_raft));
+        relayed
     }
 
     /// Takes only the results of [`read_index`](Node::read_index), for threads that do not wait for the commit thread.
@@ -449,6 +480,7 @@ impl Node {
             leader: raft.leader_id,
             role: self.role(),
             is_learner: self.conf_state.learners.contains(&raft.id),
+            priority: self.priorities.own,
             transfer_to: raft.lead_transferee,
             conf_state: self.conf_state.clone(),
             progress: if self.is_leader() { self.progress() } else { Vec::new() },
@@ -467,7 +499,12 @@ impl Node {
                 matched: progress.matched,
                 next: progress.next_idx,
                 recently_active: id == self.id() || progress.recent_active,
-                state: progress.state.into(),
+                state: if self.relay.serves(id) {
+                    ProgressState::Relayed
+                } else {
+                    progress.state.into()
+                },
+                priority: self.priorities.of(id),
             })
             .collect();
         peers.sort_unstable_by_key(|peer| peer.id);
@@ -550,7 +587,7 @@ impl Node {
 
     /// Whether this leader is about to hand over.
     pub(crate) fn is_transferring(&self) -> bool {
-        self.raft.raft.lead_transferee.is_some()
+        self.raft.raft.lead_transferee.is_some() || self.is_arbiter() && self.is_leader()
     }
 
     fn step_other(&mut self, message: eraftpb::Message) -> raft::Result<()> {
@@ -561,6 +598,16 @@ impl Node {
             }
             MessageType::MsgAppendResponse if self.is_leader() => {
                 self.notices.responded(&message);
+                self.note_commit_of(&message);
+                self.raft.step(message)
+            }
+            MessageType::MsgHeartbeat => self.step_heartbeat(message),
+            MessageType::MsgHeartbeatResponse
+                if self.is_leader() && message.term == self.term() =>
+            {
+                self.priorities.note(&message);
+                self.note_commit_of(&message);
+                self.note_source(&message);
                 self.raft.step(message)
             }
             MessageType::MsgPropose if self.is_leader() => {
@@ -571,6 +618,20 @@ impl Node {
             }
             _ => self.raft.step(message),
         }
+    }
+
+    /// Steps a heartbeat, and fills fields of the response that the library and etcd leave empty.
+    fn step_heartbeat(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+        self.note_leaders_commit(&message);
+        let before = self.raft.raft.msgs.len();
+        self.raft.step(message)?;
+        let (source, priority) = (self.source_number(), self.priorities.reported());
+        if let Some(response) = self.raft.raft.msgs.get_mut(before)
+            && response.msg_type == MessageType::MsgHeartbeatResponse
+        {
+            (response.index, response.reject_hint) = (source, priority);
+        }
+        Ok(())
     }
 
     /// Steps a proposal that [`Node::may_propose`] has allowed.
@@ -617,12 +678,14 @@ impl Node {
             self.log_change(now);
             self.last_state = now;
             self.notices = CommitNotices::default();
+            self.relay.leader_changed();
             // As if the messages were lost.
             self.drop_forwarded();
         }
         // Replaces the timeout if the library has chosen a random one meanwhile.
         self.raft.raft.set_randomized_election_timeout(self.election_timeout);
         self.start_waiting_reads();
+        self.hand_over();
         self.write_journal();
     }
 

@@ -51,6 +51,8 @@ pub struct Status {
     pub leader: u64,
     pub role: Role,
     pub is_learner: bool,
+    /// See [`Config::priority`](crate::Config::priority).
+    pub priority: u32,
     /// The target of a leader transfer, while one is in progress.
     pub transfer_to: Option<u64>,
     /// Voters and learners, ascending.
@@ -71,6 +73,8 @@ pub struct PeerProgress {
     /// Whether it has responded since the last quorum check (one election timeout). Always true for the leader itself.
     pub recently_active: bool,
     pub state: ProgressState,
+    /// As it has last reported it; 0 while it has much to apply.
+    pub priority: u32,
 }
 
 /// How a leader sends entries to a member.
@@ -82,6 +86,8 @@ pub enum ProgressState {
     Replicate,
     /// None, until the end of a snapshot transfer is reported.
     Snapshot,
+    /// None: it is an observer, and gets them from a follower.
+    Relayed,
 }
 
 impl From<raft::ProgressState> for ProgressState {

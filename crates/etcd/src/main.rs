@@ -67,8 +67,8 @@ fn run(config: Config) -> ExitCode {
 }
 
 fn log_arguments() {
-    let arguments: Vec<String> =
-        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let arguments = config::without_secrets(arguments);
     tracing::info!(args = %logging::strings(&arguments), "Running: ");
 }
 

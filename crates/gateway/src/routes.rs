@@ -86,7 +86,10 @@ routes! {
     "inspection/members" => "retcdpb.Inspection/Members";
     "inspection/load" => "retcdpb.Inspection/Load";
     "inspection/rules" => "retcdpb.Inspection/Rules";
+    "inspection/kinds" => "retcdpb.Inspection/Kinds";
     "operations/transfer-leadership" => "retcdpb.Operations/TransferLeadership";
+    "operations/add-observer" => "retcdpb.Operations/AddObserver";
+    "operations/join-token" => "retcdpb.Operations/JoinToken";
 }
 
 /// Every route.

@@ -84,6 +84,34 @@ mutants! {
     /// A member is replaced as often as its files are damaged.
     ReplaceWithoutLimit,
 
+    // Observers.
+    /// A follower relays entries that are not committed.
+    RelayUncommitted,
+    /// An observer whose source has refused does not return to the leader.
+    KeepRefusingSource,
+
+    // Arbiters.
+    /// An arbiter votes for a candidate that lacks entries.
+    ArbiterVotesForAny,
+    /// An arbiter that leads sends its database to a member that lags.
+    ArbiterSendsDatabase,
+    /// An arbiter does not give the entries that only its disk still has.
+    ArbiterKeepsEntries,
+    /// An arbiter that leads answers for leases, of which it knows nothing.
+    ArbiterRenewsLeases,
+
+    // Newcomers.
+    /// A machine founds a cluster though one of the others has not answered.
+    FoundWithoutAllAnswers,
+    /// A newcomer becomes a voter while its former member still counts.
+    JoinBesideFormer,
+    /// A member gives its place to a newcomer as soon as it is missed.
+    ReplaceAtOnce,
+    /// A member gives its place to a newcomer though an operator has just changed the voters.
+    ReplaceAgainstOperator,
+    /// The leadership goes to the preferred member as soon as that answers.
+    PreferAtOnce,
+
     // State.
     /// Compaction tells the versions of one revision not apart: a key that was put and deleted in one transaction comes
     /// back.

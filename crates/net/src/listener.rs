@@ -180,10 +180,26 @@ impl Bound {
         let inner = match self.socket {
             BoundSocket::Tcp(listener) => Acceptor::Tcp(TcpListener::from_std(listener)?),
             BoundSocket::Unix(listener, file) => {
-                Acceptor::Unix(UnixListener::from_std(listener)?, file)
+                Acceptor::Unix(UnixListener::from_std(listener)?, Some(file))
             }
         };
         Ok(Listener { url: self.url, inner })
+    }
+
+    /// The same for a while: the address stays bound when the listener is dropped.
+    ///
+    /// # Errors
+    /// The reactor's; too many open files.
+    pub fn lend(&self) -> io::Result<Listener> {
+        let inner = match &self.socket {
+            BoundSocket::Tcp(listener) => {
+                Acceptor::Tcp(TcpListener::from_std(listener.try_clone()?)?)
+            }
+            BoundSocket::Unix(listener, _) => {
+                Acceptor::Unix(UnixListener::from_std(listener.try_clone()?)?, None)
+            }
+        };
+        Ok(Listener { url: self.url.clone(), inner })
     }
 }
 
@@ -197,7 +213,10 @@ pub struct Listener {
 #[derive(Debug)]
 enum Acceptor {
     Tcp(TcpListener),
-    Unix(UnixListener, #[expect(dead_code, reason = "removes the file when dropped")] SocketFile),
+    Unix(
+        UnixListener,
+        #[expect(dead_code, reason = "removes the file when dropped")] Option<SocketFile>,
+    ),
 }
 
 impl Listener {

@@ -10,12 +10,13 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
 use retcd_api::retcdpb::MemberState;
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Member, Place};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::chunks::{ChunkSender, Chunks};
-use super::wire::own::{Open, Opened};
+use super::joining::{Application, Denial, PlaceRequest};
+use super::wire::own::{Open, Opened, Row};
 
 /// The future of a method in a trait that is used as an object.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -69,6 +70,15 @@ pub trait PeerRequests: Send + Sync + 'static {
 
     /// Makes a learner a voter, for a caller with this auth token. Returns the members afterwards.
     fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>>;
+
+    /// Whether a machine may join.
+    ///
+    /// # Errors
+    /// Why not.
+    fn admit(&self, application: &Application) -> Result<(), Denial>;
+
+    /// The place of a newcomer, if this member leads.
+    fn place(&self, request: PlaceRequest) -> Place;
 
     /// Renews a lease. Returns its time to live in seconds.
     fn renew_lease(
@@ -166,6 +176,12 @@ pub trait DatabaseFiles: Send + Sync + 'static {
 
     /// The newest file format that this member takes.
     fn format_max(&self) -> u32;
+
+    /// False for an arbiter, which gets [rows](Row) instead of a file.
+    fn holds_keys(&self) -> bool;
+
+    /// Makes a database of these rows, durably, for the snapshot at `index`.
+    fn save_rows(&self, rows: Vec<Row>, index: u64) -> BoxFuture<io::Result<()>>;
 
     /// Begins to save a file of so many bytes for the snapshot at `index`, or goes on with it.
     fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>>;

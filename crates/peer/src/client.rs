@@ -17,15 +17,16 @@ use retcd_http_server::http_response::Version;
 use retcd_net::Dialer;
 use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Member, Place};
 use tokio::time::timeout;
 
 use super::callbacks::{Follower, LeaseError};
 use super::ids::Ids;
+use super::joining::{ADMISSION, APPLICANT, Applicant, Application, Denial, PLACE, PlaceRequest};
 use super::kept_connections::KeptConnections;
 use super::pipeline::{self, PROTOBUF};
 use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, STATE};
-use super::wire::headers::{self, CLUSTER_ID, Identity};
+use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +61,8 @@ pub struct Client<'a> {
 impl Client<'_> {
     /// `GET /members`.
     pub async fn members(&self) -> Result<Membership, Error> {
-        let answer = self.call(Method::GET, "/members", None, Bytes::new()).await?;
+        let answer =
+            self.call(Method::GET, "/members", Some((KNOWS_KINDS, 1.into())), Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
         let cluster_id = headers::text(answer.headers(), &CLUSTER_ID).and_then(headers::parse_id);
         let cluster_id = cluster_id.ok_or_else(|| self.unreadable(&"no cluster id"))?;
@@ -78,6 +80,38 @@ impl Client<'_> {
         let answer = self.call(Method::GET, STATE, None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
         MemberState::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
+    }
+
+    /// The machine at this URL, if it has no data and waits for a cluster.
+    pub async fn applicant(&self) -> Result<Applicant, Error> {
+        let answer = self.call(Method::GET, APPLICANT, None, Bytes::new()).await?;
+        self.parse(&self.expect_ok(answer)?)
+    }
+
+    /// Whether a machine may join. `None` from a member of etcd, which does not know the question.
+    pub async fn admission(
+        &self,
+        application: &Application,
+    ) -> Result<Option<Result<(), Denial>>, Error> {
+        self.ask_own(ADMISSION, application).await
+    }
+
+    /// The place of a newcomer. `None` as above.
+    pub async fn place(&self, request: PlaceRequest) -> Result<Option<Place>, Error> {
+        self.ask_own(PLACE, &request).await
+    }
+
+    async fn ask_own<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        request: &impl serde::Serialize,
+    ) -> Result<Option<T>, Error> {
+        let body = serde_json::to_vec(request).expect("plain data has a JSON form");
+        let answer = self.call(Method::POST, path, None, body.into()).await?;
+        if answer.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        self.parse(&self.expect_ok(answer)?).map(Some)
     }
 
     /// `GET /downgrade/enabled`.

@@ -7,6 +7,8 @@
 //! Nothing is converted, so this is as fast as disk and network are, and the leader has no work with it. A source keeps the file
 //! pinned for a while after the last read, and the receiver keeps what it has: after a break it opens the file again and goes on
 //! from there. If no source delivers, the leader sends a database as to a member of etcd.
+//!
+//! An arbiter gets no file: the answer to "open" has all that it keeps.
 
 use std::collections::VecDeque;
 use std::io;
@@ -125,7 +127,10 @@ impl Task {
         let receipt = Receipt::begin(&shared, &offer.message);
         let stage = match self.fetch_from_any(&offer).await {
             Ok(Some((message, bytes))) => receipt.saved(message, bytes).map(|()| Stage::Done),
-            Ok(None) => Ok(Stage::Unavailable),
+            Ok(None) if self.files.holds_keys() => Ok(Stage::Unavailable),
+            Ok(None) => {
+                Err(receipt.failed(io::Error::other("no member has a state for an arbiter")))
+            }
             Err(error) => Err(receipt.failed(error)),
         };
         self.progress.send_modify(|progress| match stage {
@@ -193,13 +198,22 @@ impl Task {
         offered: &Message,
     ) -> Result<(Message, u64), Failed> {
         let mut caller = Caller::default();
-        let open = own::Open { message: offered.clone(), format_max: self.files.format_max() };
+        let (format_max, without_keys) = (self.files.format_max(), !self.files.holds_keys());
+        let open = own::Open { message: offered.clone(), format_max, without_keys };
         let answer = caller.call(&self.shared, (url, own::OPEN), &open, OPEN_TIMEOUT).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
-        let own::Opened { id, bytes, snapshot } = decoded(&answer).map_err(Failed::Source)?;
+        let own::Opened { id, bytes, snapshot, rows } = decoded(&answer).map_err(Failed::Source)?;
         drop(caller);
         let message = Message { snapshot: Some(snapshot), ..offered.clone() };
         let index = snapshot_index(&message);
+        if without_keys {
+            if rows.is_empty() {
+                self.close(url, id);
+                return Err(Failed::Source("its release knows no arbiters".to_owned()));
+            }
+            self.files.save_rows(rows, index).await.map_err(Failed::Local)?;
+            return Ok((message, answer.body().len() as u64));
+        }
         let download = self.files.download(id, bytes, index).await.map_err(Failed::Local)?;
         let Download { offset, sender, saved } = download;
         let stage = Stage::Running.into();

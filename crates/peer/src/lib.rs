@@ -35,6 +35,7 @@
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
 //! | [`client`], `kept_connections` | the client for these requests |
+//! | [`joining`] | requests of machines that join by themselves |
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | by these: a database that travels as the file in which it is stored |
 //! | `read_notices` | by these: reads after which watchers at other members want progress |
@@ -48,6 +49,7 @@ pub mod client;
 mod database_fetch;
 mod database_offer;
 mod ids;
+pub mod joining;
 mod kept_connections;
 mod metrics;
 mod network;

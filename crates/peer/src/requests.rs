@@ -12,16 +12,18 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::leasepb;
 use retcd_http_server::http_response;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::body;
 use super::callbacks::{LeaseError, PeerRequests, Versions};
-use super::wire::headers::{self, CLUSTER_ID, Mismatch};
+use super::joining::{ADMISSION, PLACE};
+use super::wire::headers::{self, CLUSTER_ID, KNOWS_KINDS, Mismatch};
 
 /// Lease requests carry an id and a flag.
 pub const LEASE_REQUEST_BYTES_MAX: usize = 64 << 10;
-/// A hash request is a small JSON object.
-const HASH_REQUEST_BYTES_MAX: usize = 64 << 10;
+/// Other requests are small JSON objects.
+const JSON_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 const PROMOTE: &str = "/members/promote/";
 /// Ours alone: members of etcd do not have it.
@@ -40,7 +42,13 @@ pub async fn answer(
         return http_response::method_not_allowed(&method);
     }
     match path {
-        "/members" => members(requests, cluster_id),
+        "/members" => members(requests, cluster_id, head),
+        ADMISSION => json_request(body)
+            .await
+            .map_or_else(|refusal| refusal, |application| json_line(&requests.admit(&application))),
+        PLACE => json_request(body)
+            .await
+            .map_or_else(|refusal| refusal, |request| json_line(&requests.place(request))),
         "/version" => version(requests),
         "/leases" => renew_lease(requests, head, body).await,
         "/leases/internal" => lease_time_to_live(requests, body).await,
@@ -59,14 +67,23 @@ fn method_of(path: &str) -> Option<Method> {
         "/members" | "/version" | "/members/hashkv" | "/downgrade/enabled" | STATE => {
             Some(Method::GET)
         }
-        "/leases" | "/leases/internal" => Some(Method::POST),
+        "/leases" | "/leases/internal" | ADMISSION | PLACE => Some(Method::POST),
         _ if path.starts_with(PROMOTE) => Some(Method::POST),
         _ => None,
     }
 }
 
-fn members(requests: &dyn PeerRequests, cluster_id: u64) -> Response<Bytes> {
-    headers::with_cluster_id(cluster_id, json_line(&requests.members()))
+/// Each program asks for this before it joins. One that would take observers and arbiters for ordinary members is kept out here.
+fn members(requests: &dyn PeerRequests, cluster_id: u64, head: &Parts) -> Response<Bytes> {
+    const REFUSAL: &str = "this cluster has observers or an arbiter: members of etcd and of older releases cannot join it";
+    let members = requests.members();
+    if members.iter().any(|member| !member.kind.is_full())
+        && !head.headers.contains_key(KNOWS_KINDS)
+    {
+        tracing::warn!("{REFUSAL}");
+        return http_response::error(StatusCode::CONFLICT, REFUSAL);
+    }
+    headers::with_cluster_id(cluster_id, json_line(&members))
 }
 
 fn version(requests: &dyn PeerRequests) -> Response<Bytes> {
@@ -236,11 +253,9 @@ async fn hash_kv(
             &Mismatch::ClusterId.to_string(),
         );
     }
-    let Ok(bytes) = body::read(body, HASH_REQUEST_BYTES_MAX).await else {
-        return http_response::error(StatusCode::BAD_REQUEST, "error reading body");
-    };
-    let Ok(request) = serde_json::from_slice::<HashRequest>(&bytes) else {
-        return http_response::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
+    let request: HashRequest = match json_request(body).await {
+        Ok(request) => request,
+        Err(refusal) => return refusal,
     };
     match requests.hash_kv(request.revision).await {
         Ok(hash) => {
@@ -265,6 +280,15 @@ async fn hash_kv(
     }
 }
 
+async fn json_request<T: DeserializeOwned>(
+    body: hyper::body::Incoming,
+) -> Result<T, Response<Bytes>> {
+    let refused = |text| http_response::error(StatusCode::BAD_REQUEST, text);
+    let bytes = body::read(body, JSON_REQUEST_BYTES_MAX).await;
+    let bytes = bytes.map_err(|_| refused("error reading body"))?;
+    serde_json::from_slice(&bytes).map_err(|_| refused("error unmarshalling request"))
+}
+
 async fn downgrade_enabled(requests: &dyn PeerRequests, cluster_id: u64) -> Response<Bytes> {
     let answer = match requests.downgrade_enabled().await {
         Ok(enabled) => http_response::respond(StatusCode::OK, "text/plain", enabled.to_string()),
@@ -281,7 +305,7 @@ fn json(value: &impl Serialize) -> Bytes {
 }
 
 /// As Go's encoder writes it to a response: with a newline.
-fn json_line(value: &impl Serialize) -> Response<Bytes> {
+pub(crate) fn json_line(value: &impl Serialize) -> Response<Bytes> {
     let mut line = serde_json::to_vec(value).expect("plain data has a JSON form");
     line.push(b'\n');
     http_response::respond(StatusCode::OK, "application/json", line)

@@ -301,6 +301,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
                     environment.answer(waiter.reply_to, Err(refusal()));
                 }
                 Command::SnapshotSaved(record) => self.writer.push_snapshot(record),
+                Command::RemoveAbsent(_) => {}
             }
         }
         environment.post(false);
@@ -485,6 +486,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         for command in requests.commands.drain(..) {
             match command {
                 Command::SnapshotSaved(record) => self.writer.push_snapshot(record),
+                Command::RemoveAbsent(removal) => self.replica.propose_removal(raft, removal),
                 Command::ChangeMembers { change, waiter } => {
                     match raft.propose_conf_change(&change) {
                         Ok(()) => {
@@ -515,7 +517,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<(), Failure> {
         if let Some(soft) = &output.soft_state {
-            let is_leader = soft.role == Role::Leader;
+            let is_leader = soft.role == Role::Leader && self.replica.may_lead();
             let is_new = self.replica.leadership_changed(soft.leader, is_leader, environment);
             environment.leadership_changed(soft.leader, is_leader, is_new);
         }
@@ -565,6 +567,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
             for entry in results.drain(..) {
                 if let Some(change) = &entry.conf_change {
                     self.apply_conf_change(change, entry.index, environment)?;
+                }
+                if entry.is_publication {
+                    replica.load_members();
                 }
                 if entry.exceeds_quota {
                     environment.quota_exceeded();

@@ -56,6 +56,9 @@ pub trait Environment {
 
     /// The log's disk has not finished a write for so long; the leadership goes to another member.
     fn leaves_for_stalled_disk(&mut self, _stalled: Duration, _to: u64) {}
+
+    /// The leadership goes to a member with a higher priority.
+    fn leaves_for_priority(&mut self, _to: u64) {}
 }
 
 /// What the commit loop needs besides.

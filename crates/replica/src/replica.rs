@@ -4,6 +4,7 @@
 //! Raft lock for microseconds and send what needs no sync at once, so heartbeats, elections and answers to reads never wait
 //! for the disk. Everything else is output for the [commit loop](crate::CommitLoop).
 
+use std::cmp::Reverse;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -11,16 +12,22 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use retcd_api::raftpb::{ConfState, Message, MessageType};
 use retcd_consensus::{Node, PeerProgress, ProgressState, Role, Status};
+use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::{Kind, Member};
 
 use crate::environment::Environment;
+use crate::presence::Presence;
 use crate::reads::Rounds;
 
 /// Shared by all threads of a member. `R` is where the answer to a call goes.
 pub struct Replica<R> {
     id: u64,
+    is_arbiter: bool,
     election_timeout: Duration,
     pub(crate) reader: Reader,
+    /// Locked after Raft, if both are.
+    pub(crate) presence: Mutex<Presence>,
     /// Held for microseconds, never while the disk works.
     raft: Mutex<Node>,
     pub(crate) rounds: Rounds<R>,
@@ -29,6 +36,7 @@ pub struct Replica<R> {
     /// 0 is none.
     leader: AtomicU64,
     is_learner: AtomicBool,
+    is_observer: AtomicBool,
     /// Only this member has a vote.
     is_sole_voter: AtomicBool,
     /// The sole voter leads and has applied all that earlier leaders have committed: see [`reads`](crate::reads).
@@ -43,8 +51,11 @@ impl<R: Copy + Ord> Replica<R> {
     /// `reader` is that of the state machine to which `raft` belongs.
     pub fn new(raft: Node, reader: Reader, election_timeout: Duration) -> Self {
         let (id, conf_state) = (raft.id(), raft.conf_state());
-        Replica {
+        let replica = Replica {
             id,
+            is_arbiter: raft.is_arbiter(),
+            presence: Mutex::new(Presence::new(election_timeout)),
+            is_observer: AtomicBool::new(false),
             election_timeout,
             reader,
             rounds: Rounds::default(),
@@ -57,7 +68,9 @@ impl<R: Copy + Ord> Replica<R> {
             unwritten_since: AtomicU64::new(0),
             disk_probe: AtomicU64::new(0),
             raft: Mutex::new(raft),
-        }
+        };
+        replica.load_members();
+        replica
     }
 
     /// To be followed by [`react`](Self::react) if it is changed.
@@ -78,8 +91,21 @@ impl<R: Copy + Ord> Replica<R> {
         Some(self.leader.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
+    /// Never true for an arbiter, which decides nothing while Raft has it lead.
     pub fn is_leader(&self) -> bool {
-        self.leader() == Some(self.id)
+        self.leader() == Some(self.id) && self.may_lead()
+    }
+
+    pub(crate) fn may_lead(&self) -> bool {
+        !self.is_arbiter || is_on(Mutant::ArbiterRenewsLeases)
+    }
+
+    pub fn kind(&self) -> Kind {
+        match (self.is_arbiter, self.is_observer.load(Ordering::Relaxed)) {
+            (true, _) => Kind::Arbiter,
+            (false, true) => Kind::Observer,
+            (false, false) => Kind::Full,
+        }
     }
 
     /// The term in which this member leads. To be asked before looking at what a leader decides alone.
@@ -132,7 +158,8 @@ impl<R: Copy + Ord> Replica<R> {
         has_room: impl FnOnce() -> bool,
     ) -> Result<(), retcd_consensus::Error> {
         let has_entries = !message.entries.is_empty()
-            && matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp);
+            && (matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp)
+                || retcd_consensus::is_relayed(&message));
         if has_entries && !has_room() { Ok(()) } else { self.raft().step(message) }
     }
 
@@ -158,11 +185,17 @@ impl<R: Copy + Ord> Replica<R> {
     /// Moves Raft's clock by one tick. Returns whether this member leads.
     pub fn tick(&self, environment: &mut impl Environment<ReplyTo = R>) -> bool {
         let mut raft = self.raft();
+        // Before the tick, which may forget who has answered.
+        let preferred = raft.is_leader().then(|| self.observe(&raft.status(), environment.now()));
         raft.tick();
         let is_leader = raft.is_leader();
         self.react(raft, environment);
         if is_leader {
             self.transfer_if_disk_stalls(environment);
+            if let Some(to) = preferred.flatten() {
+                environment.leaves_for_priority(to);
+                self.transfer_leader(to, environment);
+            }
         }
         if retcd_failpoints::IS_ACTIVE {
             self.write_begins(environment.now());
@@ -206,20 +239,32 @@ impl<R: Copy + Ord> Replica<R> {
         self.react(raft, environment);
     }
 
-    /// The voter to transfer the leadership to: up to date, and connected for the longest time.
+    /// The voter to transfer the leadership to: up to date, with the highest priority, and connected for the longest time.
     pub fn transferee(
         &self,
         status: &Status,
         environment: &impl Environment<ReplyTo = R>,
     ) -> Option<u64> {
+        let presence = self.presence.lock();
         let is_fit = |peer: &&PeerProgress| {
             peer.id != status.id
-                && !peer.is_learner
+                && presence.is_full_voter(peer.id)
                 && peer.recently_active
                 && peer.state == ProgressState::Replicate
         };
-        let fit: Vec<u64> = status.progress.iter().filter(is_fit).map(|peer| peer.id).collect();
-        environment.longest_connected(&fit)
+        let mut fit: Vec<_> = status.progress.iter().filter(is_fit).collect();
+        drop(presence);
+        fit.sort_by_key(|peer| Reverse(peer.priority));
+        fit.chunk_by(|one, next| one.priority == next.priority).find_map(|equal| {
+            environment.longest_connected(&equal.iter().map(|peer| peer.id).collect::<Vec<_>>())
+        })
+    }
+
+    /// Looks at the other members. Returns the one to hand over to, for its priority.
+    fn observe(&self, status: &Status, now: Duration) -> Option<u64> {
+        let mut presence = self.presence.lock();
+        presence.observe(status, now);
+        presence.take_preferred(status, now)
     }
 
     /// The leader's heartbeats go on while its disk stalls, so no other member would start an election. It leads on when the
@@ -295,7 +340,21 @@ impl<R: Copy + Ord> Replica<R> {
         self.reader.lessor().promote(now, self.election_timeout);
     }
 
+    /// Takes the members from the applied state. Ticks use this copy, since they must not wait for a long apply.
+    pub(crate) fn load_members(&self) {
+        let members = self.reader.members();
+        let of_kind = |kind: Kind| {
+            let some = members.iter().filter(|member| member.kind == kind);
+            some.map(|member: &Member| member.id).collect()
+        };
+        let mut raft = self.raft();
+        raft.set_kinds(of_kind(Kind::Observer), of_kind(Kind::Arbiter));
+        self.is_observer.store(raft.is_observer(), Ordering::Relaxed);
+        self.presence.lock().set_members(members);
+    }
+
     pub(crate) fn members_changed(&self, conf_state: &ConfState) {
+        self.load_members();
         self.is_learner.store(conf_state.learners.contains(&self.id), Ordering::Relaxed);
         let is_sole_voter = conf_state.voters == [self.id];
         self.is_sole_voter.store(is_sole_voter, Ordering::Release);

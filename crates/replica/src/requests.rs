@@ -5,6 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use retcd_api::{raftpb, walpb};
 
+use crate::presence::Removal;
+
 /// As many as etcd lets run ahead of apply: a single slow write refuses nobody.
 const COUNT_MIN: usize = 5_000;
 /// How long the answer to a write may take because others are in front of it. Few clients wait for less than a second.
@@ -51,6 +53,8 @@ pub enum Command<R> {
     SnapshotSaved(walpb::Snapshot),
     /// Propose a membership change; its id is that of the request.
     ChangeMembers { change: raftpb::ConfChange, waiter: Waiter<R> },
+    /// Propose to remove a member that is gone, unless the reasons are out of date.
+    RemoveAbsent(Removal),
 }
 
 /// All requests that wait for the commit loop.

@@ -7,6 +7,8 @@
 //! - **existing**: a running cluster has added this member before. Another member returns the member list; this member
 //!   finds its id by its peer URLs, and gets everything else from the leader.
 //!
+//! With `--join` none of these flags counts: [`replacement`](crate::replacement) has the member added, or has it found a cluster.
+//!
 //! `--force-new-cluster` restarts with this member only: it drops uncommitted entries and adds some that remove all
 //! others.
 
@@ -21,21 +23,22 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_api::{etcdserverpb, walpb};
 use retcd_config::{Config, Discovery, InitialCluster};
 use retcd_consensus::{FirstMember, InitialState};
-use retcd_net::{DNS_PATIENCE, Dialer, Url, UrlList, are_same};
+use retcd_net::{Bound, DNS_PATIENCE, Dialer, Url, UrlList, are_same};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
+use retcd_ports::listeners::TlsMode;
 use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::{self, Member};
+use retcd_state_machine::cluster::{self, Kind, Member};
 use retcd_storage::data_dir::{DataDir, Layout};
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
 use tokio::runtime::Runtime;
 
-use crate::discovery;
 use crate::storage_thread::applied_index;
+use crate::{arbiter, discovery};
 
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +76,14 @@ pub enum Error {
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
     )]
     NoAnswer,
+    #[error(
+        "an arbiter cannot be the only member of a cluster: name the others with --join or --initial-cluster"
+    )]
+    OnlyArbiter,
+    #[error(
+        "the cluster has added this member as kind {added:?}, but the flags ask for kind {wanted:?}"
+    )]
+    OtherKind { added: &'static str, wanted: &'static str },
     #[error("error validating peerURLs {urls}: {reason}")]
     OtherCluster { urls: String, reason: String },
 }
@@ -140,6 +151,7 @@ impl Start {
 pub(crate) struct PeerAccess<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) dialer: &'a Dialer,
+    pub(crate) listeners: &'a [(Bound, TlsMode)],
 }
 
 /// Opens or creates the log, opens the state machine, and builds the Raft node.
@@ -162,7 +174,7 @@ pub(crate) fn boot(
     let start = if is_initialized {
         restart(config, fs, data_dir.layout(), &snapshots, peer_access, joined)?
     } else if let Some(joined) = joined {
-        join(fs, &dir, joined)?
+        join(config, fs, &dir, joined)?
     } else {
         let config = peer_access.runtime.block_on(with_members(config))?;
         first_start(&config, fs, &dir, peer_access)?
@@ -174,6 +186,8 @@ pub(crate) fn boot(
         retcd_consensus::Config::new(ids.member, ids.member ^ u64::from(std::process::id()));
     raft_config.election_ticks = config.election_ticks();
     raft_config.pre_vote = config.pre_vote;
+    raft_config.is_arbiter = config.is_arbiter;
+    raft_config.priority = config.leader_priority;
     let raft = start::start_raft(&raft_config, initial, &machine)?;
     Ok(Boot { ids, wal, machine, raft, snapshots, snapshot_index, log_bytes, is_new, peers })
 }
@@ -218,8 +232,11 @@ fn first_start(
 ) -> Result<Start, Error> {
     if config.is_new_cluster {
         let first = FirstMembers::of(config);
+        if config.is_arbiter && first.members.len() == 1 {
+            return Err(Error::OnlyArbiter);
+        }
         peer_access.runtime.block_on(first.check_not_bootstrapped(config, peer_access.dialer))?;
-        let mut wal = create_log(fs, dir, first.ids)?;
+        let mut wal = create_log(config, fs, dir, first.ids)?;
         let initial = first.write(&mut wal)?;
         let (ids, peers) = (first.ids, first.members);
         return Ok(Start {
@@ -234,7 +251,7 @@ fn first_start(
     }
     let (ids, peers) =
         peer_access.runtime.block_on(find_running_cluster(config, peer_access.dialer))?;
-    join(fs, dir, Joined { ids, members: peers })
+    join(config, fs, dir, Joined { ids, members: peers })
 }
 
 /// A member that others have added to their cluster.
@@ -245,14 +262,14 @@ pub(crate) struct Joined {
 }
 
 /// Creates an empty log: the others send everything.
-fn join(fs: Arc<dyn Fs>, dir: &Path, joined: Joined) -> Result<Start, Error> {
+fn join(config: &Config, fs: Arc<dyn Fs>, dir: &Path, joined: Joined) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
-    Ok(Start::empty(ids, create_log(fs, dir, ids)?, members))
+    Ok(Start::empty(ids, create_log(config, fs, dir, ids)?, members))
 }
 
-fn create_log(fs: Arc<dyn Fs>, dir: &Path, ids: Ids) -> Result<Wal, wal::Error> {
+fn create_log(config: &Config, fs: Arc<dyn Fs>, dir: &Path, ids: Ids) -> Result<Wal, wal::Error> {
     let metadata = etcdserverpb::Metadata { node_id: ids.member, cluster_id: ids.cluster };
-    Wal::create(fs, dir, &metadata.encode_to_vec(), wal::Options::default())
+    Wal::create(fs, dir, &metadata.encode_to_vec(), arbiter::log_options(config))
 }
 
 /// Restarts from the log.
@@ -268,7 +285,7 @@ fn restart(
     let applied = applied_index(layout);
     // The other members are removed by their entries, so all are needed for that.
     let forgotten = if config.force_new_cluster { 0 } else { applied };
-    let options = wal::Options { applied_index: forgotten, ..wal::Options::default() };
+    let options = wal::Options { applied_index: forgotten, ..arbiter::log_options(config) };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
     let metadata = etcdserverpb::Metadata::decode(replayed.metadata.clone())
         .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
@@ -364,9 +381,7 @@ impl FirstMembers {
         };
         let known = running.members.iter().find(|member| member.id == self.ids.member);
         match known {
-            Some(member) if !member.client_urls.is_empty() => {
-                Err(Error::AlreadyBootstrapped(member.id))
-            }
+            Some(member) if member.is_published() => Err(Error::AlreadyBootstrapped(member.id)),
             _ => Ok(()),
         }
     }
@@ -404,11 +419,24 @@ async fn find_running_cluster(
         let known = known
             .ok_or_else(|| other(format!("unmatched member while checking PeerURLs ({urls})")))?;
         if name == config.name {
+            check_kind(known.kind, arbiter::kind(config))?;
             own = Some(known.id);
         }
     }
     let member = own.ok_or_else(|| other(format!("couldn't find local name {:?}", config.name)))?;
     Ok((Ids { member, cluster: cluster_id }, members))
+}
+
+/// An observer needs no flag, and any voter may be started as an arbiter.
+fn check_kind(added: Kind, wanted: Kind) -> Result<(), Error> {
+    match (added, wanted) {
+        (Kind::Full | Kind::Arbiter, Kind::Observer)
+        | (Kind::Observer, Kind::Arbiter)
+        | (Kind::Arbiter, Kind::Full) => {
+            Err(Error::OtherKind { added: added.name(), wanted: wanted.name() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The member list of the first member that answers; none if no member does.
@@ -485,7 +513,7 @@ fn force_new_cluster(
         changes.push(ConfChange {
             r#type: ConfChangeType::ConfChangeAddNode.into(),
             node_id: own,
-            context: learner.to_addition_context(true).into(),
+            context: learner.to_forced_promotion_context().into(),
             id: 0,
         });
     }

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,11 +14,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use retcd_api::raftpb::{Message, Snapshot};
 use retcd_consensus::ProgressState;
-use retcd_peer::wire::own::{Open, Opened};
+use retcd_peer::wire::own::{Open, Opened, Row};
 use retcd_peer::{BoxFuture, DatabaseFiles, Download, Lead, snapshot_index};
 use retcd_replica::with_snapshot;
 use retcd_state_machine::Reader;
-use retcd_storage::backend::{Format, PinnedFile};
+use retcd_state_machine::backend::Failure;
+use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
+use retcd_storage::backend::{Format, Pinned, PinnedFile};
 
 use crate::node::NodeHandle;
 use crate::storage_thread::{Hold, Importer, snapshot_of};
@@ -63,10 +67,13 @@ impl MemberFiles {
             with_snapshot(open.message.clone(), self.node.member_id(), export.snapshot.clone());
         let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
         export.used = Instant::now();
-        Ok(Opened { id: export.id, bytes: export.file.bytes(), snapshot })
+        Ok(Opened { id: export.id, bytes: export.file.bytes(), snapshot, rows: Vec::new() })
     }
 
     async fn open_file(self, open: Open) -> io::Result<Opened> {
+        if self.node.kind() == Kind::Arbiter {
+            return Err(io::Error::other("an arbiter has no database to give"));
+        }
         let receiver = open.message.to;
         {
             let mut pinned = self.pinned.lock();
@@ -86,6 +93,9 @@ impl MemberFiles {
         if self.reader.member(receiver).is_none() {
             return Err(io::Error::other("the receiver is not known as a member"));
         }
+        if open.without_keys {
+            return self.open_rows(open.message).await;
+        }
         let file = self.node.storage().pin_file().await;
         let file =
             file.map_err(|error| io::Error::other(error.to_string()))?.map_err(io::Error::other)?;
@@ -97,6 +107,20 @@ impl MemberFiles {
         self.pinned.lock().insert(receiver, export);
         tokio::spawn(self.close_when_idle(id));
         Ok(opened)
+    }
+
+    /// What an arbiter keeps of the present state.
+    async fn open_rows(&self, message: Message) -> io::Result<Opened> {
+        let state = self.node.storage().pin().await;
+        let state = state
+            .map_err(|error| io::Error::other(error.to_string()))?
+            .map_err(io::Error::other)?;
+        let read = move || Ok::<_, Failure>((snapshot_of(&state)?, rows_without_keys(&state)?));
+        let (snapshot, rows) =
+            tokio::task::spawn_blocking(read).await?.map_err(io::Error::other)?;
+        let fitted = with_snapshot(message, self.node.member_id(), snapshot.unwrap_or_default());
+        let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
+        Ok(Opened { id: 0, bytes: 0, snapshot, rows })
     }
 
     fn with_export<T>(&self, id: u64, with: impl FnOnce(&mut Export) -> T) -> Option<T> {
@@ -112,11 +136,34 @@ impl MemberFiles {
     }
 }
 
+fn rows_without_keys(state: &Pinned) -> Result<Vec<Row>, Failure> {
+    let mut rows = Vec::new();
+    for bucket in Bucket::ALL.into_iter().filter(|bucket| is_kept_by_arbiter(*bucket, &[])) {
+        state.scan(bucket, &[], &mut |key, value| {
+            if is_kept_by_arbiter(bucket, key) {
+                let (bucket, key, value) = (bucket.name().to_owned(), key.to_vec(), value.to_vec());
+                rows.push(Row { bucket, key, value });
+            }
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(rows)
+}
+
 impl DatabaseFiles for MemberFiles {
+    fn holds_keys(&self) -> bool {
+        self.importer.holds_keys
+    }
+
+    fn save_rows(&self, rows: Vec<Row>, index: u64) -> BoxFuture<io::Result<()>> {
+        Box::pin(self.importer.clone().save_rows(rows, index))
+    }
+
     fn lead(&self, message: &Message) -> Box<dyn Lead> {
         let node = self.node.clone();
         let hold = node.storage().exports().hold(snapshot_index(message));
-        Box::new(Leader { id: node.new_request_id(), term: message.term, node, hold })
+        let (term, reader) = (message.term, self.reader.clone());
+        Box::new(Leader { id: node.new_request_id(), term, node, reader, hold })
     }
 
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>> {
@@ -153,6 +200,7 @@ struct Leader {
     id: u64,
     term: u64,
     node: NodeHandle,
+    reader: Reader,
     hold: Hold,
 }
 
@@ -164,7 +212,8 @@ impl Lead for Leader {
     fn followers(&self) -> Vec<u64> {
         let mut peers = self.node.raft_status().progress;
         peers.retain(|peer| {
-            peer.id != self.node.member_id() && peer.state == ProgressState::Replicate
+            let holds_keys = self.reader.member(peer.id).is_some_and(|it| it.kind != Kind::Arbiter);
+            peer.id != self.node.member_id() && peer.state == ProgressState::Replicate && holds_keys
         });
         peers.sort_by_key(|peer| Reverse(peer.matched));
         peers.into_iter().map(|peer| peer.id).collect()

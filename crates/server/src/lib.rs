@@ -3,6 +3,7 @@
 //! [`server::run`] runs a member. `services/` executes the calls that arrive at its [ports](retcd_ports), `node/` has the write
 //! path and linearizable reads, `storage_thread/` the database, `background/` what happens without a call.
 
+mod arbiter;
 mod background;
 mod backup;
 mod bootstrap;

@@ -39,9 +39,10 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::arbiter;
 use crate::background::{self, Inconsistent};
 use crate::backup::Backup;
-use crate::bootstrap::{self, Boot, Joined, PeerAccess};
+use crate::bootstrap::{self, Boot, PeerAccess};
 use crate::damage;
 use crate::database_files::MemberFiles;
 use crate::disk_room::DiskRoom;
@@ -53,7 +54,7 @@ use crate::node::mailbox::Mailbox;
 use crate::node::peers::NodeInbox;
 use crate::node::slow_disk;
 use crate::node::{Limits, NodeHandle};
-use crate::replacement::{self, History};
+use crate::replacement::{self, History, Prepared};
 use crate::restart;
 use crate::services::peer_requests::PeerService;
 use crate::services::{Services, inspection};
@@ -89,6 +90,8 @@ pub enum Error {
         "{damage}; `etcdutl recover` makes a new cluster of what is whole in this data directory and in others"
     )]
     Unforced { damage: String },
+    #[error(transparent)]
+    OtherKind(#[from] arbiter::OtherKind),
     #[error(transparent)]
     Replacement(#[from] replacement::Error),
 }
@@ -131,7 +134,7 @@ pub fn run(config: Config) -> Result<(), Error> {
     if config.memory_mlock {
         memory_lock::lock()?;
     }
-    let member = Arc::new(Member::start(config, listeners.dialer, &runtime)?);
+    let member = Arc::new(Member::start(config, listeners.dialer, &listeners.peers, &runtime)?);
     let serving = member.clone();
     let (clients, peers) = (listeners.clients, listeners.peers);
     let serving = runtime.spawn(async move { serving.serve(clients, peers, shares).await });
@@ -180,8 +183,18 @@ fn boot(
     access: &PeerAccess<'_>,
     damage: &damage::Reporter,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
+    let layout = data_dir.layout();
     if !damage.is_enabled() {
-        let booted = try_boot(config, data_dir, access, None);
+        let booted = if config.joining.urls.is_empty() {
+            try_boot(config, data_dir, access, Prepared::Nothing)
+        } else {
+            try_boot(
+                config,
+                data_dir,
+                access,
+                replacement::prepare(config, data_dir, None, access)?,
+            )
+        };
         return booted.map_err(|error| {
             let damage = error.to_string();
             let is_unforced = config.force_new_cluster && error.is_damage();
@@ -189,20 +202,17 @@ fn boot(
         });
     }
     restart::prepare();
-    let layout = data_dir.layout();
     let noted = damage::read_note(layout).and_then(|note| still_damaged(note, layout));
-    let joined = replacement::prepare(config, data_dir, noted, access)?;
+    let prepared = replacement::prepare(config, data_dir, noted, access)?;
     // The damaged files are set aside, or were repaired. A note that stays would be about the new ones.
     damage::remove_note(&config.data_dir)?;
-    let booted = match try_boot(config, data_dir, access, joined) {
+    match try_boot(config, data_dir, access, prepared) {
         Err(error) if error.is_damage() => {
-            let joined = replacement::prepare(config, data_dir, Some(error.to_string()), access)?;
-            try_boot(config, data_dir, access, joined)?
+            let prepared = replacement::prepare(config, data_dir, Some(error.to_string()), access)?;
+            try_boot(config, data_dir, access, prepared)
         }
-        booted => booted?,
-    };
-    replacement::note_start(layout, booted.0.ids.member)?;
-    Ok(booted)
+        booted => booted,
+    }
 }
 
 /// The damage that a note is about, if another look at the files finds some.
@@ -225,8 +235,13 @@ fn try_boot(
     config: &Config,
     data_dir: &DataDir,
     access: &PeerAccess<'_>,
-    joined: Option<Joined>,
+    prepared: Prepared,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
+    let (config, joined) = match prepared {
+        Prepared::Nothing => (config, None),
+        Prepared::Joined(joined) => (config, Some(joined)),
+        Prepared::Founder => (&replacement::as_founder(config), None),
+    };
     let mut backend = None;
     let open = |snapshot: &walpb::Snapshot, initial: &InitialState| {
         // The database library may have crashed because of a damaged page.
@@ -250,6 +265,7 @@ fn try_boot(
         Ok(machine)
     };
     let boot = bootstrap::boot(config, data_dir, open, access, joined)?;
+    replacement::note_start(data_dir.layout(), boot.ids.member)?;
     Ok((boot, backend.expect("the state machine was opened")))
 }
 
@@ -284,12 +300,17 @@ struct Member {
 }
 
 impl Member {
-    /// `dialer` and `runtime` are for requests to other members.
-    fn start(config: Arc<Config>, dialer: Dialer, runtime: &Runtime) -> Result<Self, Error> {
+    /// `dialer`, `listeners` and `runtime` are for requests between members.
+    fn start(
+        config: Arc<Config>,
+        dialer: Dialer,
+        listeners: &[(Bound, TlsMode)],
+        runtime: &Runtime,
+    ) -> Result<Self, Error> {
         let tokens = Tokens::load(&config.auth_token)?;
-        let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
+        let layout = arbiter::layout(&config)?;
         let data_dir = wait_for_data_dir(&layout)?;
-        let peer_access = PeerAccess { runtime, dialer: &dialer };
+        let peer_access = PeerAccess { runtime, dialer: &dialer, listeners };
         // Started again with the same flags, a forced new cluster would remove members that were added since.
         let damage = if config.self_heal && !config.force_new_cluster {
             damage::Reporter::new(&config.data_dir)
@@ -355,7 +376,8 @@ impl Member {
         node.load_members();
 
         let settings = commit_loop::Settings {
-            catch_up_entries: config.snapshot_catchup_entries,
+            // An arbiter reads them from its disk.
+            catch_up_entries: if config.is_arbiter { 0 } else { config.snapshot_catchup_entries },
             request_timeout: config.request_timeout(),
             is_unsynced: config.unsafe_no_fsync,
             group_wait: GROUP_WAIT,
@@ -364,21 +386,13 @@ impl Member {
         let committer = Committer::new(&node, machine, wal, snapshots.clone(), settings);
         let commit_loop = committer.commit_loop();
         let committer = Arc::new(Mutex::new(committer));
-        let storage_settings = storage_thread::Settings {
-            flush_interval: config.backend_batch_interval,
-            compaction_records: usize::try_from(config.compaction_batch_limit)
-                .unwrap_or(usize::MAX),
-            compaction_pause: config.compaction_sleep_interval,
-            snapshot_entries: config.snapshot_count,
-            wal_files_max: usize::try_from(config.max_wals).unwrap_or(usize::MAX),
-            snapshots_max: usize::try_from(config.max_snapshots).unwrap_or(usize::MAX),
-        };
         let importer = Importer::new(
             data_dir.layout(),
             backend_options(&config),
             node.metrics().clone(),
             memory,
         );
+        let importer = if config.is_arbiter { importer.without_keys() } else { importer };
         let inputs = storage_thread::Inputs {
             member_id: ids.member,
             reader: reader.clone(),
@@ -387,14 +401,16 @@ impl Member {
             snapshots,
             snapshot_index,
             log_bytes,
-            settings: storage_settings,
+            settings: storage_settings(&config),
             importer: importer.clone(),
             data_dir,
         };
         let log = node.clone();
         let note_snapshot = move |record| log.note_snapshot(record);
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
-        let checks_at_start = !is_new && config.feature_gates.is_enabled(Gate::InitialCorruptCheck);
+        let checks_at_start = !is_new
+            && !config.is_arbiter
+            && config.feature_gates.is_enabled(Gate::InitialCorruptCheck);
         let backup = config.backup.as_ref().zip(tail);
         let backup = backup
             .map(|(backup, tail)| {
@@ -461,10 +477,12 @@ impl Member {
         );
         background::start(&self.config, node, reader, self.tracer.as_ref(), &self.stop, &tasks);
         tasks.spawn(self.until_stop(inspection::measure_load(self.services.clone())));
-        let layout = Layout::new(&self.config.data_dir, None);
-        let learners_max = self.learners_max();
-        let finish = replacement::finish(node.clone(), reader.clone(), layout, learners_max);
+        let finish = replacement::finish(node.clone(), reader.clone(), self.config.clone());
         tasks.spawn(self.until_stop(finish));
+        if self.config.is_arbiter {
+            let dir = Layout::of_arbiter(&self.config.data_dir).wal_dir();
+            tasks.spawn(self.until_stop(arbiter::give_entries(node.clone(), dir)));
+        }
         let connections = TaskTracker::new();
         let (services, committer, stop) =
             (self.services.clone(), self.committer.clone(), self.stop.clone());
@@ -555,21 +573,13 @@ impl Member {
         }
     }
 
-    fn learners_max(&self) -> usize {
-        usize::try_from(self.config.max_learners).unwrap_or(usize::MAX)
-    }
-
     /// Waits for a report of damage, and then until the others can replace this member. Until then it serves what is whole.
     async fn until_replaceable(&self) -> String {
         let node = &self.services.node;
         let damage = node.damage().reported().await;
         let can_be_replaced = || {
             node.others_have_majority()
-                && replacement::has_room(
-                    &self.services.reader,
-                    node.member_id(),
-                    self.learners_max(),
-                )
+                && replacement::has_room(node, &self.services.reader, &self.config)
                 && !History::load(&self.config.data_dir).is_too_often()
         };
         // Without room for the note it goes on, too.
@@ -653,6 +663,19 @@ fn spawn_vital(
         .map_err(Error::Thread)
 }
 
+fn storage_settings(config: &Config) -> storage_thread::Settings {
+    let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
+    storage_thread::Settings {
+        flush_interval: config.backend_batch_interval,
+        compaction_records: count(config.compaction_batch_limit),
+        compaction_pause: config.compaction_sleep_interval,
+        snapshot_entries: config.snapshot_count,
+        wal_files_max: if config.is_arbiter { arbiter::SEGMENTS } else { count(config.max_wals) },
+        snapshots_max: count(config.max_snapshots),
+        purges_each_segment: config.is_arbiter,
+    }
+}
+
 fn backend_options(config: &Config) -> backend::Options {
     backend::Options { compresses: config.compresses_values(), ..backend::Options::default() }
 }
@@ -673,7 +696,8 @@ fn state_machine_config(config: &Config) -> retcd_state_machine::Config {
             revoke_retry: config.request_timeout(),
         },
         answer_bytes_max: MemoryBudget::new(config.request_memory_bytes()).largest_request(),
-        learners_max: usize::try_from(config.max_learners).unwrap_or(usize::MAX),
+        learners_max: config.learners_max(),
         token_ttl: config.auth_token_ttl,
+        holds_keys: !config.is_arbiter,
     }
 }

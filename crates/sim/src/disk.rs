@@ -6,18 +6,19 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_checkers::Rng;
-use retcd_consensus::InitialState;
+use retcd_consensus::{InitialState, MissingEntries};
 use retcd_replica::start::{self, Databases, open_database};
 use retcd_simulated_disk::{Faults, SimFs};
 use retcd_state_machine::DurableState;
-use retcd_state_machine::backend::{Backend, Batch, Failure, MemoryBackend};
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::backend::{Backend, Batch, Change, Failure, MemoryBackend};
+use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::{self, Snapshots};
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -115,6 +116,27 @@ pub(crate) fn applied_index(database: &MemoryBackend) -> u64 {
     durable_state(database).map_or(0, |state| state.index)
 }
 
+/// What an arbiter gets of a database.
+pub(crate) fn without_keys(database: &MemoryBackend) -> MemoryBackend {
+    let mut batch = Batch::default();
+    for bucket in Bucket::ALL {
+        let scanned = database.scan(bucket, &[], &mut |key, value| {
+            if is_kept_by_arbiter(bucket, key) {
+                batch.changes.push(Change {
+                    bucket,
+                    key: key.to_vec(),
+                    value: Some(value.to_vec()),
+                });
+            }
+            ControlFlow::Continue(())
+        });
+        scanned.expect("memory does not fail");
+    }
+    let kept = MemoryBackend::default();
+    kept.commit(&batch).expect("memory does not fail");
+    kept
+}
+
 impl Disk {
     /// The disk of a member that has never run: with the first entries of a new cluster, or with none if it joins one.
     pub(crate) fn new(seed: u64, initial: &InitialState) -> Self {
@@ -178,9 +200,14 @@ impl Disk {
     }
 
     /// Removes segments of the log that are not needed any more.
-    pub(crate) fn purge(&self) {
+    pub(crate) fn purge(&self, segments_max: usize) {
         // A failure is only logged.
-        let _ = wal::purge(&self.fs, &wal_dir(), 1);
+        let _ = wal::purge(&self.fs, &wal_dir(), segments_max);
+    }
+
+    /// Reads entries of an arbiter's log again, a few at a time.
+    pub(crate) fn excerpt(&self, missing: MissingEntries) -> Option<wal::Excerpt> {
+        wal::excerpt(&self.fs, &wal_dir(), missing.after, missing.until, 2000).ok()?
     }
 
     /// Begins a fault, or ends the present one. Returns what it is now.

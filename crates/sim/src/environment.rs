@@ -10,9 +10,9 @@ use retcd_checkers::Rng;
 use retcd_consensus::Output;
 use retcd_state_machine::Response;
 
-use crate::Plan;
 use crate::checkers::Checkers;
 use crate::model::Recorder;
+use crate::{Newcomers, Plan};
 
 /// Milliseconds of simulated time.
 const STEP_MS: u64 = 10;
@@ -65,6 +65,7 @@ pub(crate) struct Environment {
     pub(crate) replies: Vec<(u64, Reply)>,
     /// Ids of all members that were ever added.
     pub(crate) known: BTreeSet<u64>,
+    pub(crate) newcomers: Newcomers,
     /// Of the trace for the model of Raft.
     pub(crate) recorder: Option<Recorder>,
     trace: Option<String>,
@@ -83,6 +84,7 @@ impl Environment {
             outbox: Vec::new(),
             replies: Vec::new(),
             known: BTreeSet::new(),
+            newcomers: Newcomers::default(),
             recorder: None,
             trace: is_traced.then(String::new),
             actions: 0,

@@ -61,6 +61,8 @@ pub struct Plan {
     pub replaces: bool,
     /// The leader and one follower are cut off again and again, and the others take the leader for dead.
     pub splits_leader_off: bool,
+    /// Machines join as members and observers and lose their disks, and most clusters have an arbiter.
+    pub has_newcomers: bool,
     /// Faults come and go so many times as often as usual.
     pub fault_rate: u64,
 }
@@ -84,6 +86,7 @@ impl Plan {
             has_damage: seed % 8 == 5 && !changes_members,
             replaces: false,
             splits_leader_off: false,
+            has_newcomers: false,
             fault_rate: 1,
         }
     }
@@ -105,7 +108,20 @@ impl Plan {
             has_damage: false,
             replaces: true,
             splits_leader_off: false,
+            has_newcomers: false,
             fault_rate: 1,
+        }
+    }
+
+    /// A run that is about observers, arbiters and machines that join by themselves.
+    pub fn with_newcomers(seed: u64) -> Self {
+        Plan {
+            members: if seed % 8 == 1 { 5 } else { 3 },
+            changes_members: false,
+            has_bad_clocks: false,
+            has_damage: false,
+            has_newcomers: true,
+            ..Plan::of(seed)
         }
     }
 
@@ -147,9 +163,37 @@ pub struct Counts {
     pub damage_found: usize,
     /// Damaged members that others have taken the place of.
     pub replaced: usize,
+    pub newcomers: Newcomers,
     pub states_compared: usize,
     /// Entries after which the cluster computed by the newest rules.
     pub newest_rules: usize,
+}
+
+/// Statistics of runs with newcomers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Newcomers {
+    pub disks_lost: usize,
+    /// Machines that have joined to the end.
+    pub joined: usize,
+    /// Those among them that have taken the place of a member elsewhere that was gone.
+    pub places_taken: usize,
+    /// Entries that followers have passed on to observers.
+    pub entries_relayed: usize,
+    /// Entries that arbiters have read from their disks for other members.
+    pub entries_of_arbiters: usize,
+    /// Transfers of the leadership for a priority.
+    pub transfers: usize,
+}
+
+impl std::ops::AddAssign for Newcomers {
+    fn add_assign(&mut self, other: Newcomers) {
+        self.disks_lost += other.disks_lost;
+        self.joined += other.joined;
+        self.places_taken += other.places_taken;
+        self.entries_relayed += other.entries_relayed;
+        self.entries_of_arbiters += other.entries_of_arbiters;
+        self.transfers += other.transfers;
+    }
 }
 
 impl std::ops::AddAssign for Counts {
@@ -175,6 +219,7 @@ impl std::ops::AddAssign for Counts {
             disk_failures,
             damage_found,
             replaced,
+            newcomers,
             states_compared,
             newest_rules,
         } = other;
@@ -198,6 +243,7 @@ impl std::ops::AddAssign for Counts {
         self.disk_failures += disk_failures;
         self.damage_found += damage_found;
         self.replaced += replaced;
+        self.newcomers += newcomers;
         self.states_compared += states_compared;
         self.newest_rules += newest_rules;
     }
@@ -230,6 +276,7 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
     world.check_logs();
 
     world.end_faults();
+    world.wait_for_newcomers();
     let before = world.environment.checkers.agreement.len();
     world.run(1000);
     let progress = world.environment.checkers.agreement.len() - before;
@@ -249,6 +296,7 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
             world.run(20);
         }
     }
+    world.wait_for_newcomers();
     if world.environment.checkers.violations.is_empty() {
         assert!(world.workload.is_idle(), "every call ends");
         world.check_logs();
@@ -300,6 +348,7 @@ fn counts(world: &World) -> Counts {
         disk_failures: world.disk_failures,
         damage_found: world.damage_found,
         replaced: world.replaced(),
+        newcomers: world.environment.newcomers,
         states_compared: checkers.states.compared,
         newest_rules: checkers.states.newest_rules(),
     }

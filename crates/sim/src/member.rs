@@ -25,6 +25,7 @@ use retcd_replica::{
     commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
+use retcd_state_machine::cluster::{Kind, Place};
 use retcd_state_machine::lease::KeepAliveError;
 use retcd_state_machine::watch::{self, Hub};
 use retcd_state_machine::{Applied, Config as StateConfig, Reader, Response, StateMachine, lease};
@@ -44,8 +45,24 @@ const SNAPSHOT_ENTRIES: u64 = 30;
 /// Steps for which the log is kept for a member to which a database was sent.
 const EXPORT_STEPS: u64 = 300;
 
+/// What members may differ in.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Flags {
+    pub(crate) kind: Kind,
+    pub(crate) priority: u32,
+    /// Old segments of an arbiter's log that stay; 0 for all.
+    pub(crate) segments_kept: usize,
+}
+
+impl Flags {
+    pub(crate) fn is_arbiter(self) -> bool {
+        self.kind == Kind::Arbiter
+    }
+}
+
 pub(crate) struct Member {
     pub(crate) id: u64,
+    pub(crate) flags: Flags,
     pub(crate) disk: Disk,
     pub(crate) process: Option<Process>,
     /// Number of starts.
@@ -76,6 +93,9 @@ pub(crate) struct Process {
 /// What a process has besides the parts that ship.
 pub(crate) struct Local {
     id: u64,
+    pub(crate) flags: Flags,
+    /// The term of its last tick, and since when it has led in it.
+    led: (u64, u64),
     started_at: u64,
     /// Speed of its clock, per mille, and by how much it has jumped.
     clock_rate: u64,
@@ -110,11 +130,23 @@ impl Member {
     /// A member of a new cluster, or one that joins with an empty disk.
     pub(crate) fn new(id: u64, seed: u64, initial: &InitialState) -> Self {
         let disk = Disk::new(seed ^ id << 32, initial);
-        Member { id, disk, process: None, incarnations: 0, paused: 0, is_removed: false }
+        Member {
+            id,
+            flags: Flags::default(),
+            disk,
+            process: None,
+            incarnations: 0,
+            paused: 0,
+            is_removed: false,
+        }
     }
 
     pub(crate) fn is_up(&self) -> bool {
         self.process.is_some()
+    }
+
+    pub(crate) fn serves_clients(&self) -> bool {
+        self.is_up() && !self.flags.is_arbiter()
     }
 
     /// Until when it is paused, if it is.
@@ -137,7 +169,8 @@ impl Member {
         self.paused = 0;
         let opened = self.disk.open()?;
         let lost = opened.lost;
-        self.process = Some(Process::new(self.id, self.incarnations, opened, environment)?);
+        self.process =
+            Some(Process::new(self.id, self.flags, self.incarnations, opened, environment)?);
         if let Some(index) = lost {
             let text = format!("member {} has lost entry {index}, which was synced", self.id);
             environment.checkers.violations.push(text);
@@ -172,7 +205,7 @@ impl Member {
 }
 
 /// Small limits, so that values are evicted, history is trimmed, and flushes have several parts.
-fn state_config(has_checkpoints: bool) -> StateConfig {
+fn state_config(has_checkpoints: bool, flags: Flags) -> StateConfig {
     StateConfig {
         quota_bytes: None,
         cache_bytes: 300,
@@ -185,24 +218,29 @@ fn state_config(has_checkpoints: bool) -> StateConfig {
         answer_bytes_max: usize::MAX,
         learners_max: 1,
         token_ttl: Duration::from_secs(300),
+        holds_keys: !flags.is_arbiter(),
     }
 }
 
 impl Process {
     fn new(
         id: u64,
+        flags: Flags,
         incarnation: u64,
         opened: Opened,
         environment: &mut Environment,
     ) -> Result<Self, StartError> {
         let Opened { wal, snapshots, snapshot, initial, log_bytes, database, .. } = opened;
-        let machine = StateMachine::open(database, state_config(environment.plan.has_checkpoints))
-            .expect("a backend that was committed can be opened");
+        let machine =
+            StateMachine::open(database, state_config(environment.plan.has_checkpoints, flags))
+                .expect("a backend that was committed can be opened");
         let reader = machine.reader();
         // Small limits, so that many messages and full windows happen.
         let config = Config {
             max_message_bytes: 600,
             max_inflight: 4,
+            is_arbiter: flags.is_arbiter(),
+            priority: flags.priority,
             ..Config::new(id, environment.rng.number())
         };
         let mut raft = start::start_raft(&config, initial, &machine)
@@ -219,14 +257,14 @@ impl Process {
             hub_buffer_bytes: usize::MAX,
         };
         let settings = commit_loop::Settings {
-            catch_up_entries: CATCH_UP_ENTRIES,
+            catch_up_entries: if flags.is_arbiter() { 0 } else { CATCH_UP_ENTRIES },
             request_timeout: clock(CALL_STEPS_MAX),
             is_unsynced: false,
             group_wait: clock(3),
             notice_wait: clock(2),
         };
         let removed: BTreeSet<u64> = reader.removed_members().into_iter().collect();
-        environment.checkers.opened(id, &reader);
+        environment.checkers.opened(id, flags, &reader);
         Ok(Process {
             id,
             incarnation,
@@ -238,6 +276,8 @@ impl Process {
             committed_at: 0,
             local: Local {
                 id,
+                flags,
+                led: (0, 0),
                 started_at: environment.now,
                 clock_rate: if environment.plan.has_bad_clocks {
                     CLOCK_RATE_MIN + id * 37 % (CLOCK_RATE_MAX - CLOCK_RATE_MIN + 1)
@@ -272,6 +312,9 @@ impl Process {
 
     /// How many ticks of Raft's clock are due. After a pause all come at once, as in the server.
     pub(crate) fn ticks(&mut self, now: u64) -> u64 {
+        if !self.replica.raft().is_leader() || self.replica.raft().term() != self.local.led.0 {
+            self.local.led = (self.replica.raft().term(), now);
+        }
         // Clocks are not in phase.
         let due = (self.local.elapsed(now) + self.id * 3) / STEPS_PER_TICK;
         due - std::mem::replace(&mut self.local.ticks, due)
@@ -301,6 +344,7 @@ impl Process {
         let publish = ClusterMemberAttrSetRequest {
             member_id: self.id,
             rules_level,
+            is_arbiter: self.local.flags.is_arbiter(),
             ..ClusterMemberAttrSetRequest::default()
         };
         let request = pb::InternalRaftRequest {
@@ -347,6 +391,30 @@ impl Process {
         }
         self.local.renewals.insert(call, lease);
         self.with(disk, environment, |replica, around| replica.join_reads(call, around));
+    }
+
+    /// Asks this member for the place of a newcomer. Returns the member that it has decided to remove, too.
+    pub(crate) fn place_for(
+        &mut self,
+        (newcomer, chosen): (u64, Option<u64>),
+        after: Option<Duration>,
+        now: u64,
+    ) -> (Place, Option<u64>) {
+        let (place, removal) = self.replica.place_for(newcomer, chosen, after, self.clock(now));
+        self.local.requests.commands.extend(removal.map(Command::RemoveAbsent));
+        (place, removal.map(|removal| removal.member))
+    }
+
+    /// An arbiter that leads reads entries from its disk for a member that lags.
+    pub(crate) fn give_entries(&mut self, disk: &mut Disk, environment: &mut Environment) {
+        let Some(missing) = self.replica.raft().missing_entries() else { return };
+        let Some(excerpt) = disk.excerpt(missing) else { return };
+        environment.newcomers.entries_of_arbiters += excerpt.entries.len();
+        self.with(disk, environment, |replica, around| {
+            let mut raft = replica.raft();
+            raft.send_missing(missing, excerpt.before, excerpt.entries);
+            replica.react(raft, around);
+        });
     }
 
     pub(crate) fn expire_leases(&mut self, environment: &mut Environment) {
@@ -453,7 +521,10 @@ impl Process {
                 let records = 1 + environment.rng.index(8);
                 writer.compact(records, database)?;
             }
-            7 => database.disk.purge(),
+            7 if database.local.flags.is_arbiter() => {
+                database.disk.purge(database.local.flags.segments_kept);
+            }
+            7 => database.disk.purge(1),
             _ => {}
         }
         let saved = local.saved.drain(..).map(Command::SnapshotSaved);
@@ -599,6 +670,15 @@ impl retcd_replica::Environment for Around<'_> {
         members.first().copied()
     }
 
+    fn leaves_for_priority(&mut self, to: u64) {
+        self.environment.newcomers.transfers += 1;
+        let led = self.environment.now - self.local.led.1;
+        if led < 4 * ELECTION_STEPS {
+            let text = format!("{} hands over to {to} after only {led} steps", self.local.id);
+            self.environment.checkers.violations.push(text);
+        }
+    }
+
     fn read_index_requested(&mut self, context: u64) {
         self.environment.checkers.read_began(context);
     }
@@ -653,7 +733,7 @@ impl CommitEnvironment for Around<'_> {
         machine.install(self.disk.install(index))?;
         self.local.installed = Some(index);
         self.local.seen_revision = self.reader.revision();
-        self.environment.checkers.opened(self.local.id, self.reader);
+        self.environment.checkers.opened(self.local.id, self.local.flags, self.reader);
         self.environment.trace(format_args!("{} installs the snapshot at {index}", self.local.id));
         Ok(())
     }
@@ -678,6 +758,9 @@ impl CommitEnvironment for Around<'_> {
     fn applied(&mut self, entries: &[Entry], results: &[Applied], _: Duration) {
         let Around { local, reader, environment, disk, .. } = self;
         environment.checkers.committed(local.id, entries, &disk.durable);
+        if local.flags.is_arbiter() {
+            return environment.checkers.opened(local.id, local.flags, reader);
+        }
         if let Some(recorder) = &mut environment.recorder {
             recorder.applied(local.id, entries, results);
         }

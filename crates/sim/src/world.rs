@@ -1,5 +1,7 @@
 //! World: advances members, network and clients in steps of simulated time, and injects faults.
 
+mod barrier;
+mod newcomers;
 mod replacements;
 
 use std::collections::BTreeSet;
@@ -11,8 +13,10 @@ use retcd_replica::Replica;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster;
 
+use self::barrier::Barriers;
+use self::newcomers::Machines;
 use self::replacements::Replacements;
-use crate::disk::{Log, StartError, applied_index};
+use crate::disk::{Log, StartError, applied_index, without_keys};
 use crate::environment::Environment;
 use crate::member::{Around, Member};
 use crate::network::{Network, Packet};
@@ -33,6 +37,8 @@ pub(crate) struct World {
     /// The member whose files were damaged.
     damage: Option<u64>,
     replacements: Replacements,
+    machines: Machines,
+    barriers: Barriers,
     pub(crate) crashes: usize,
     pub(crate) disk_failures: usize,
     pub(crate) damage_found: usize,
@@ -57,6 +63,7 @@ impl World {
         environment.checkers.agreement.bootstrap(&initial.entries, voters);
         let mut members: Members =
             ids.map(|id| (id, Member::new(id, plan.seed, &initial))).collect();
+        let machines = Machines::new(plan, &mut members);
         for member in members.values_mut() {
             member.start(&mut environment).expect("a new disk works");
         }
@@ -69,6 +76,8 @@ impl World {
             restarts: BTreeSet::new(),
             damage: None,
             replacements: Replacements::default(),
+            machines,
+            barriers: Barriers::default(),
             crashes: 0,
             disk_failures: 0,
             damage_found: 0,
@@ -103,7 +112,9 @@ impl World {
         for id in ids {
             self.advance(id);
         }
+        self.barriers.take(&mut self.environment);
         self.advance_replacements();
+        self.advance_newcomers();
         self.workload.step(&mut self.members, &self.network, &mut self.environment);
         for watcher in &mut self.workload.watchers {
             watcher.step(&mut self.members, &mut self.environment);
@@ -125,6 +136,7 @@ impl World {
         if (environment.now + id * 7).is_multiple_of(EXPIRY_STEPS) {
             process.expire_leases(environment);
         }
+        process.give_entries(disk, environment);
         // The commit loop is a thread that may have to wait for the processor.
         let may_commit = !environment.rng.one_in(4);
         let committed = if may_commit { process.commit(disk, environment) } else { Ok(()) };
@@ -133,7 +145,7 @@ impl World {
         }
         let environment = &mut self.environment;
         let logs = self.members.iter().map(|(id, member)| (*id, &member.disk.durable));
-        environment.checkers.durable(logs);
+        environment.checkers.durable(logs.chain(self.machines.lost_logs()));
     }
 
     /// Ends a process whose disk has failed. It loses nothing that it has written.
@@ -334,7 +346,8 @@ impl World {
         let leader = message.from;
         let ids: Vec<u64> = self.members.keys().copied().filter(|id| *id != message.to).collect();
         let any = ids[self.environment.rng.index(ids.len())];
-        let packet = self.export(any, message);
+        let packet =
+            if self.members[&any].flags.is_arbiter() { None } else { self.export(any, message) };
         self.databases_of_followers += usize::from(packet.is_some() && any != leader);
         let Some(packet) = packet.or_else(|| self.export(leader, message)) else {
             return false;
@@ -393,8 +406,13 @@ impl World {
         }
         if let (Some(database), Some(snapshot)) = (database, &message.snapshot) {
             let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index);
-            disk.receive(index, &database);
+            if process.local.flags.is_arbiter() {
+                disk.receive(index, &without_keys(&database));
+            } else {
+                disk.receive(index, &database);
+            }
         }
+        self.machines.note(&message, process, &mut self.environment);
         process.with(disk, &mut self.environment, |replica, around| {
             // Responses of removed members are refused; all other messages must be accepted.
             let has_room = !around.is_log_full();
@@ -472,7 +490,7 @@ impl World {
                     format!("member {} has {leases} leases that should have expired", process.id);
                 environment.checkers.violations.push(text);
             }
-            environment.checkers.opened(process.id, &process.reader);
+            environment.checkers.opened(process.id, process.local.flags, &process.reader);
         }
     }
 

@@ -21,6 +21,11 @@ fn first_seed(mutant: Mutant) -> u64 {
         Mutant::DatabaseAheadOfSnapshot => 75,
         Mutant::CutUnconfirmed => 474,
         Mutant::ReplaceWithoutLimit => 326,
+        Mutant::ArbiterSendsDatabase => 41,
+        Mutant::ArbiterKeepsEntries => 80,
+        Mutant::ArbiterRenewsLeases => 282,
+        Mutant::ReplaceAtOnce => 15,
+        Mutant::ReplaceAgainstOperator => 51,
         Mutant::CompactByMainRevision => 40,
         Mutant::ForgetRoleOfUser => 160,
         Mutant::CheckpointOutlivesRenewal => 735,
@@ -40,6 +45,17 @@ fn plan(mutant: Mutant, seed: u64) -> Plan {
         | Mutant::PromoteBeforeRemoval
         | Mutant::TrustOldNote
         | Mutant::ReplaceWithoutLimit => Plan::with_replacements(seed),
+        Mutant::RelayUncommitted
+        | Mutant::KeepRefusingSource
+        | Mutant::ArbiterVotesForAny
+        | Mutant::ArbiterSendsDatabase
+        | Mutant::ArbiterKeepsEntries
+        | Mutant::ArbiterRenewsLeases
+        | Mutant::FoundWithoutAllAnswers
+        | Mutant::JoinBesideFormer
+        | Mutant::ReplaceAtOnce
+        | Mutant::ReplaceAgainstOperator
+        | Mutant::PreferAtOnce => Plan::with_newcomers(seed),
         Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
         _ => Plan::of(seed),
     }

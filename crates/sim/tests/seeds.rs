@@ -113,6 +113,21 @@ fn damaged_members_are_replaced_without_harm() {
 
 /// The same variables choose the seeds.
 #[test]
+fn observers_arbiters_and_newcomers_do_no_harm() {
+    let Counts { runs: seeds, newcomers: sum, .. } =
+        run_seeds(Plan::with_newcomers, Duration::ZERO);
+    if seeds >= 100 {
+        assert!(
+            sum.disks_lost > seeds && sum.joined > 2 * seeds && sum.places_taken > 0,
+            "{sum:?}"
+        );
+        assert!(sum.entries_relayed > seeds * 100 && sum.entries_of_arbiters > seeds, "{sum:?}");
+        assert!(sum.transfers > seeds / 10, "{sum:?}");
+    }
+}
+
+/// The same variables choose the seeds.
+#[test]
 fn leaders_that_are_cut_off_answer_nothing_stale() {
     let sum = run_seeds(Plan::with_splits, Duration::ZERO);
     assert!(sum.runs < 100 || sum.reads > sum.runs * 20, "{sum:?}");

@@ -50,6 +50,7 @@ impl Applier<'_> {
                 outcome: Ok(self.empty_response()),
                 exceeds_quota: false,
                 conf_change: None,
+                is_publication: false,
                 is_skipped: true,
             });
         }
@@ -79,6 +80,7 @@ impl Applier<'_> {
             outcome: Ok(self.empty_response()),
             exceeds_quota: false,
             conf_change: None,
+            is_publication: false,
             is_skipped: false,
         };
         // A new leader begins its term with an empty entry.
@@ -101,6 +103,12 @@ impl Applier<'_> {
         }
         let header_id = request.header.as_ref().map_or(0, |header| header.id);
         applied.request_id = if header_id != 0 { header_id } else { request.id };
+        applied.is_publication = request.cluster_member_attr_set.is_some();
+        if !self.shared.config.holds_keys
+            && (touches_data(&request) || request.lease_checkpoint.is_some())
+        {
+            return Ok(applied);
+        }
         let is_awaited = applied.request_id != 0 && is_awaited(applied.request_id);
         applied.outcome = match self.check(&request) {
             Ok(()) => {
@@ -123,14 +131,7 @@ impl Applier<'_> {
 
     /// Under the CORRUPT alarm keys and leases are neither read nor written.
     fn check_corrupt_alarm(&self, request: &pb::InternalRaftRequest) -> Result<(), Rejection> {
-        let touches_data = request.put.is_some()
-            || request.range.is_some()
-            || request.delete_range.is_some()
-            || request.txn.is_some()
-            || request.compaction.is_some()
-            || request.lease_grant.is_some()
-            || request.lease_revoke.is_some();
-        if touches_data && self.store.alarms.has(pb::AlarmType::Corrupt) {
+        if touches_data(request) && self.store.alarms.has(pb::AlarmType::Corrupt) {
             return Err(Rejection::Corrupt);
         }
         Ok(())
@@ -376,6 +377,7 @@ impl Applier<'_> {
             outcome: verdict.map(|()| Response::default()),
             exceeds_quota: false,
             conf_change: Some(change),
+            is_publication: false,
             is_skipped: false,
         })
     }
@@ -395,6 +397,17 @@ impl Applier<'_> {
     fn empty_response(&self) -> Response {
         Response { revision: self.store.revision, body: Vec::new() }
     }
+}
+
+/// Whether a request reads or writes keys, or grants or revokes a lease.
+fn touches_data(request: &pb::InternalRaftRequest) -> bool {
+    request.put.is_some()
+        || request.range.is_some()
+        || request.delete_range.is_some()
+        || request.txn.is_some()
+        || request.compaction.is_some()
+        || request.lease_grant.is_some()
+        || request.lease_revoke.is_some()
 }
 
 /// Bytes that the quota and the NOSPACE alarm count for a request; 0 always passes.

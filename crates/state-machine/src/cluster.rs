@@ -1,4 +1,4 @@
-//! Cluster membership: members, learners, the cluster version and downgrades.
+//! Cluster membership: members and their kinds, learners, the cluster version and downgrades.
 //!
 //! Membership changes are Raft conf changes; their context is JSON in etcd's form. Every member checks a change when it
 //! applies it, with the same result; a refused one changes nothing and is given to Raft without a node.
@@ -15,7 +15,7 @@ use crate::backend::{Change, Failure};
 use crate::backup::Backup;
 use crate::flush::meta_change;
 use crate::rejection::Rejection;
-use crate::rules::Levels;
+use crate::rules::{KINDS_LEVEL, Levels};
 use crate::schema::{Bucket, cluster as keys, meta};
 
 /// A member of the cluster.
@@ -27,6 +27,8 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_learner: bool,
+    #[serde(default, skip_serializing_if = "Kind::is_full")]
+    pub kind: Kind,
     /// Empty until the member has started and published itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
@@ -39,6 +41,45 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
+/// What a member is for. etcd has only full members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// Has all data and votes, or is a learner until it is promoted.
+    #[default]
+    Full,
+    /// Has all data and serves clients, but stays a learner for Raft.
+    Observer,
+    /// Votes, and holds neither keys nor leases.
+    Arbiter,
+}
+
+impl Kind {
+    pub fn is_full(&self) -> bool {
+        *self == Kind::Full
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Full => "full",
+            Kind::Observer => "observer",
+            Kind::Arbiter => "arbiter",
+        }
+    }
+}
+
+/// The place among the voters that the leader gives a newcomer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Place {
+    /// No voter is missed, or none is ever replaced: the cluster grows.
+    Additional,
+    /// That of this member, which has been gone for long enough.
+    Of(u64),
+    /// Ask again.
+    Undecided,
+}
+
 /// The context of a change that adds a member.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -48,6 +89,9 @@ struct Addition {
     /// The member exists as a learner and becomes a voter; nothing else of it changes.
     #[serde(default)]
     is_promote: bool,
+    /// The promotion of the only member of a forced new cluster, which may have been an observer.
+    #[serde(default, skip_serializing_if = "is_false")]
+    is_forced: bool,
 }
 
 /// Paths of the members and the cluster version in the v2 store.
@@ -76,7 +120,12 @@ pub struct Downgrade {
 impl Member {
     /// The context of a conf change that adds this member or, as a promotion, makes a learner a voter.
     pub fn to_addition_context(&self, is_promotion: bool) -> Vec<u8> {
-        json(&Addition { member: self.clone(), is_promote: is_promotion })
+        json(&Addition { member: self.clone(), is_promote: is_promotion, is_forced: false })
+    }
+
+    /// The context of a conf change that makes a learner a voter, even if it is an observer.
+    pub fn to_forced_promotion_context(&self) -> Vec<u8> {
+        json(&Addition { member: self.clone(), is_promote: true, is_forced: true })
     }
 
     /// The context of a conf change that bootstraps this member or updates its URLs; also how it is stored.
@@ -86,6 +135,16 @@ impl Member {
 
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
+    }
+
+    /// Whether it has run in the cluster. The first members have their names before that.
+    pub fn is_published(&self) -> bool {
+        !self.client_urls.is_empty() || self.kind == Kind::Arbiter && self.is_started()
+    }
+
+    /// Whether it is a learner that may become a voter. Only these count for the limit of learners.
+    pub fn is_promotable(&self) -> bool {
+        self.is_learner && self.kind != Kind::Observer
     }
 }
 
@@ -213,6 +272,12 @@ impl Cluster {
         self.levels.lowest(self.members.keys().copied())
     }
 
+    /// A member that has run and is not known to understand the [kinds](Kind) of members.
+    pub(crate) fn member_without_kinds(&self) -> Option<&Member> {
+        let knows_kinds = |member: &Member| self.levels.of(member.id) >= Some(KINDS_LEVEL);
+        self.members.values().find(|member| member.is_published() && !knows_kinds(member))
+    }
+
     /// Whether a change may be made now.
     pub(crate) fn check(
         &self,
@@ -232,10 +297,10 @@ impl Cluster {
             ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
                 let addition: Addition = parse(&change.context)?;
                 Ok(if addition.is_promote {
-                    self.check_promotion(id)
+                    self.check_promotion(id, addition.is_forced)
                 } else {
                     let is_learner = change.r#type() == ConfChangeType::ConfChangeAddLearnerNode
-                        && addition.member.is_learner;
+                        && addition.member.is_promotable();
                     self.check_addition(id, &addition.member, is_learner, learners_max)
                 })
             }
@@ -247,9 +312,9 @@ impl Cluster {
     }
 
     /// The server refuses the last voter's removal, too, but not with `--strict-reconfig-check=false`. Raft cannot apply
-    /// it.
+    /// it, and arbiters alone could serve nothing.
     fn check_removal(&self, id: u64) -> Result<(), Rejection> {
-        let is_voter = |member: &Member| !member.is_learner;
+        let is_voter = |member: &Member| !member.is_learner && member.kind.is_full();
         let has_other = self.members.values().any(|member| is_voter(member) && member.id != id);
         if is_voter(self.known(id)?) && !has_other {
             return Err(Rejection::LastVoter(id));
@@ -257,8 +322,12 @@ impl Cluster {
         Ok(())
     }
 
-    fn check_promotion(&self, id: u64) -> Result<(), Rejection> {
-        if self.known(id)?.is_learner { Ok(()) } else { Err(Rejection::MemberNotLearner(id)) }
+    fn check_promotion(&self, id: u64, is_forced: bool) -> Result<(), Rejection> {
+        match self.known(id)? {
+            member if member.is_promotable() || member.is_learner && is_forced => Ok(()),
+            member if member.is_learner => Err(Rejection::MemberIsObserver(id)),
+            _ => Err(Rejection::MemberNotLearner(id)),
+        }
     }
 
     fn check_addition(
@@ -272,7 +341,7 @@ impl Cluster {
             return Err(Rejection::MemberExists(id));
         }
         self.check_urls(&member.peer_urls, id)?;
-        let learners = self.members.values().filter(|member| member.is_learner).count();
+        let learners = self.members.values().filter(|member| member.is_promotable()).count();
         if is_learner && learners >= learners_max {
             return Err(Rejection::TooManyLearners { limit: learners_max });
         }
@@ -308,7 +377,11 @@ impl Cluster {
             ConfChangeType::ConfChangeAddNode | ConfChangeType::ConfChangeAddLearnerNode => {
                 let addition: Addition = parse(&change.context)?;
                 if addition.is_promote {
-                    self.members.entry(id).or_default().is_learner = false;
+                    let member = self.members.entry(id).or_default();
+                    member.is_learner = false;
+                    if addition.is_forced {
+                        member.kind = Kind::Full;
+                    }
                 } else {
                     self.members.insert(id, Member { id, ..addition.member });
                 }
@@ -326,6 +399,9 @@ impl Cluster {
         let attributes = request.member_attributes.clone().unwrap_or_default();
         member.name = attributes.name;
         member.client_urls = attributes.client_urls;
+        if request.is_arbiter && member.kind.is_full() {
+            member.kind = Kind::Arbiter;
+        }
         let mut changes = self.levels.publish(request.member_id, request.rules_level);
         if let Some(place) = &request.backup {
             changes.extend(self.backup.publish(request.member_id, place));

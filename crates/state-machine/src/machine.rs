@@ -45,6 +45,8 @@ pub struct Config {
     pub learners_max: usize,
     /// Time after which an unused simple token is invalid.
     pub token_ttl: Duration,
+    /// False for an arbiter, which skips all requests about keys and leases.
+    pub holds_keys: bool,
 }
 
 impl Default for Config {
@@ -61,6 +63,7 @@ impl Default for Config {
             answer_bytes_max: i32::MAX as usize,
             learners_max: 1,
             token_ttl: Duration::from_secs(300),
+            holds_keys: true,
         }
     }
 }
@@ -86,6 +89,8 @@ pub struct Applied {
     /// The membership change to apply in Raft, validated: `node_id` is 0 when it was refused. After an accepted one
     /// [`StateMachine::set_conf_state`] must be called with the resulting Raft configuration.
     pub conf_change: Option<raftpb::ConfChange>,
+    /// A member has published its attributes.
+    pub is_publication: bool,
     /// The entry's effects were in the backend already when it was opened, so nothing was done now.
     pub is_skipped: bool,
 }

@@ -520,6 +520,11 @@ impl Reader {
         self.shared.store.read().cluster.rules_level()
     }
 
+    /// A member that has run and is not known to understand observers and arbiters.
+    pub fn member_without_kinds(&self) -> Option<Member> {
+        self.shared.store.read().cluster.member_without_kinds().cloned()
+    }
+
     /// What a member still has to publish of its rules level, in this order.
     pub fn missing_rules_levels(&self, member: u64) -> &'static [u32] {
         let store = self.shared.store.read();

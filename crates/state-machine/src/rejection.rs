@@ -52,6 +52,8 @@ pub enum Rejection {
     PeerUrlExists,
     #[error("member {0:x} is not a learner")]
     MemberNotLearner(u64),
+    #[error("etcdserver: member {0:x} is an observer, which never votes")]
+    MemberIsObserver(u64),
     #[error("member {0:x} is the last voter")]
     LastVoter(u64),
     #[error("the change of the members does not have a readable member")]
@@ -130,6 +132,9 @@ impl From<&Rejection> for RpcError {
             Rejection::MemberExists(_) => RpcError::MemberExist,
             Rejection::PeerUrlExists => RpcError::PeerUrlExist,
             Rejection::MemberNotLearner(_) => RpcError::MemberNotLearner,
+            Rejection::MemberIsObserver(_) => {
+                RpcError::other(Code::FailedPrecondition, rejection.to_string())
+            }
             Rejection::LastVoter(_) => RpcError::MemberNotEnoughStarted,
             Rejection::MemberUnreadable => {
                 RpcError::other(Code::InvalidArgument, rejection.to_string())

@@ -70,6 +70,23 @@ impl Bucket {
     }
 }
 
+/// Whether the database of an arbiter has this entry: all that is not about keys, their history or leases.
+pub fn is_kept_by_arbiter(bucket: Bucket, key: &[u8]) -> bool {
+    match bucket {
+        Bucket::Key | Bucket::Lease => false,
+        Bucket::Meta => {
+            ![meta::SCHEDULED_COMPACT_REVISION, meta::FINISHED_COMPACT_REVISION].contains(&key)
+        }
+        Bucket::Alarm
+        | Bucket::Auth
+        | Bucket::AuthRoles
+        | Bucket::AuthUsers
+        | Bucket::Cluster
+        | Bucket::Members
+        | Bucket::MembersRemoved => true,
+    }
+}
+
 /// The keys of bucket `meta`.
 pub mod meta {
     /// Raft index of the last entry whose effects are in this file: 8 bytes, big endian.

@@ -35,13 +35,20 @@ pub enum Error {
 pub struct Layout {
     data_dir: PathBuf,
     wal_dir: Option<PathBuf>,
+    /// The name of the directory with the member's files.
+    member: &'static str,
 }
 
 impl Layout {
     /// `wal_dir`: etcd's `--wal-dir`; `None` or empty for the place inside the data dir.
     pub fn new(data_dir: impl Into<PathBuf>, wal_dir: Option<PathBuf>) -> Self {
         let wal_dir = wal_dir.filter(|dir| !dir.as_os_str().is_empty());
-        Layout { data_dir: data_dir.into(), wal_dir }
+        Layout { data_dir: data_dir.into(), wal_dir, member: "member" }
+    }
+
+    /// The same with `arbiter` in the place of `member`: no program takes these files for those of a member with keys.
+    pub fn of_arbiter(data_dir: impl Into<PathBuf>) -> Self {
+        Layout { data_dir: data_dir.into(), wal_dir: None, member: "arbiter" }
     }
 
     pub fn data_dir(&self) -> &Path {
@@ -50,7 +57,7 @@ impl Layout {
 
     /// `<data-dir>/member`.
     pub fn member_dir(&self) -> PathBuf {
-        self.data_dir.join("member")
+        self.data_dir.join(self.member)
     }
 
     /// `<data-dir>/member/wal`, or the dedicated directory.
@@ -127,7 +134,7 @@ impl DataDir {
                 places.extend(set_content_aside(dir)?);
             }
         } else if inside.iter().any(|dir| has_files(dir)) {
-            let aside = layout.data_dir.join("member.damaged");
+            let aside = member.with_extension("damaged");
             remove_dir(&aside)?;
             rename(&member, &aside)?;
             places.push(aside);

@@ -187,6 +187,8 @@ metrics! {
     backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports an error of the backup.";
     backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or look at the backup; each is repeated.";
     backup_written_bytes_total: Counter = one(), "retcd_backup_written_bytes_total", "Bytes of the log that this member has written to the backup, compressed.";
+    member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
+    observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";
     traces_dropped_spans_total: Counter = one(), "retcd_traces_dropped_spans_total", "Spans dropped because the trace collector is slow or unreachable.";
     snap_db_fsync_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_snap_db_fsync_duration_seconds", "Fsync of a received .snap.db.";

@@ -117,7 +117,10 @@ rpcs! {
     Members: "retcdpb.Inspection" "Members" Unary;
     Load: "retcdpb.Inspection" "Load" Unary;
     Rules: "retcdpb.Inspection" "Rules" Unary;
+    Kinds: "retcdpb.Inspection" "Kinds" Unary;
     TransferLeadership: "retcdpb.Operations" "TransferLeadership" Unary;
+    AddObserver: "retcdpb.Operations" "AddObserver" Unary;
+    JoinToken: "retcdpb.Operations" "JoinToken" Unary;
 }
 
 /// The error for a path that is not in the table.

@@ -27,9 +27,13 @@ const WRITES: usize = 100;
 
 /// How long a fault lasts.
 fn fault_duration() -> Duration {
-    let seconds = std::env::var("FAULT_SECONDS")
-        .map_or(3, |seconds| seconds.parse().expect("FAULT_SECONDS is a number"));
-    Duration::from_secs(seconds)
+    Duration::from_secs(number("FAULT_SECONDS", 3))
+}
+
+/// The number in an environment variable.
+fn number<T: std::str::FromStr>(variable: &str, otherwise: T) -> T {
+    let Ok(text) = std::env::var(variable) else { return otherwise };
+    text.parse().unwrap_or_else(|_| panic!("{variable} is no number"))
 }
 
 /// Waits for the duration of a fault.
@@ -283,6 +287,47 @@ async fn replaced_members() {
         }
     })
     .await;
+}
+
+/// Two members, an arbiter, two observers and a newcomer lose their disks in turn, and start again with the same command.
+///
+/// `LOST_DISKS` sets how many (6 when not given), `LOST_DISK_SECONDS` the time between two, and `BALLAST_MB` the size of the data.
+#[tokio::test]
+async fn members_of_all_kinds_that_lose_their_disks() {
+    if !is_ours() {
+        skip("etcd has no --join");
+        return;
+    }
+    let _permit = CLUSTERS.acquire().await.expect("never closed");
+    let of_kind = |flag| MemberPlan::new().with_args(&[flag]);
+    let first = vec![MemberPlan::new(), MemberPlan::new(), of_kind("--arbiter")];
+    let mut cluster = Cluster::start(Plan::of(first).with_join()).await;
+    let load = Load { writers: 8, watchers: 3, ..Load::default() };
+    let mut workload = Workload::start(&cluster, load);
+    workload.add_ballast(number("BALLAST_MB", 1) * 1_000_000).await;
+    for plan in [of_kind("--observer"), of_kind("--observer"), MemberPlan::new()] {
+        let slot = cluster.join(plan);
+        cluster.joined(slot).await;
+    }
+    workload.update_members(&cluster);
+    let mut longest = Duration::ZERO;
+    for round in 0..number("LOST_DISKS", 6) {
+        workload.wait_for_writes(WRITES).await;
+        let (slot, began) = (round % cluster.slots().len(), Instant::now());
+        let leads = cluster.leader().await == slot;
+        cluster.destroy(slot);
+        cluster.start_again(slot);
+        cluster.joined(slot).await;
+        longest = longest.max(began.elapsed());
+        println!("member {slot} is back after {:.1?}; it was the leader: {leads}", began.elapsed());
+        let members = cluster.members(slot).await.map(|members| members.len());
+        assert!(members.is_none_or(|count| count == 6), "{members:?} members");
+        let next = began + Duration::from_secs(number("LOST_DISK_SECONDS", 0));
+        tokio::time::sleep_until(next.into()).await;
+    }
+    let report = workload.finish(&mut cluster).await;
+    println!("lost disks: back after at most {longest:.1?}, {report:?}");
+    assert_eq!(report.violations, []);
 }
 
 #[tokio::test]

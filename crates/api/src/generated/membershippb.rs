@@ -84,6 +84,9 @@ pub struct ClusterMemberAttrSetRequest {
     /// What the member knows of the continuous backup. Members of etcd skip it.
     #[prost(message, optional, tag = "7002")]
     pub backup: ::core::option::Option<BackupPlace>,
+    /// The member is an arbiter. Members of etcd skip it.
+    #[prost(bool, tag = "7003")]
+    pub is_arbiter: bool,
 }
 impl ::prost::Name for ClusterMemberAttrSetRequest {
     const NAME: &'static str = "ClusterMemberAttrSetRequest";

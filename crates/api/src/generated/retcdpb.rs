@@ -491,6 +491,83 @@ impl ::prost::Name for Series {
         "/retcdpb.Series".into()
     }
 }
+/// Asks for the kinds of the members.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KindsRequest {}
+impl ::prost::Name for KindsRequest {
+    const NAME: &'static str = "KindsRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.KindsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.KindsRequest".into()
+    }
+}
+/// The members that are not full ones.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KindsResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// The ids of members that serve clients and never vote.
+    #[prost(uint64, repeated, tag = "2")]
+    pub observers: ::prost::alloc::vec::Vec<u64>,
+    /// The ids of members that vote and hold no keys.
+    #[prost(uint64, repeated, tag = "3")]
+    pub arbiters: ::prost::alloc::vec::Vec<u64>,
+}
+impl ::prost::Name for KindsResponse {
+    const NAME: &'static str = "KindsResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.KindsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.KindsResponse".into()
+    }
+}
+/// Asks for a token to join with.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JoinTokenRequest {
+    /// For how many seconds it is valid: 900 if it is 0, at most 86400.
+    #[prost(int64, tag = "1")]
+    pub ttl_seconds: i64,
+}
+impl ::prost::Name for JoinTokenRequest {
+    const NAME: &'static str = "JoinTokenRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.JoinTokenRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.JoinTokenRequest".into()
+    }
+}
+/// A token to join with.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JoinTokenResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// The value for --join-token. It ends when the member that has made it stops.
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+}
+impl ::prost::Name for JoinTokenResponse {
+    const NAME: &'static str = "JoinTokenResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.JoinTokenResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.JoinTokenResponse".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -725,6 +802,25 @@ pub mod inspection_client {
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Rules"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells which members are observers and which are arbiters.
+        pub async fn kinds(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KindsRequest>,
+        ) -> std::result::Result<tonic::Response<super::KindsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/retcdpb.Inspection/Kinds");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Kinds"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated client implementations.
@@ -834,6 +930,58 @@ pub mod operations_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("retcdpb.Operations", "TransferLeadership"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds an observer: a member that serves clients and never votes. Lists of members show it as a learner.
+        pub async fn add_observer(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                super::super::etcdserverpb::MemberAddRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::super::etcdserverpb::MemberAddResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Operations/AddObserver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Operations", "AddObserver"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a token with which machines may join the cluster.
+        pub async fn join_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::JoinTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::JoinTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Operations/JoinToken",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Operations", "JoinToken"));
             self.inner.unary(req, path, codec).await
         }
     }

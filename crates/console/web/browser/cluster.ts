@@ -18,6 +18,8 @@ interface Member {
   name: string;
   url: string;
   peerUrl: string;
+  /** Flags in the place of `--initial-cluster`. */
+  joining?: string[];
   process?: ChildProcess;
 }
 
@@ -42,6 +44,14 @@ export class Cluster {
     return cluster;
   }
 
+  /** Starts a machine that joins by itself, with the flag of its kind. */
+  async join(name: string, flag: string): Promise<void> {
+    const [url, peerUrl] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
+    const at = this.members.push({ name, url, peerUrl, joining: ['--join', this.members[0]?.peerUrl ?? '', flag] }) - 1;
+    this.startMember(at);
+    await this.isReady(at);
+  }
+
   startMember(at: number): void {
     const member = this.members[at];
     if (!member) return;
@@ -55,7 +65,7 @@ export class Cluster {
         ['--advertise-client-urls', member.url],
         ['--listen-peer-urls', member.peerUrl],
         ['--initial-advertise-peer-urls', member.peerUrl],
-        ['--initial-cluster', this.members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')],
+        member.joining ?? ['--initial-cluster', this.members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')],
         this.#flags,
       ].flat(),
       { stdio: 'ignore' },

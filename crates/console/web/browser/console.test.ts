@@ -284,6 +284,21 @@ describe('a cluster with authentication', () => {
   });
 });
 
+test('observers and arbiters are named, and can neither be promoted nor lead', async () => {
+  const cluster = await Cluster.start(1, ['--console=edit']);
+  try {
+    await cluster.join('far', '--observer');
+    await cluster.join('third', '--arbiter');
+    const page = await openCluster(cluster);
+    for (const kind of ['observer', 'arbiter']) {
+      await row(page, kind).waitFor();
+      expect(await row(page, kind).getByRole('button').allInnerTexts()).toEqual(['Remove']);
+    }
+  } finally {
+    await cluster.stop();
+  }
+});
+
 test('without --console=edit nothing can be changed', async () => {
   const cluster = await Cluster.start(1);
   try {

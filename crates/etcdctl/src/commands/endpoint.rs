@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::failure::{self, last_attempt};
 use crate::log;
-use crate::print::{EndpointStatus, Format, FromEndpoint, Health, Reply, status_columns};
+use crate::print::{EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, status_columns};
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
@@ -35,7 +35,7 @@ const STATUS: Command = Command {
     long: concat!(
         "Prints the status of the endpoints.\n\nThe simple format has one line per endpoint: ",
         status_columns!(),
-        "."
+        ". A cluster with observers or an arbiter adds the kind."
     ),
     ..Command::new("status", "", Action::Run(status))
 };
@@ -121,14 +121,16 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         let status = client.status().await?;
         // Members of etcd do not know this question.
         let rules = if prints_rules { client.inspection().rules().await.ok() } else { None };
-        Ok((status, rules.map_or(0, |rules| rules.level)))
+        let kind = Kinds::ask(&client).await.of(status.header.unwrap_or_default().member_id);
+        Ok((status, rules.map_or(0, |rules| rules.level), kind))
     })?;
     let all: Vec<_> = all
         .into_iter()
-        .map(|FromEndpoint { endpoint, reply: (reply, rules_level) }| EndpointStatus {
+        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind) }| EndpointStatus {
             endpoint,
             reply,
             rules_level,
+            kind,
         })
         .collect();
     session.print(&Reply::EndpointStatus(&all))?;

@@ -1,21 +1,21 @@
-//! `member`: lists, adds, removes, updates and promotes members.
+//! `member`: lists, adds, removes, updates and promotes members, and makes tokens to join with.
 
 use retcd_api::etcdserverpb::{MemberAddResponse, MemberListResponse};
-use retcd_client::{Consistency, Suffrage};
+use retcd_client::{Code, Consistency, Error, Suffrage};
 
 use super::{is_serializable, member_id, text};
 use crate::failure;
-use crate::print::{Format, MemberChange, Reply, write_out};
+use crate::print::{Format, Kinds, MemberChange, Reply, write_out};
 use crate::session::Session;
-use retcd_command_line::Failure;
 use retcd_command_line::{Action, Command, Flag, Invocation};
+use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::quote;
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
     short: "Membership related commands. Use `etcdctl member --help` to see subcommands",
     long: "Membership related commands",
-    subcommands: &[ADD, REMOVE, UPDATE, LIST, PROMOTE],
+    subcommands: &[ADD, REMOVE, UPDATE, LIST, PROMOTE, TOKEN],
     ..Command::new("member", "cluster", Action::Group)
 };
 
@@ -25,7 +25,11 @@ const PEER_URLS: Flag =
 const ADD: Command = Command {
     operands: "<memberName> [options]",
     short: "Adds a member into the cluster",
-    flags: &[PEER_URLS, Flag::bool("learner", "add it as a learner, which has no vote")],
+    flags: &[
+        PEER_URLS,
+        Flag::bool("learner", "add it as a learner, which has no vote"),
+        Flag::bool("observer", "add it as an observer, which serves clients and never votes"),
+    ],
     ..Command::new("add", "", Action::Run(add))
 };
 
@@ -52,10 +56,39 @@ const PROMOTE: Command = Command {
 const LIST: Command = Command {
     short: "Lists all members in the cluster",
     long: "Lists all members in the cluster.\n\nThe simple format has one line per member: \
-           ID, status, name, peer addresses, client addresses, is learner.",
+           ID, status, name, peer addresses, client addresses, is learner. A cluster with observers or an arbiter adds the kind.",
     flags: &[super::CONSISTENCY],
     ..Command::new("list", "", Action::Run(list))
 };
+
+const TOKEN: Command = Command {
+    short: "Prints a token with which machines may join the cluster",
+    long: "Prints a token for `etcd --join-token`. A cluster needs one if it has authentication and asks its peers for no \
+           certificates. It ends early if the member that made it stops.",
+    flags: &[Flag::duration("ttl", "15m0s", "how long it is valid, at most 24h")],
+    ..Command::new("token", "", Action::Run(token))
+};
+
+fn token(invocation: &Invocation) -> Result<(), Failure> {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("member token takes no arguments"));
+    }
+    let session = Session::open(invocation)?;
+    session.printer.simple_only()?;
+    let token = session
+        .block_on(session.client().join_token(invocation.flags.duration("ttl")))
+        .map_err(|error| of_own_request(&error))?;
+    write_out(format!("{token}\n").as_bytes())
+}
+
+/// The failure of a request that etcd does not know.
+fn of_own_request(error: &Error) -> Failure {
+    if matches!(error, Error::Rpc(error) if error.code() == Code::Unimplemented) {
+        let text = "this member is etcd or an older release, and knows neither observers nor tokens to join with";
+        return Failure::new(Exit::Error, text);
+    }
+    failure::request(error)
+}
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     let is_serializable = is_serializable(invocation.flags.text("consistency"))?;
@@ -65,7 +98,14 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let reply = session
         .block_on(session.client().members(consistency))
         .map_err(|error| failure::request(&error))?;
-    session.print(&Reply::MemberList(&reply))
+    // Observers are learners, and arbiters have no client URLs.
+    let may_have_kinds = reply.members.iter().any(|it| it.is_learner || it.client_ur_ls.is_empty());
+    let kinds = if may_have_kinds {
+        session.block_on(Kinds::ask(&session.client()))
+    } else {
+        Kinds::default()
+    };
+    session.print(&Reply::MemberList(&reply, &kinds))
 }
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {
@@ -77,11 +117,24 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     let urls = peer_urls(invocation)?;
     let is_learner = invocation.flags.bool("learner");
     let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
+    let is_observer = invocation.flags.bool("observer");
+    if is_observer && is_learner {
+        return Err(Failure::bad_args("choose one of --learner and --observer"));
+    }
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().add_member(urls, suffrage))
-        .map_err(|error| failure::request(&error))?;
-    session.print(&Reply::MemberAdd(&reply))?;
+    let mut kinds = Kinds::default();
+    let reply = if is_observer {
+        let reply = session.block_on(session.client().add_observer(urls));
+        let reply = reply.map_err(|error| of_own_request(&error))?;
+        kinds = session.block_on(Kinds::ask(&session.client()));
+        // Another endpoint may not know it yet.
+        kinds.0.observers.extend(reply.member.as_ref().map(|member| member.id));
+        reply
+    } else {
+        let reply = session.block_on(session.client().add_member(urls, suffrage));
+        reply.map_err(|error| failure::request(&error))?
+    };
+    session.print(&Reply::MemberAdd(&reply, &kinds))?;
     match session.printer.format {
         Format::Simple { .. } => {
             write_out(environment(&name, invocation.flags.text(PEER_URLS.name), &reply).as_bytes())

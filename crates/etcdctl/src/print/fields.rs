@@ -41,9 +41,9 @@ impl Fields {
                 self.header(reply.header.as_ref());
                 reply.leases.iter().for_each(|lease| self.lease_id("ID", lease.id));
             }
-            Reply::MemberList(reply) => {
+            Reply::MemberList(reply, kinds) => {
                 self.header(reply.header.as_ref());
-                reply.members.iter().for_each(|member| self.member(member));
+                reply.members.iter().for_each(|member| self.member(member, kinds.of(member.id)));
             }
             Reply::EndpointHealth(all) => all.iter().for_each(|health| self.health(health)),
             Reply::EndpointStatus(all) => all.iter().for_each(|status| self.status(status)),
@@ -62,7 +62,7 @@ impl Fields {
                 let names = reply.roles.iter().map(|role| format!(" {}", quote(role.as_bytes())));
                 self.output.line(format!("\"Roles\" :{}", names.collect::<String>()));
             }
-            Reply::MemberAdd(_)
+            Reply::MemberAdd(..)
             | Reply::MemberChange(_)
             | Reply::MoveLeader(_)
             | Reply::Downgrade(..)
@@ -164,12 +164,15 @@ impl Fields {
         reply.keys.iter().for_each(|key| self.quoted("Key", key));
     }
 
-    fn member(&mut self, member: &Member) {
+    fn member(&mut self, member: &Member, kind: Option<&str>) {
         self.id("ID", member.id);
         self.quoted("Name", &member.name);
         member.peer_ur_ls.iter().for_each(|url| self.quoted("PeerURL", url));
         member.client_ur_ls.iter().for_each(|url| self.quoted("ClientURL", url));
         self.field("IsLearner", member.is_learner);
+        if let Some(kind) = kind {
+            self.quoted("Kind", kind);
+        }
         self.output.line("");
     }
 
@@ -198,6 +201,7 @@ impl Fields {
         let downgrade = reply.downgrade_info.clone().unwrap_or_default();
         self.quoted("DowngradeTargetVersion", &downgrade.target_version);
         self.field("DowngradeEnabled", downgrade.enabled);
+        status.kind.into_iter().for_each(|kind| self.quoted("Kind", kind));
         if status.rules_level > 0 {
             self.field("RulesLevel", status.rules_level);
         }

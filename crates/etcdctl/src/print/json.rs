@@ -12,7 +12,7 @@ use retcd_api::etcdserverpb::{
 use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::HistoryResponse;
 
-use super::{EndpointStatus, FromEndpoint, Health, Output, Reply};
+use super::{EndpointStatus, FromEndpoint, Health, Kinds, Output, Reply};
 use retcd_go_format::duration;
 use retcd_go_format::json::{Fields, array, bytes, object, text};
 
@@ -43,15 +43,15 @@ fn to_json(reply: &Reply<'_>, hex: bool) -> String {
         }),
         Reply::LeaseTimeToLive(reply, _) => time_to_live(reply),
         Reply::LeaseLeases(reply) => leases(reply),
-        Reply::MemberList(reply) => member_list(reply, hex),
-        Reply::MemberAdd(reply) => object(|fields| {
+        Reply::MemberList(reply, kinds) => member_list(reply, kinds, hex),
+        Reply::MemberAdd(reply, kinds) => object(|fields| {
             members_header(fields, reply.header.as_ref(), hex);
             if let Some(added) = &reply.member {
-                fields.json("member", member(added, hex));
+                fields.json("member", member(added, kinds, hex));
             }
-            members(fields, &reply.members, hex);
+            members(fields, &reply.members, kinds, hex);
         }),
-        Reply::MemberChange(change) => member_list(&change.reply, hex),
+        Reply::MemberChange(change) => member_list(&change.reply, &Kinds::default(), hex),
         Reply::MoveLeader(done) | Reply::Done(done) => {
             object(|fields| header(fields, done.header.as_ref()))
         }
@@ -216,10 +216,10 @@ fn leases(reply: &LeaseLeasesResponse) -> String {
     })
 }
 
-fn member_list(reply: &MemberListResponse, hex: bool) -> String {
+fn member_list(reply: &MemberListResponse, kinds: &Kinds, hex: bool) -> String {
     object(|fields| {
         members_header(fields, reply.header.as_ref(), hex);
-        members(fields, &reply.members, hex);
+        members(fields, &reply.members, kinds, hex);
     })
 }
 
@@ -237,13 +237,13 @@ fn members_header(fields: &mut Fields, of_reply: Option<&ResponseHeader>, hex: b
     fields.json("header", inner);
 }
 
-fn members(fields: &mut Fields, members: &[Member], hex: bool) {
+fn members(fields: &mut Fields, members: &[Member], kinds: &Kinds, hex: bool) {
     if !members.is_empty() {
-        fields.json("members", array(members.iter().map(|one| member(one, hex))));
+        fields.json("members", array(members.iter().map(|one| member(one, kinds, hex))));
     }
 }
 
-fn member(member: &Member, hex: bool) -> String {
+fn member(member: &Member, kinds: &Kinds, hex: bool) -> String {
     object(|fields| {
         if hex {
             fields.string("ID", &format!("{:x}", member.id));
@@ -254,6 +254,7 @@ fn member(member: &Member, hex: bool) -> String {
         fields.strings_unless_empty("peerURLs", &member.peer_ur_ls);
         fields.strings_unless_empty("clientURLs", &member.client_ur_ls);
         fields.true_only("isLearner", member.is_learner);
+        fields.string_unless_empty("kind", kinds.of(member.id).unwrap_or_default());
     })
 }
 
@@ -292,6 +293,7 @@ fn status(status: &EndpointStatus) -> String {
     object(|fields| {
         fields.string("Endpoint", &status.endpoint);
         fields.json("Status", inner);
+        fields.string_unless_empty("Kind", status.kind.unwrap_or_default());
     })
 }
 
@@ -392,7 +394,7 @@ mod tests {
             Member { id: u64::MAX, name: "n1".into(), is_learner: true, ..Default::default() };
         let reply = MemberListResponse { header: Some(HEADER), members: vec![member] };
         assert_eq!(
-            to_json(&Reply::MemberList(&reply), true),
+            to_json(&Reply::MemberList(&reply, &Kinds::default()), true),
             r#"{"header":{"cluster_id":"ffffffffffffffff","member_id":"2","revision":9,"raft_term":4},"members":[{"ID":"ffffffffffffffff","name":"n1","isLearner":true}]}"#
         );
     }

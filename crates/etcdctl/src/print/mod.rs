@@ -21,7 +21,7 @@ use retcd_api::etcdserverpb::{
     PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
-use retcd_api::retcdpb::HistoryResponse;
+use retcd_api::retcdpb::{HistoryResponse, KindsResponse};
 
 use crate::input;
 use retcd_command_line::{Exit, Failure};
@@ -70,8 +70,8 @@ pub(crate) enum Reply<'a> {
     LeaseKeepAlive(&'a LeaseKeepAliveResponse),
     LeaseTimeToLive(&'a LeaseTimeToLiveResponse, WithKeys),
     LeaseLeases(&'a LeaseLeasesResponse),
-    MemberList(&'a MemberListResponse),
-    MemberAdd(&'a MemberAddResponse),
+    MemberList(&'a MemberListResponse, &'a Kinds),
+    MemberAdd(&'a MemberAddResponse, &'a Kinds),
     MemberChange(&'a MemberChange),
     MoveLeader(&'a Done),
     Downgrade(&'static str, &'a DowngradeResponse),
@@ -93,6 +93,28 @@ pub(crate) enum Reply<'a> {
 /// Whether the keys of a lease were requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WithKeys(pub(crate) bool);
+
+/// The observers and arbiters of a cluster. Only if it has some, replies name the kinds of members.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Kinds(pub(crate) KindsResponse);
+
+impl Kinds {
+    /// None from a member of etcd, which does not know the question.
+    pub(crate) async fn ask(client: &retcd_client::Client) -> Self {
+        Kinds(client.inspection().kinds().await.unwrap_or_default())
+    }
+
+    pub(crate) fn of(&self, member: u64) -> Option<&'static str> {
+        let KindsResponse { observers, arbiters, .. } = &self.0;
+        if observers.contains(&member) {
+            Some("observer")
+        } else if arbiters.contains(&member) {
+            Some("arbiter")
+        } else {
+            (!observers.is_empty() || !arbiters.is_empty()).then_some("full")
+        }
+    }
+}
 
 /// A change of a member, with the list of members after it.
 #[derive(Debug)]
@@ -126,6 +148,8 @@ pub(crate) struct EndpointStatus {
     pub(crate) reply: StatusResponse,
     /// By which rules the cluster computes; 0 for those of etcd, or if they were not requested.
     pub(crate) rules_level: u32,
+    /// See [`Kinds::of`].
+    pub(crate) kind: Option<&'static str>,
 }
 
 /// The health of one endpoint.

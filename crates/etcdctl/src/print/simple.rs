@@ -52,10 +52,14 @@ impl Simple {
                 self.line(format!("found {} leases", reply.leases.len()));
                 reply.leases.iter().for_each(|lease| self.line(format!("{:016x}", lease.id)));
             }
-            Reply::MemberList(reply) => self.rows(&member_rows(reply)),
-            Reply::MemberAdd(reply) => {
+            Reply::MemberList(reply, kinds) => self.rows(&member_rows(reply, kinds)),
+            Reply::MemberAdd(reply, kinds) => {
                 let added = reply.member.clone().unwrap_or_default();
-                let role = if added.is_learner { " as learner " } else { " " };
+                let role = match kinds.of(added.id) {
+                    Some("observer") => " as observer ",
+                    _ if added.is_learner => " as learner ",
+                    _ => " ",
+                };
                 let cluster = cluster_id(reply.header.as_ref());
                 self.line(format!("Member {:16x} added{role}to cluster {cluster:16x}", added.id));
             }
@@ -205,9 +209,9 @@ impl Simple {
         }
     }
 
-    fn rows<const N: usize>(&mut self, rows: &[[String; N]]) {
+    fn rows(&mut self, rows: &[impl AsRef<[String]>]) {
         for row in rows {
-            self.line(row.join(", "));
+            self.line(row.as_ref().join(", "));
         }
     }
 }
@@ -258,7 +262,7 @@ mod tests {
         let added = |member| {
             let reply =
                 MemberAddResponse { header: Some(header(0xf)), member, ..Default::default() };
-            rendered(&Reply::MemberAdd(&reply))
+            rendered(&Reply::MemberAdd(&reply, &crate::print::Kinds::default()))
         };
         assert_eq!(
             added(member(0xa, false)),

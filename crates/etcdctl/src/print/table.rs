@@ -2,7 +2,7 @@
 
 use retcd_api::etcdserverpb::{HashKvResponse, MemberListResponse};
 
-use super::{EndpointStatus, FromEndpoint, Health, Output, Reply, unsupported};
+use super::{EndpointStatus, FromEndpoint, Health, Kinds, Output, Reply, unsupported};
 use retcd_command_line::Failure;
 use retcd_command_line::table::draw;
 use retcd_command_line::units::{percent_not_in_use, size};
@@ -23,7 +23,7 @@ pub(crate) use status_columns;
 
 pub(super) fn render(reply: &Reply<'_>) -> Result<Output, Failure> {
     let table = match reply {
-        Reply::MemberList(reply) => draw(&MEMBERS, &member_rows(reply)),
+        Reply::MemberList(reply, kinds) => draw_with_kinds(&MEMBERS, member_rows(reply, kinds)),
         Reply::EndpointHealth(all) => draw(&HEALTH, &health_rows(all)),
         Reply::EndpointStatus(all) => draw_status(all),
         Reply::EndpointHashKv(all) => draw(&HASH_KV, &hash_kv_rows(all)),
@@ -37,7 +37,7 @@ pub(super) fn render(reply: &Reply<'_>) -> Result<Output, Failure> {
         | Reply::LeaseKeepAlive(_)
         | Reply::LeaseTimeToLive(..)
         | Reply::LeaseLeases(_)
-        | Reply::MemberAdd(_)
+        | Reply::MemberAdd(..)
         | Reply::MemberChange(_)
         | Reply::MoveLeader(_)
         | Reply::Downgrade(..)
@@ -52,7 +52,24 @@ pub(super) fn render(reply: &Reply<'_>) -> Result<Output, Failure> {
     Ok(Output { out: table.into_bytes(), err: Vec::new() })
 }
 
-pub(super) fn member_rows(reply: &MemberListResponse) -> Vec<[String; 6]> {
+/// Adds the kind of its member to a row, if the cluster has several.
+fn with_kind<const N: usize>(row: [String; N], kind: Option<&str>) -> Vec<String> {
+    row.into_iter().chain(kind.map(str::to_owned)).collect()
+}
+
+/// The last column is there only if a row has it.
+fn draw_with_kinds(header: &[&str], mut rows: Vec<Vec<String>>) -> String {
+    let mut header = header.to_vec();
+    if rows.iter().any(|row| row.len() > header.len()) {
+        header.push("KIND");
+    }
+    for row in &mut rows {
+        row.resize(header.len(), String::new());
+    }
+    draw(&header, &rows)
+}
+
+pub(super) fn member_rows(reply: &MemberListResponse, kinds: &Kinds) -> Vec<Vec<String>> {
     let row = |member: &retcd_api::etcdserverpb::Member| {
         [
             format!("{:x}", member.id),
@@ -63,7 +80,7 @@ pub(super) fn member_rows(reply: &MemberListResponse) -> Vec<[String; 6]> {
             member.is_learner.to_string(),
         ]
     };
-    reply.members.iter().map(row).collect()
+    reply.members.iter().map(|member| with_kind(row(member), kinds.of(member.id))).collect()
 }
 
 fn health_rows(all: &[Health]) -> Vec<[String; 4]> {
@@ -80,12 +97,10 @@ fn health_rows(all: &[Health]) -> Vec<[String; 4]> {
 
 fn draw_status(all: &[EndpointStatus]) -> String {
     let names = status_columns!().to_uppercase();
-    let mut names = names.split(", ");
-    let header = std::array::from_fn(|_| names.next().expect("each column has a name"));
-    draw(&header, &status_rows(all))
+    draw_with_kinds(&names.split(", ").collect::<Vec<_>>(), status_rows(all))
 }
 
-pub(super) fn status_rows(all: &[EndpointStatus]) -> Vec<[String; 16]> {
+pub(super) fn status_rows(all: &[EndpointStatus]) -> Vec<Vec<String>> {
     let row = |status: &EndpointStatus| {
         let reply = &status.reply;
         let id = reply.header.map_or(0, |header| header.member_id);
@@ -109,7 +124,7 @@ pub(super) fn status_rows(all: &[EndpointStatus]) -> Vec<[String; 16]> {
             downgrade.enabled.to_string(),
         ]
     };
-    all.iter().map(row).collect()
+    all.iter().map(|status| with_kind(row(status), status.kind)).collect()
 }
 
 pub(super) fn hash_kv_rows(all: &[FromEndpoint<HashKvResponse>]) -> Vec<[String; 3]> {

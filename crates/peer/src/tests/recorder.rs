@@ -10,12 +10,13 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_api::retcdpb::MemberState;
-use retcd_state_machine::cluster::Member as ClusterMember;
+use retcd_state_machine::cluster::{Member as ClusterMember, Place};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
 
 use super::member::DEADLINE;
+use crate::joining::{Application, Denial, PlaceRequest};
 use crate::{
     BoxFuture, Callbacks, Follower, Inbox, IncomingSnapshot, LeaseError, Network, OutgoingSnapshot,
     PeerRequests, SnapshotReceiver, SnapshotSource, Versions, chunks,
@@ -169,6 +170,14 @@ impl SnapshotReceiver for Receiver {
 }
 
 impl PeerRequests for Recorder {
+    fn admit(&self, _: &Application) -> Result<(), Denial> {
+        Err(Denial::NeedsToken)
+    }
+
+    fn place(&self, _: PlaceRequest) -> Place {
+        Place::Undecided
+    }
+
     fn note_reads(&self, _: &[(Topic, i64)]) -> BTreeSet<Topic> {
         BTreeSet::new()
     }

@@ -12,6 +12,8 @@ const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
 const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+/// Ours: the sender knows observers and arbiters.
+pub const KNOWS_KINDS: HeaderName = HeaderName::from_static("x-retcd-kinds");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// Ours alone: the sender's term.

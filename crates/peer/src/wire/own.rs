@@ -83,6 +83,9 @@ pub struct Open {
     /// The newest file format that it takes.
     #[prost(uint32, tag = "2")]
     pub format_max: u32,
+    /// The receiver is an arbiter: it wants no file, but the few rows that are not about keys.
+    #[prost(bool, tag = "3")]
+    pub without_keys: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -95,6 +98,21 @@ pub struct Opened {
     /// Index, term and members of exactly what the file holds.
     #[prost(message, required, tag = "3")]
     pub snapshot: raftpb::Snapshot,
+    /// For an arbiter, in the place of the file.
+    #[prost(message, repeated, tag = "4")]
+    pub rows: Vec<Row>,
+}
+
+/// An entry of a database.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Row {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub bucket: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub value: Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]

@@ -25,11 +25,13 @@
 //!
 //! Two members cannot have the same peer URL. Until the old one is removed, the new one has its URLs with the scheme in other letters.
 //!
-//! The server carries the steps out, and so does the simulation.
+//! A machine without files [joins](joining) by the same stages. The server carries the steps out, and so does the simulation.
+
+pub mod joining;
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Kind, Member};
 use serde::{Deserialize, Serialize};
 
 /// How far a replacement is. What a stage says is durable before the next step.
@@ -44,12 +46,19 @@ pub enum Stage {
 
 /// What survives a crash on the way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own, and they are stored")]
 pub struct Plan {
     pub cluster: u64,
+    /// The member whose place is taken. 0 while a newcomer knows of none.
     pub old: u64,
     pub new: u64,
     /// Whether it was a voter, and becomes one again.
     pub is_voter: bool,
+    #[serde(default)]
+    pub kind: Kind,
+    /// The machine had no files when the plan was made.
+    #[serde(default)]
+    is_newcomer: bool,
     pub peer_urls: Vec<String>,
     /// Where the others are.
     pub others: Vec<String>,
@@ -109,6 +118,9 @@ pub enum Step {
 pub enum Task {
     Save(Box<Plan>),
     Propose(ConfChange),
+    /// Ask the leader for a [place](crate::Replica::place_for), and go on with [`Plan::placed`]. With the member whose place it has
+    /// named before.
+    AskLeader(Option<u64>),
     Wait,
     /// All is done: remove the plan.
     End,
@@ -171,6 +183,8 @@ impl Plan {
             old: old.id,
             new,
             is_voter: !old.is_learner,
+            kind: old.kind,
+            is_newcomer: false,
             peer_urls: old.peer_urls.clone(),
             others,
             members: Vec::new(),
@@ -225,6 +239,7 @@ impl Plan {
             (Stage::Asking, _) if is_on(Mutant::GiveUpFilesEarly) && files == Files::Damaged => {
                 Step::SetAside
             }
+            (Stage::Asking, _) if self.is_newcomer => self.apply(answers, learners_max),
             (Stage::Asking, _) => self.ask(files, answers, learners_max),
             (Stage::Added, Files::Missing) => {
                 let members = answers.iter().find(|members| has(members, self.new));
@@ -279,10 +294,8 @@ impl Plan {
         if is_known && self.is_voter && voters - 1 < majority {
             return Step::Refuse(Refusal::NoMajority, None);
         }
-        let is_other_learner = |member: &&Member| member.is_learner && member.id != self.old;
-        if members.iter().filter(is_other_learner).count() >= learners_max
-            && !is_on(Mutant::LeaveBeforeJoining)
-        {
+        let others = members.iter().filter(|member| member.id != self.old);
+        if !has_room(self.kind, others, learners_max) && !is_on(Mutant::LeaveBeforeJoining) {
             return Step::Wait(Reason::OtherLearner);
         }
         // There may be no room for two learners. One that is missing costs no majority.
@@ -296,11 +309,12 @@ impl Plan {
 
     fn addition(&self, members: &[Member]) -> ConfChange {
         let is_taken = |url: &String| members.iter().any(|member| member.peer_urls.contains(url));
-        let is_any_taken = self.peer_urls.iter().any(is_taken);
-        let urls = self.peer_urls.iter();
-        let peer_urls =
-            urls.map(|url| if is_any_taken { respelled(url) } else { url.clone() }).collect();
-        let learner = Member { id: self.new, peer_urls, is_learner: true, ..Member::default() };
+        let spelled = |variant| self.peer_urls.iter().map(|url| respelled(url, variant)).collect();
+        let mut variants = (0..SPELLINGS).map(spelled);
+        let free = variants.find(|urls: &Vec<String>| !urls.iter().any(is_taken));
+        let peer_urls = free.unwrap_or_else(|| self.peer_urls.clone());
+        let (id, kind) = (self.new, self.kind);
+        let learner = Member { id, peer_urls, is_learner: true, kind, ..Member::default() };
         change(
             ConfChangeType::ConfChangeAddLearnerNode,
             self.new,
@@ -352,17 +366,12 @@ impl Plan {
         }
         // Without an entry for itself it was removed, and ends.
         let Some(new) = members.iter().find(|member| member.id == own) else { return Task::Wait };
-        let (has_old, is_done) = (has(members, self.old), !new.is_learner || !self.is_voter);
-        if is_done && !has_old && new.peer_urls != self.peer_urls {
-            let update = Member { peer_urls: self.peer_urls.clone(), ..new.clone() };
-            return Task::Propose(change(
-                ConfChangeType::ConfChangeUpdateNode,
-                own,
-                update.to_json(),
-            ));
+        if self.is_newcomer {
+            return self.settle(new, members);
         }
+        let (has_old, is_done) = (has(members, self.old), !new.is_learner || !self.is_voter);
         match (is_done, has_old) {
-            (true, false) => Task::End,
+            (true, false) => self.finish(new),
             (false, _) if is_on(Mutant::PromoteBeforeRemoval) => Task::Propose(self.promotion()),
             (_, true) if self.removes_old => Task::Propose(removal(self.old)),
             (_, true) => Task::Save(Box::new(Plan { removes_old: true, ..self.clone() })),
@@ -371,6 +380,15 @@ impl Plan {
             // Others have removed the old member, and mean this machine.
             (false, false) => Task::Propose(removal(own)),
         }
+    }
+
+    /// The last task: the member takes its URLs as they are configured.
+    fn finish(&self, new: &Member) -> Task {
+        if new.peer_urls == self.peer_urls {
+            return Task::End;
+        }
+        let update = Member { peer_urls: self.peer_urls.clone(), ..new.clone() };
+        Task::Propose(change(ConfChangeType::ConfChangeUpdateNode, new.id, update.to_json()))
     }
 
     fn promotion(&self) -> ConfChange {
@@ -390,11 +408,21 @@ impl Plan {
         if removed.contains(&self.new) {
             return Task::End;
         }
-        if members.iter().filter(|member| member.is_learner).count() >= learners_max {
+        if !has_room(self.kind, members, learners_max) {
             return Task::Wait;
         }
         Task::Propose(self.addition(members))
     }
+}
+
+/// Whether a new member of this kind can be added to these.
+pub fn has_room<'a>(
+    kind: Kind,
+    members: impl IntoIterator<Item = &'a Member>,
+    learners_max: usize,
+) -> bool {
+    let learners = members.into_iter().filter(|member| member.is_promotable());
+    kind == Kind::Observer || learners.count() < learners_max
 }
 
 fn save(plan: Plan) -> Step {
@@ -409,16 +437,23 @@ fn change(r#type: ConfChangeType, node_id: u64, context: Vec<u8>) -> ConfChange 
     ConfChange { r#type: r#type.into(), node_id, context: context.into(), id: 0 }
 }
 
-fn removal(id: u64) -> ConfChange {
+pub(crate) fn removal(id: u64) -> ConfChange {
     change(ConfChangeType::ConfChangeRemoveNode, id, Vec::new())
 }
 
-/// The same URL, whose scheme has other letters.
-fn respelled(url: &str) -> String {
+/// Every scheme has at least four letters.
+const SPELLINGS: usize = 16;
+
+/// The same URL, whose scheme has other letters: as it is for 0, all of them changed for 1, and some for the other variants.
+fn respelled(url: &str, variant: usize) -> String {
     let (scheme, rest) = url.split_at(url.find(':').unwrap_or(0));
-    let upper = scheme.to_ascii_uppercase();
-    let other = if upper == scheme { scheme.to_ascii_lowercase() } else { upper };
-    format!("{other}{rest}")
+    let changed = (SPELLINGS - variant) % SPELLINGS;
+    let letter = |(position, letter): (usize, char)| match changed >> (position % 4) & 1 {
+        0 => letter,
+        _ if letter.is_ascii_uppercase() => letter.to_ascii_lowercase(),
+        _ => letter.to_ascii_uppercase(),
+    };
+    scheme.chars().enumerate().map(letter).chain(rest.chars()).collect()
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
     while reader.member(node.member_id()).is_none() {
         tokio::time::sleep(MEMBER_POLL).await;
     }
-    let client_urls = config.advertise_client_urls.to_strings();
+    let client_urls = client_urls(config);
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
     propose_attributes(node, config, levels_to_publish(node, reader), None).await;
     tracing::info!(
@@ -61,6 +61,11 @@ pub(crate) async fn publish_backup_copy(
     is_mounted: bool,
 ) {
     propose_attributes(node, config, levels_to_publish(node, reader), Some(is_mounted)).await;
+}
+
+/// An arbiter has none, so that clients which use all members leave it out.
+fn client_urls(config: &Config) -> Vec<String> {
+    if config.is_arbiter { Vec::new() } else { config.advertise_client_urls.to_strings() }
 }
 
 /// Never none: whoever publishes itself without one lets all members forget theirs.
@@ -99,10 +104,11 @@ async fn propose_attributes(
             member_id: node.member_id(),
             member_attributes: Some(membershippb::Attributes {
                 name: config.name.clone(),
-                client_urls: config.advertise_client_urls.to_strings(),
+                client_urls: client_urls(config),
             }),
             rules_level: *rules_level,
             backup: backup.clone(),
+            is_arbiter: config.is_arbiter,
         };
         propose_until_done(node, Request::ClusterMemberAttrSet, &publish.encode_to_vec()).await;
     }

@@ -39,7 +39,7 @@ pub(crate) fn start(
     }
     let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
     spawn(tasks, stop, space::keep_room(node.clone(), reader.clone(), quota, patience));
-    if node.damage().is_enabled() {
+    if node.damage().is_enabled() && !config.is_arbiter {
         spawn(tasks, stop, corruption::check_own_alarm(node.clone(), reader.clone(), limit));
     }
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {

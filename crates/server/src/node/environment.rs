@@ -101,6 +101,10 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
         );
     }
 
+    fn leaves_for_priority(&mut self, to: u64) {
+        tracing::info!(to = %format!("{to:x}"), "a member has a higher priority, transferring leadership");
+    }
+
     fn leaves_for_stalled_disk(&mut self, stalled: Duration, to: u64) {
         tracing::warn!(
             stalled_ms = stalled.as_millis(),

@@ -3,12 +3,13 @@
 //! Everything here runs on the background runtime or on the commit thread, takes the Raft lock for microseconds, and
 //! sends messages that need no sync at once. So heartbeats, elections and answers to reads go on while the log syncs.
 //!
-//! Leadership changes sooner than by Raft's timeouts in four cases:
+//! Leadership changes sooner than by Raft's timeouts in five cases:
 //! - a leader's **process has ended** (its streams broke and its port refuses connections): its followers start
 //!   elections one after the other, a few milliseconds apart. With pre-vote this is harmless if the leader still runs;
 //! - a leader's **disk stalls** for an election timeout: it transfers the leadership, since it still sends heartbeats
 //!   and no other member would start an election;
 //! - a leader's **disk is full**: it transfers the leadership once, to a member that may have room;
+//! - a member with a higher **priority** has kept up for a while;
 //! - a leader **stops**: it transfers the leadership before.
 
 use std::collections::BTreeMap;
@@ -18,10 +19,13 @@ use std::time::{Duration, Instant};
 use retcd_api::error::RpcError;
 use retcd_api::raftpb::Message;
 use retcd_config::logging;
-use retcd_consensus::{Role, Status};
+use retcd_consensus::{MissingEntries, Role, Status};
 use retcd_net::Url;
+use retcd_peer::joining::PlaceRequest;
 use retcd_peer::{Follower, Inbox, Network};
-use retcd_state_machine::cluster::Member;
+use retcd_replica::Command;
+use retcd_state_machine::cluster::{Kind, Member, Place};
+use retcd_storage::wal::Excerpt;
 use tokio_util::sync::CancellationToken;
 
 use super::environment::ServerEnvironment;
@@ -220,6 +224,41 @@ impl NodeHandle {
         self.shared.replica.is_learner()
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        self.shared.replica.kind()
+    }
+
+    /// The follower from which this observer gets the log.
+    pub(crate) fn source(&self) -> Option<u64> {
+        self.shared.replica.raft().source()
+    }
+
+    /// See [`Replica::place_for`](retcd_replica::Replica::place_for).
+    pub(crate) fn place_for(&self, request: PlaceRequest, after: Option<Duration>) -> Place {
+        let PlaceRequest { newcomer, chosen } = request;
+        let (place, removal) = self.shared.replica.place_for(newcomer, chosen, after, self.now());
+        if let Some(removal) = removal {
+            tracing::warn!(
+                member_id = %format!("{:x}", removal.member),
+                newcomer_id = %format!("{newcomer:x}"),
+                "a member is gone for longer than --replace-after, and gives its place to a newcomer"
+            );
+            self.shared.proposals.command(Command::RemoveAbsent(removal));
+        }
+        place
+    }
+
+    /// What this arbiter has to read from its disk for another member.
+    pub(crate) fn missing_entries(&self) -> Option<MissingEntries> {
+        self.shared.replica.raft().missing_entries()
+    }
+
+    pub(crate) fn send_missing(&self, missing: MissingEntries, excerpt: Excerpt) {
+        let mut raft = self.shared.replica.raft();
+        raft.send_missing(missing, excerpt.before, excerpt.entries);
+        self.react(raft);
+    }
+
     /// How many members the network knows, this one included.
     pub(crate) fn members_known(&self) -> usize {
         self.shared.peers.lock().len() + 1
@@ -378,7 +417,12 @@ impl NodeHandle {
     }
 
     fn has_quorum_since(&self, waited: Duration) -> bool {
-        self.connected_count(waited) > self.shared.reader.members().len() / 2
+        let mut voters = self.shared.reader.members();
+        voters.retain(|member| !member.is_learner);
+        let is_connected = |voter: &&Member| {
+            voter.id == self.member_id() || self.is_connected_since(voter.id, waited)
+        };
+        voters.is_empty() || voters.iter().filter(is_connected).count() > voters.len() / 2
     }
 
     /// See [`Replica::transferee`](retcd_replica::Replica::transferee).

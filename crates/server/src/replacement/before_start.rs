@@ -1,6 +1,6 @@
 //! The steps of a replacement before the member starts.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
@@ -10,40 +10,36 @@ use retcd_conversion::Remains;
 use retcd_net::{Dialer, Url};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
+use retcd_peer::joining::PlaceRequest;
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
-use retcd_state_machine::cluster::{Member, member_id};
+use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::{DataDir, Layout};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
-use super::{Error, History, joined, load, path, save};
-use crate::bootstrap::{Joined, PeerAccess};
+use super::search::Search;
+use super::{
+    ANSWER_TIMEOUT, BETWEEN_WARNINGS, Error, History, PAUSE, Prepared, ask_place, forget, joined,
+    load, new_id, save, urls_of,
+};
+use crate::bootstrap::PeerAccess;
 
-/// Between two looks at the others.
-const PAUSE: Duration = Duration::from_millis(200);
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Goes on with a replacement that an earlier start has planned, or begins one because of `damage`. Returns the new member, unless the
-/// member can start like any other.
+/// Goes on with a plan of an earlier start, or makes one: because of `damage`, or to join.
 ///
 /// # Errors
-/// See [`Refusal`]. I/O.
+/// See [`Error`].
 pub(crate) fn prepare(
     config: &Config,
     data_dir: &DataDir,
     damage: Option<String>,
     access: &PeerAccess<'_>,
-) -> Result<Option<Joined>, Error> {
+) -> Result<Prepared, Error> {
     let plan = load(data_dir.layout());
-    if plan.is_none() && damage.is_none() {
-        return Ok(None);
-    }
     if let Some(damage) = &damage {
         tracing::error!(damage, "files of this member are damaged");
     }
-    let replacement = Replacement {
+    let mut replacement = Replacement {
         config,
         data_dir,
         dialer: access.dialer,
@@ -51,8 +47,20 @@ pub(crate) fn prepare(
         others: Vec::new(),
         warned: None,
         proposals: 0,
+        looks: 0,
     };
-    access.runtime.block_on(replacement.run(plan))
+    let joins = !config.joining.urls.is_empty() && replacement.files() == Files::Missing;
+    access.runtime.block_on(async {
+        if joins {
+            return replacement.join(&Search::begin(config, access)?).await;
+        }
+        let (plan, is_saved) = match plan {
+            Some(plan) => (plan, true),
+            None if replacement.damage.is_some() => (replacement.begin().await?, false),
+            None => return Ok(Prepared::Nothing),
+        };
+        replacement.run(plan, is_saved).await
+    })
 }
 
 struct Replacement<'a> {
@@ -64,20 +72,39 @@ struct Replacement<'a> {
     others: Vec<Vec<Url>>,
     warned: Option<Instant>,
     proposals: usize,
+    looks: usize,
 }
 
 impl Replacement<'_> {
-    async fn run(mut self, saved: Option<Plan>) -> Result<Option<Joined>, Error> {
+    /// Without files there is nothing to lose. So a plan is made from scratch, and again if its cluster does not answer.
+    async fn join(&mut self, search: &Search<'_>) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
-        let mut is_saved = saved.is_some();
+        // An earlier start may have removed the former member, which alone admits this machine and tells its kind.
+        let mut saved =
+            load(layout).filter(|plan| plan.is_newcomer() && plan.stage() != Stage::Running);
+        loop {
+            let is_saved = saved.is_some();
+            if !is_saved {
+                forget(layout)?;
+                saved = search.plan().await?;
+            }
+            let Some(plan) = saved.take() else { return Ok(Prepared::Founder) };
+            if let Prepared::Joined(joined) = self.run(plan, is_saved).await? {
+                tracing::info!(
+                    new_member_id = %format!("{:x}", joined.ids.member),
+                    "the cluster has added this member; it gets all data from the others"
+                );
+                return Ok(Prepared::Joined(joined));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn run(&mut self, mut plan: Plan, mut is_saved: bool) -> Result<Prepared, Error> {
+        let layout = self.data_dir.layout();
         let mut files = self.files();
-        let mut plan = match saved {
-            Some(plan) => plan,
-            None => self.begin().await?,
-        };
         self.others =
             plan.others.iter().filter_map(|url| Some(vec![Url::parse(url).ok()?])).collect();
-        let learners_max = usize::try_from(self.config.max_learners).unwrap_or(usize::MAX);
         loop {
             let answers = match files {
                 Files::Whole(_) => Vec::new(),
@@ -85,15 +112,15 @@ impl Replacement<'_> {
                     self.ask_others(plan.cluster, &[plan.old, plan.new]).await
                 }
             };
-            let answers: Vec<_> = answers.into_iter().map(|answer| answer.members).collect();
-            match plan.before_start(files, &answers, learners_max) {
-                Step::Start => {
-                    let is_new = files == Files::Whole(plan.new);
-                    return Ok(is_new.then(|| joined(&plan)));
-                }
-                Step::StartEmpty => return Ok(Some(joined(&plan))),
+            let mut answers: Vec<_> = answers.into_iter().map(|answer| answer.members).collect();
+            self.looks += 1;
+            let first = self.looks % answers.len().max(1);
+            answers.rotate_left(first);
+            match plan.before_start(files, &answers, self.config.learners_max()) {
+                Step::Start if files != Files::Whole(plan.new) => return Ok(Prepared::Nothing),
+                Step::Start | Step::StartEmpty => return Ok(Prepared::Joined(joined(&plan))),
                 Step::Save(next) => {
-                    if next.stage() == Stage::Added {
+                    if next.stage() == Stage::Added && !plan.is_newcomer() {
                         History::add(layout.data_dir())?;
                     }
                     save(&next, layout)?;
@@ -104,11 +131,8 @@ impl Replacement<'_> {
                     is_saved = false;
                 }
                 Step::Forget => {
-                    std::fs::remove_file(path(layout)).map_err(|source| {
-                        let path = path(layout);
-                        retcd_storage::data_dir::Error::Io { operation: "remove", path, source }
-                    })?;
-                    return Ok(None);
+                    forget(layout)?;
+                    return Ok(Prepared::Nothing);
                 }
                 Step::SetAside => {
                     let places = self.data_dir.set_aside()?;
@@ -128,6 +152,19 @@ impl Replacement<'_> {
                     }
                     self.propose(&plan, &answers, &change).await;
                     self.wait(None).await;
+                }
+                Step::Wait(Reason::NoAnswer)
+                    if plan.is_newcomer() && !self.config.joining.urls.is_empty() =>
+                {
+                    return Ok(Prepared::Nothing);
+                }
+                Step::Wait(Reason::OtherLearner) => {
+                    // One of them leads, and may find that the learner is gone.
+                    let request = PlaceRequest { newcomer: plan.new, chosen: None };
+                    if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
+                        ask_place(self.dialer, urls, request).await;
+                    }
+                    self.wait(Some(Reason::OtherLearner)).await;
                 }
                 Step::Wait(reason) => self.wait(Some(reason)).await,
                 Step::Refuse(reason, departure) => {
@@ -182,9 +219,11 @@ impl Replacement<'_> {
             };
             if let Some((cluster, mut own)) = answers.iter().find_map(find) {
                 own.peer_urls.sort();
-                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-                let now = now.unwrap_or_default().as_nanos().to_string();
-                return Ok(Plan::new(cluster, &own, member_id(&own.peer_urls, &now), urls));
+                // An arbiter may not have published itself.
+                if self.config.is_arbiter {
+                    own.kind = Kind::Arbiter;
+                }
+                return Ok(Plan::new(cluster, &own, new_id(&own.peer_urls), urls));
             }
             let voters = answers
                 .iter()
@@ -217,23 +256,27 @@ impl Replacement<'_> {
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
         if let Some(longest) = longest.filter(|_| !own.is_empty()) {
             let others = longest.members.iter().filter(|member| !own.contains(&member.id));
-            let urls = |member: &Member| {
-                member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
-            };
-            self.others = others.map(urls).collect();
+            self.others = others.filter(|member| !self.is_here(member)).map(urls_of).collect();
         }
         answers
+    }
+
+    fn is_here(&self, member: &Member) -> bool {
+        urls_of(member)
+            .iter()
+            .any(|url| self.config.initial_advertise_peer_urls.iter().any(|own| own == url))
     }
 
     /// Proposes a change to each of the others in turn: one may have lost the rest.
     async fn propose(&mut self, plan: &Plan, answers: &[Vec<Member>], change: &ConfChange) {
         let ids = Ids { cluster: plan.cluster, member: plan.new };
         let others = answers.iter().max_by_key(|members| members.len()).into_iter().flatten();
-        let others: Vec<&Member> =
-            others.filter(|member| ![plan.old, plan.new].contains(&member.id)).collect();
+        let others: Vec<&Member> = others
+            .filter(|member| ![plan.old, plan.new].contains(&member.id) && !self.is_here(member))
+            .collect();
         self.proposals += 1;
         let Some(member) = others.get(self.proposals % others.len().max(1)) else { return };
-        for url in member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        for url in urls_of(member) {
             let client = Client { dialer: self.dialer, url: &url, limit: ANSWER_TIMEOUT };
             match client.propose(ids, member.id, change).await {
                 Ok(()) => return,
@@ -250,7 +293,11 @@ impl Replacement<'_> {
         let reason = reason.or_else(|| (self.proposals > 3).then_some(Reason::NoMajority));
         if let Some(reason) = reason.filter(|_| is_due) {
             self.warned = Some(Instant::now());
-            tracing::warn!(%reason, "this member waits until the others can replace it; its files stay as they are");
+            if self.damage.is_some() {
+                tracing::warn!(%reason, "this member waits until the others can replace it; its files stay as they are");
+            } else {
+                tracing::warn!(%reason, "this member waits until the others can add it");
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -272,6 +319,7 @@ fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<Url> {
     let own = config.initial_advertise_peer_urls.to_strings();
     let members = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut urls: Vec<String> = members.flat_map(|(_, urls)| urls.to_strings()).collect();
+    urls.extend(config.joining.urls.iter().map(Url::to_string));
     let mut add = |member: Member| {
         if Some(member.id) != own_id && !member.peer_urls.iter().any(|url| own.contains(url)) {
             urls.extend(member.peer_urls);

@@ -1,4 +1,5 @@
-//! Replacement of a member whose files are damaged: by a new one on the same machine, which gets everything from the others.
+//! Replacement of a member whose files are damaged, and joining of one that has none: a new member on this machine gets everything
+//! from the others.
 //!
 //! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
 //! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`finish`](while_running::finish)).
@@ -10,28 +11,57 @@
 
 mod before_start;
 mod history;
+mod search;
 mod while_running;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use retcd_net::{Dialer, Url};
 use retcd_peer::Ids;
+use retcd_peer::client::Client;
+use retcd_peer::joining::PlaceRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
+use retcd_state_machine::cluster::{Member, Place, member_id};
 use retcd_storage::data_dir::{self, Layout};
 
 pub(crate) use before_start::prepare;
 pub(crate) use history::History;
+pub(crate) use search::as_founder;
 pub(crate) use while_running::{finish, has_room};
 
 use crate::bootstrap::Joined;
 use crate::damage;
 
-/// Why a damaged member is not replaced.
+/// Between two looks at the others.
+const PAUSE: Duration = Duration::from_millis(200);
+const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a member is not replaced, or cannot join.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{damage}; {reason}")]
     Refused { damage: String, reason: Refusal },
+    #[error("cannot join the cluster: {0}")]
+    Denied(#[from] retcd_peer::joining::Denial),
+    #[error(
+        "cannot join the cluster: another machine answers at {0}, which this one advertises as its own peer URL"
+    )]
+    UrlInUse(String),
+    #[error("listen for peers: {0}")]
+    Listen(#[source] std::io::Error),
     #[error(transparent)]
     DataDir(#[from] data_dir::Error),
+}
+
+/// How a member starts.
+pub(crate) enum Prepared {
+    /// With its files, or as its flags say.
+    Nothing,
+    Joined(Joined),
+    /// As the only member of a new cluster, which others wait for.
+    Founder,
 }
 
 fn path(layout: &Layout) -> PathBuf {
@@ -46,6 +76,35 @@ fn load(layout: &Layout) -> Option<Plan> {
 fn save(plan: &Plan, layout: &Layout) -> Result<(), data_dir::Error> {
     let json = serde_json::to_vec(plan).expect("plain data has a JSON form");
     damage::write_durably(&path(layout), &json)
+}
+
+fn forget(layout: &Layout) -> Result<(), data_dir::Error> {
+    let path = path(layout);
+    match std::fs::remove_file(&path) {
+        Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+            Err(data_dir::Error::Io { operation: "remove", path, source })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An id that no member at these URLs had before.
+fn new_id(peer_urls: &[String]) -> u64 {
+    member_id(peer_urls, &retcd_tokens::random_letters())
+}
+
+/// Asks the member at these URLs for the place of a newcomer. A member of etcd replaces nobody.
+async fn ask_place(dialer: &Dialer, urls: &[Url], request: PlaceRequest) -> Place {
+    for url in urls {
+        if let Ok(place) = (Client { dialer, url, limit: ANSWER_TIMEOUT }).place(request).await {
+            return place.unwrap_or(Place::Additional);
+        }
+    }
+    Place::Undecided
+}
+
+fn urls_of(member: &Member) -> Vec<Url> {
+    member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
 }
 
 fn joined(plan: &Plan) -> Joined {

@@ -1,35 +1,42 @@
 //! The steps of a replacement while the new member runs; and of the old one, if its files were repaired meanwhile.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use retcd_api::etcdserverpb as pb;
-use retcd_replica::replacement::{Plan, Task};
+use retcd_config::Config;
+use retcd_peer::joining::PlaceRequest;
+use retcd_replica::replacement::{self, Plan, Task};
 use retcd_state_machine::Reader;
 use retcd_storage::data_dir::Layout;
 
-use super::{load, path, save};
+use super::{PAUSE, ask_place, forget, load, save};
 use crate::node::{NodeHandle, Request};
 
-/// Between two looks at the members.
-const PAUSE: Duration = Duration::from_millis(200);
-
 /// Whether the cluster has room for the learner that would take this member's place.
-pub(crate) fn has_room(reader: &Reader, own: u64, learners_max: usize) -> bool {
-    let others = reader.members().into_iter().filter(|member| member.id != own);
-    others.filter(|member| member.is_learner).count() < learners_max
+pub(crate) fn has_room(node: &NodeHandle, reader: &Reader, config: &Config) -> bool {
+    let members = reader.members();
+    let others = members.iter().filter(|member| member.id != node.member_id());
+    replacement::has_room(node.kind(), others, config.learners_max())
 }
 
 /// Carries out the rest of the plan, if there is one: makes the new member a voter in the place of the old one, once it has caught up.
-pub(crate) async fn finish(node: NodeHandle, reader: Reader, layout: Layout, learners_max: usize) {
+pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>) {
+    let layout = Layout::new(&config.data_dir, None);
     let Some(mut plan) = load(&layout) else { return };
     let own = node.member_id();
     loop {
         // Everything is applied that was committed before.
         if node.read_barrier().await.is_ok() {
             let (members, removed) = (reader.members(), reader.removed_members());
-            match plan.while_running(own, &members, &removed, learners_max) {
+            let mut task = plan.while_running(own, &members, &removed, config.learners_max());
+            if let Task::AskLeader(chosen) = task {
+                let request = PlaceRequest { newcomer: own, chosen };
+                task = plan
+                    .placed(ask_place(node.network().dialer(), &node.leader_urls(), request).await);
+            }
+            match task {
                 Task::End => break,
-                Task::Wait => {}
+                Task::Wait | Task::AskLeader(_) => {}
                 Task::Save(next) => match save(&next, &layout) {
                     Ok(()) => {
                         plan = *next;
@@ -39,11 +46,10 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, layout: Layout, lea
                         tracing::warn!(%error, "cannot go on with the replacement of this member");
                     }
                 },
-                Task::Propose(change) => {
-                    if let Err(error) = node.propose_change(change).await {
-                        tracing::debug!(%error, "the members are not changed yet");
-                    }
-                }
+                Task::Propose(change) => match node.propose_change(change).await {
+                    Ok(_) => continue,
+                    Err(error) => tracing::debug!(%error, "the members are not changed yet"),
+                },
             }
         }
         tokio::time::sleep(PAUSE).await;
@@ -51,7 +57,7 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, layout: Layout, lea
     if own == plan.new {
         disarm(&node, &reader, &plan);
     }
-    if let Err(error) = std::fs::remove_file(path(&layout)) {
+    if let Err(error) = forget(&layout) {
         tracing::warn!(%error, "cannot remove the plan of a replacement that is done");
     }
     if own == plan.new {

@@ -24,7 +24,7 @@ impl HealthSource for Services {
     }
 
     fn is_learner(&self) -> bool {
-        self.node.status().is_learner
+        self.is_promotable()
     }
 
     async fn serializable_read(&self) -> Result<(), String> {
@@ -87,6 +87,12 @@ impl Sources for Services {
         metrics.server_has_leader.set_bool(status.leader.is_some());
         metrics.server_is_leader.set_bool(self.node.is_leader());
         metrics.server_is_learner.set_bool(status.is_learner);
+        metrics.member_kind.clear();
+        metrics.member_kind.with([self.node.kind().name()]).set(1.0);
+        metrics.observer_source.clear();
+        if let Some(source) = self.node.source() {
+            metrics.observer_source.with([&format!("{source:x}")]).set(1.0);
+        }
         metrics.server_id.with([&format!("{:x}", self.node.member_id())]).set(1.0);
         metrics.server_proposals_committed_total.set_count(status.committed);
         metrics.server_proposals_applied_total.set_count(self.reader.applied_index());

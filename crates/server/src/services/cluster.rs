@@ -7,15 +7,16 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_http_server::grpc::Metadata;
 use retcd_net::Url;
 use retcd_peer::client;
-use retcd_state_machine::cluster::{Member, member_id};
+use retcd_state_machine::Rejection;
+use retcd_state_machine::cluster::{Kind, Member, member_id};
 
-use super::{Answer, HeaderKind, Services, decode, guard};
+use super::{Answer, HeaderKind, Services, admission, decode, guard};
 
 /// How long a member must have been connected to count as healthy.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -45,17 +46,41 @@ pub(super) async fn member_add(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
     guard::require_present_administrator(services, metadata).await?;
-    let peer_urls = checked_urls(&request.peer_ur_ls)?;
-    let is_learner = request.is_learner;
+    add(services, &request.peer_ur_ls, request.is_learner, Kind::Full).await
+}
+
+pub(super) async fn add_observer(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let request: pb::MemberAddRequest = decode(message)?;
+    guard::require_present_administrator(services, metadata).await?;
+    services.node.read_barrier().await?;
+    admission::check_kinds_are_known(services).map_err(|denial| {
+        RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
+    })?;
+    add(services, &request.peer_ur_ls, true, Kind::Observer).await
+}
+
+async fn add(
+    services: &Services,
+    peer_urls: &[String],
+    is_learner: bool,
+    kind: Kind,
+) -> Result<Answer, RpcError> {
+    let peer_urls = checked_urls(peer_urls)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let id = member_id(&peer_urls, &now.to_string());
-    let member = Member { id, peer_urls, is_learner, ..Member::default() };
+    let member = Member { id, peer_urls, is_learner, kind, ..Member::default() };
+    // An observer is never needed for a majority.
+    let is_observer = kind == Kind::Observer;
     let kind = if is_learner {
         ConfChangeType::ConfChangeAddLearnerNode
     } else {
         ConfChangeType::ConfChangeAddNode
     };
-    let check = || check_addition(services, is_learner);
+    let check = || if is_observer { Ok(()) } else { check_addition(services, is_learner) };
     change(services, kind, id, member.to_addition_context(false), check).await?;
     let members = to_api_list(services.reader.members());
     Ok(answer(&pb::MemberAddResponse { header: None, member: Some(to_api(member)), members }))
@@ -96,6 +121,9 @@ pub(super) async fn member_promote(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberPromoteRequest = decode(message)?;
     guard::require_present_administrator(services, metadata).await?;
+    if services.reader.member(request.id).is_some_and(|member| member.kind == Kind::Observer) {
+        return Err(RpcError::from(&Rejection::MemberIsObserver(request.id)));
+    }
     let members = if services.node.is_leader() {
         promote(services, request.id).await?
     } else {

@@ -11,8 +11,8 @@ use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
 use super::{
-    Answer, Services, auth, cluster, decode, election, guard, inspection, kv, lease, lock,
-    maintenance, slow_calls, snapshot, watch,
+    Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
+    lock, maintenance, slow_calls, snapshot, watch,
 };
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
@@ -79,6 +79,9 @@ async fn unary(
         Rpc::LeaseTimeToLive => Box::pin(lease::time_to_live(services, metadata, message)).await,
         Rpc::LeaseLeases => Box::pin(lease::leases(services, metadata)).await,
         Rpc::MemberAdd => Box::pin(cluster::member_add(services, metadata, message)).await,
+        Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
+        Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
+        Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
         Rpc::MemberRemove => Box::pin(cluster::member_remove(services, metadata, message)).await,
         Rpc::MemberUpdate => Box::pin(cluster::member_update(services, metadata, message)).await,
         Rpc::MemberList => Box::pin(cluster::member_list(services, metadata, message)).await,

@@ -1,4 +1,4 @@
-//! Checks before a call is served: leader, learner, quota, authentication and authorization.
+//! Checks before a call is served: leader, kind of member, quota, authentication and authorization.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use prost::Message;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata};
 use retcd_state_machine::auth::{Action, Identity};
@@ -28,17 +28,18 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses unary calls on a learner, except status, load, rules and serializable ranges.
+/// Refuses unary calls on a learner, except status, load, rules, kinds and serializable ranges; and most on an arbiter.
 pub(super) fn check_learner(
     services: &Services,
     rpc: Rpc,
     message: &Bytes,
 ) -> Result<(), RpcError> {
-    if !services.node.is_learner() {
+    check_arbiter(services, rpc)?;
+    if !services.is_promotable() {
         return Ok(());
     }
     let is_served = match rpc {
-        Rpc::Status | Rpc::Members | Rpc::Load | Rpc::Rules => true,
+        Rpc::Status | Rpc::Members | Rpc::Load | Rpc::Rules | Rpc::Kinds => true,
         Rpc::Range => {
             pb::RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
         }
@@ -49,10 +50,33 @@ pub(super) fn check_learner(
 
 /// Refuses streaming calls on a learner, except snapshots.
 pub(super) fn check_learner_stream(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
-    if rpc == Rpc::Snapshot || !services.node.is_learner() {
+    check_arbiter(services, rpc)?;
+    if rpc == Rpc::Snapshot || !services.is_promotable() {
         return Ok(());
     }
     Err(RpcError::NotSupportedForLearner)
+}
+
+/// An arbiter tells only how it and the other members are.
+fn check_arbiter(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
+    const SERVED: [Rpc; 10] = [
+        Rpc::Status,
+        Rpc::MemberList,
+        Rpc::Members,
+        Rpc::Load,
+        Rpc::Rules,
+        Rpc::Kinds,
+        Rpc::Authenticate,
+        Rpc::HealthCheck,
+        Rpc::HealthList,
+        Rpc::HealthWatch,
+    ];
+    if services.config.is_arbiter && !SERVED.contains(&rpc) { Err(no_keys()) } else { Ok(()) }
+}
+
+/// Clients repeat a read at another endpoint after this code.
+pub(super) fn no_keys() -> RpcError {
+    RpcError::other(Code::Unavailable, "etcdserver: this member is an arbiter and holds no keys")
 }
 
 /// A stream that requires a leader: ends with an error when there has been none for a while.

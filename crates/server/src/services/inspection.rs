@@ -13,6 +13,7 @@ use retcd_net::{Dialer, Url};
 use retcd_peer::client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::cluster::Kind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
@@ -106,6 +107,14 @@ pub(super) async fn rules(services: &Services, metadata: &Metadata) -> Result<An
     guard::require_authenticated(services, metadata).await?;
     let level = services.reader.rules_level();
     Ok(answer(services, &pb::RulesResponse { header: None, level, newest_level: NEWEST_LEVEL }))
+}
+
+pub(super) async fn kinds(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
+    guard::require_authenticated(services, metadata).await?;
+    let members = services.reader.members();
+    let ids = |kind| members.iter().filter(|it| it.kind == kind).map(|it| it.id).collect();
+    let (observers, arbiters) = (ids(Kind::Observer), ids(Kind::Arbiter));
+    Ok(answer(services, &pb::KindsResponse { header: None, observers, arbiters }))
 }
 
 async fn authorize_prefix(

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -11,7 +11,7 @@ use retcd_api::{ETCD_VERSION, membershippb};
 use retcd_config::Gate;
 use retcd_http_server::grpc::Metadata;
 
-use super::{Answer, HeaderKind, Services, decode, guard};
+use super::{Answer, HeaderKind, Services, admission, decode, guard};
 use crate::background::Minor;
 use crate::backup::BackupStatus;
 use crate::node::Request;
@@ -34,6 +34,10 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     errors.extend(services.reader.alarms().iter().map(alarm_text));
     errors.extend(services.node.disk_room().shortage().map(str::to_owned));
     errors.extend(services.replacements.complaint());
+    if has_other_kinds(services) {
+        let unknown = admission::check_kinds_are_known(services).err();
+        errors.extend(unknown.map(|denial| format!("etcdserver: {denial}")));
+    }
     errors.extend(services.backup.as_ref().and_then(BackupStatus::complaint));
     pb::StatusResponse {
         header: None,
@@ -53,6 +57,10 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
             target_version: downgrade.target_version,
         }),
     }
+}
+
+fn has_other_kinds(services: &Services) -> bool {
+    services.reader.members().iter().any(|member| !member.kind.is_full())
 }
 
 /// An alarm in protobuf's text format, for the errors of a status.
@@ -159,7 +167,7 @@ async fn transfer(
     request: &pb::MoveLeaderRequest,
 ) -> Result<Answer, RpcError> {
     let (node, to) = (&services.node, request.target_id);
-    if services.reader.member(to).is_none_or(|member| member.is_learner) {
+    if services.reader.member(to).is_none_or(|member| member.is_learner || !member.kind.is_full()) {
         return Err(RpcError::BadLeaderTransferee);
     }
     if node.leader() != Some(to)
@@ -204,6 +212,10 @@ async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, Rpc
     }
     if services.reader.downgrade().is_enabled {
         return Err(RpcError::DowngradeInProcess);
+    }
+    if has_other_kinds(services) {
+        let text = "etcdserver: remove the observers and the arbiter before a downgrade";
+        return Err(RpcError::other(Code::FailedPrecondition, text));
     }
     Ok(target)
 }

@@ -5,6 +5,7 @@
 //! a [`MessageStream`](retcd_http_server::grpc::MessageStream), which the connection polls. [`dispatch`] maps methods to functions.
 
 pub(crate) mod admin;
+mod admission;
 mod answer;
 mod auth;
 mod cluster;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_net::descriptors;
 use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Kind;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::answer::{Answer, decode};
@@ -39,6 +41,7 @@ use retcd_peer::KeptConnections;
 use retcd_ports::connection_limit::forwards_max;
 use retcd_tokens::{PasswordHasher, Tokens};
 
+use self::admission::JoinTokens;
 use self::header::{Headers, Leadership};
 use self::health::Health;
 use self::large_answers::LargeAnswers;
@@ -58,6 +61,7 @@ pub(crate) struct Services {
     health: Health,
     large_answers: LargeAnswers,
     load: Load,
+    join_tokens: JoinTokens,
     replacements: replacement::History,
     backup: Option<backup::BackupStatus>,
     /// A permit for each request about a lease that is forwarded to the leader.
@@ -87,11 +91,17 @@ impl Services {
             health: Health::default(),
             large_answers,
             load: Load::default(),
+            join_tokens: JoinTokens::default(),
             replacements,
             backup,
             lease_forwards: Semaphore::new(forwards_max(descriptors::limit())),
             leader_connections: KeptConnections::default(),
         }
+    }
+
+    /// Whether this member is a learner that waits for its promotion, and so no observer.
+    fn is_promotable(&self) -> bool {
+        self.node.is_learner() && self.node.kind() != Kind::Observer
     }
 
     /// The encoded header of a response, as field 1 of its message. Empty when the response has none.

@@ -8,14 +8,15 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::MemberState;
 use retcd_http_server::grpc::Credentials;
+use retcd_peer::joining::{Application, Denial, PlaceRequest};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
 use retcd_state_machine::auth::Action;
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Member, Place};
 use retcd_state_machine::lease::KeepAliveError;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
-use super::{Services, cluster, guard, inspection, lease};
+use super::{Services, admission, cluster, guard, inspection, lease};
 use crate::node::mailbox::Mailbox;
 
 /// How long the renewal of an expired lease waits for its revoke.
@@ -57,6 +58,14 @@ impl PeerRequests for PeerService {
         })
     }
 
+    fn admit(&self, application: &Application) -> Result<(), Denial> {
+        admission::admit(&self.services, application)
+    }
+
+    fn place(&self, request: PlaceRequest) -> Place {
+        self.services.node.place_for(request, self.services.config.joining.replace_after)
+    }
+
     fn renew_lease(
         &self,
         id: i64,
@@ -84,7 +93,12 @@ impl PeerRequests for PeerService {
 
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {
         let services = self.services.clone();
-        Box::pin(async move { services.node.hash_kv(revision).await })
+        Box::pin(async move {
+            if services.config.is_arbiter {
+                return Err(guard::no_keys());
+            }
+            services.node.hash_kv(revision).await
+        })
     }
 
     fn state(&self) -> BoxFuture<MemberState> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
+use retcd_peer::wire::own::Row;
 use retcd_peer::{BoxFuture, Chunks, Download, IncomingSnapshot, SnapshotReceiver, chunks};
 use retcd_storage::backend::{Format, LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
@@ -27,6 +28,7 @@ pub(crate) struct Importer {
     memory: Arc<MemoryBudget>,
     /// Held by the download that writes a file.
     download: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) holds_keys: bool,
 }
 
 impl Importer {
@@ -37,7 +39,20 @@ impl Importer {
         memory: Arc<MemoryBudget>,
     ) -> Self {
         let received = Arc::new(Received::new(layout, options));
-        Importer { received, metrics, memory, download: Arc::default() }
+        Importer { received, metrics, memory, download: Arc::default(), holds_keys: true }
+    }
+
+    /// That of an arbiter, which takes only [rows](Self::save_rows).
+    pub(crate) fn without_keys(self) -> Self {
+        Importer { holds_keys: false, ..self }
+    }
+
+    /// Makes a database of these rows, durably, for the snapshot at `index`.
+    ///
+    /// # Errors
+    /// No room; I/O.
+    pub(crate) async fn save_rows(self, rows: Vec<Row>, index: u64) -> io::Result<()> {
+        paused(tokio::task::spawn_blocking(move || self.received.load(&rows, index)).await?).await
     }
 
     /// The newest format of a file that this member takes as it is.
@@ -113,6 +128,12 @@ impl SnapshotReceiver for Importer {
     fn receive(&self, snapshot: IncomingSnapshot) -> BoxFuture<io::Result<()>> {
         let importer = self.clone();
         Box::pin(async move {
+            if !importer.holds_keys {
+                tokio::time::sleep(REFUSAL_PAUSE).await;
+                return Err(io::Error::other(
+                    "the leader sends an arbiter all keys: it is etcd or an older release, which knows no arbiters",
+                ));
+            }
             let work = tokio::task::spawn_blocking(move || importer.receive_blocking(snapshot));
             paused(work.await?).await
         })

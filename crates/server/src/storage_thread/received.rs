@@ -12,6 +12,7 @@ use retcd_api::walpb;
 use retcd_consensus::InitialState;
 use retcd_conversion::BboltFile;
 use retcd_peer::Chunks;
+use retcd_peer::wire::own::Row;
 use retcd_replica::start::{Databases, open_database};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::{self, Bucket, meta};
@@ -140,6 +141,19 @@ impl Received {
         loader.finish()?;
         temporary.rename(&self.converted_path(snapshot.index))?;
         Ok(started.elapsed())
+    }
+
+    /// Makes a database of rows, durable under its name when this returns. Buckets that this release does not know are left out.
+    pub(super) fn load(&self, rows: &[Row], index: u64) -> Result<(), Error> {
+        let temporary = self.temporary("snap.lmdb");
+        let mut loader = Loader::create(temporary.path(), self.options)?;
+        for bucket in Bucket::ALL {
+            for row in rows.iter().filter(|row| row.bucket == bucket.name()) {
+                loader.put(bucket, &row.key, &row.value)?;
+            }
+        }
+        loader.finish()?;
+        temporary.rename(&self.converted_path(index))
     }
 
     pub(super) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {

@@ -34,6 +34,8 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same while the log has no room for its next segment: old ones are all that can make some.
 const SHORTAGE_PURGE_INTERVAL: Duration = Duration::from_secs(5);
+/// The same where the size of the log has a hard limit.
+const EAGER_PURGE_INTERVAL: Duration = Duration::from_millis(50);
 /// When the database of an older release gets the newest format, which that release cannot read: until then a downgrade is
 /// possible.
 const UPGRADE_DELAY: Duration = Duration::from_secs(24 * 3600);
@@ -61,6 +63,8 @@ pub(crate) struct Settings {
     /// Files of the log and of snapshots that stay; 0 keeps all.
     pub(crate) wal_files_max: usize,
     pub(crate) snapshots_max: usize,
+    /// An old segment of the log is removed as soon as there is a new one, however fast they fill.
+    pub(crate) purges_each_segment: bool,
 }
 
 /// The arguments of [`StorageLoop::new`].
@@ -98,6 +102,8 @@ pub(crate) struct StorageLoop {
     /// When the running compaction began, and how many keys it has dropped.
     compacting: Option<(Instant, u64)>,
     purged: Option<Instant>,
+    /// The newest segment of the log at that time.
+    segment: Option<wal::SegmentName>,
     importer: Importer,
     data_dir: DataDir,
 }
@@ -149,6 +155,7 @@ impl StorageLoop {
             compaction_due: Instant::now(),
             compacting: None,
             purged: None,
+            segment: None,
             importer,
             data_dir,
         }
@@ -222,7 +229,9 @@ impl StorageLoop {
         if self.is_warming {
             return flush.min(WARMING_PAUSE);
         }
-        if self.has_compaction() {
+        if self.settings.purges_each_segment {
+            flush.min(EAGER_PURGE_INTERVAL)
+        } else if self.has_compaction() {
             flush.min(self.compaction_due.saturating_duration_since(Instant::now()))
         } else {
             flush
@@ -421,7 +430,11 @@ impl StorageLoop {
     /// to need less.
     fn purge(&mut self) -> Result<(), Failure> {
         let is_short = self.requests.room.is_log_short();
-        let interval = if is_short { SHORTAGE_PURGE_INTERVAL } else { PURGE_INTERVAL };
+        let interval = match (is_short, self.settings.purges_each_segment) {
+            (true, _) => SHORTAGE_PURGE_INTERVAL,
+            (false, true) => EAGER_PURGE_INTERVAL,
+            (false, false) => PURGE_INTERVAL,
+        };
         if self.purged.is_some_and(|purged| purged.elapsed() < interval) {
             return Ok(());
         }
@@ -442,7 +455,14 @@ impl StorageLoop {
         if let Err(error) = purged {
             tracing::warn!(error, "could not remove old files");
         }
-        if is_short && Instant::now() >= self.snapshot_due {
+        let has_new_segment = self.settings.purges_each_segment && {
+            let newest = wal::newest_segment(&RealFs, &self.data_dir.layout().wal_dir());
+            std::mem::replace(&mut self.segment, newest) != newest
+        };
+        if has_new_segment {
+            self.flush()?;
+        }
+        if (is_short || has_new_segment) && Instant::now() >= self.snapshot_due {
             self.snapshot()?;
         }
         Ok(())

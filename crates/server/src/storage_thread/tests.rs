@@ -594,6 +594,7 @@ impl Fixture {
                 compaction_pause: Duration::ZERO,
                 snapshot_entries,
                 wal_files_max: 0,
+                purges_each_segment: false,
                 snapshots_max: 0,
             },
             data_dir,

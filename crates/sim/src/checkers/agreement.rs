@@ -18,6 +18,8 @@ pub(crate) struct Agreement {
     checked: usize,
     /// Every configuration that was ever in force.
     configurations: Vec<ConfState>,
+    /// The one with the highest index.
+    newest: Option<(u64, ConfState)>,
     /// The index from which on the new cluster has all its first members.
     founded: u64,
     /// The agreed length when a read index was requested.
@@ -80,8 +82,15 @@ impl Agreement {
         &self.configurations
     }
 
+    pub(crate) fn newest_configuration(&self) -> Option<&ConfState> {
+        self.newest.as_ref().map(|(_, conf_state)| conf_state)
+    }
+
     /// What is in force from the entry at `index` on.
     pub(super) fn members(&mut self, index: u64, conf_state: &ConfState) {
+        if self.newest.as_ref().is_none_or(|(newest, _)| *newest < index) {
+            self.newest = Some((index, conf_state.clone()));
+        }
         if index >= self.founded && !self.configurations.contains(conf_state) {
             self.configurations.push(conf_state.clone());
         }

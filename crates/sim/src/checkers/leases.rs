@@ -123,6 +123,7 @@ mod tests {
             exceeds_quota: false,
             conf_change: None,
             is_skipped: false,
+            is_publication: false,
         }
     }
 

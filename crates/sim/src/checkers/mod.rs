@@ -21,6 +21,7 @@ use self::leases::Leases;
 use self::locks::Locks;
 use self::states::States;
 use crate::disk;
+use crate::member::Flags;
 use crate::workload::locks::Log;
 
 /// Descriptions of everything that was wrong.
@@ -94,8 +95,12 @@ impl Checkers {
     }
 
     /// A member has opened a database: its own, or one from another member.
-    pub(crate) fn opened(&mut self, id: u64, reader: &Reader) {
-        self.states.keys_at(id, reader, reader.revision(), &mut self.violations);
+    pub(crate) fn opened(&mut self, id: u64, flags: Flags, reader: &Reader) {
+        if !flags.is_arbiter() {
+            self.states.keys_at(id, reader, reader.revision(), &mut self.violations);
+        } else if reader.revision() > 1 || !reader.lessor().is_empty() {
+            self.violations.push(format!("the arbiter {id} has keys or leases"));
+        }
     }
 
     /// A client reads all keys as they were.

@@ -221,7 +221,8 @@ impl LockClients {
     ) {
         let now = environment.now;
         let Some(call) = self.calls.get_mut(&id) else { return };
-        let Some(member) = members.get_mut(&call.member).filter(|member| member.is_up()) else {
+        let Some(member) = members.get_mut(&call.member).filter(|member| member.serves_clients())
+        else {
             self.returning.insert((now, id), Err(CallError::NotSent));
             return;
         };

@@ -228,7 +228,8 @@ impl Workload {
         environment: &mut Environment,
     ) {
         let Some(call) = self.calls.get_mut(&id) else { return };
-        let Some(member) = members.get_mut(&call.member).filter(|member| member.is_up()) else {
+        let Some(member) = members.get_mut(&call.member).filter(|member| member.serves_clients())
+        else {
             self.returning.insert((environment.now, id), CallResult::Failed("refused".to_owned()));
             return;
         };

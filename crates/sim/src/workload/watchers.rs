@@ -101,7 +101,7 @@ impl Watcher {
     fn connect(&mut self, members: &mut Members, environment: &mut Environment) {
         let known: Vec<u64> = members.keys().copied().collect();
         let member = known[environment.rng.index(known.len())];
-        let chosen = members.get_mut(&member);
+        let chosen = members.get_mut(&member).filter(|member| member.serves_clients());
         let is_awake = |member: &&mut Member| member.paused_until(environment.now).is_none();
         let Some(process) = chosen.filter(is_awake).and_then(|member| member.process.as_mut())
         else {

@@ -16,16 +16,14 @@ use retcd_replica::replacement::{
 use retcd_state_machine::cluster;
 
 use super::World;
+use super::barrier::FIRST_CALL;
 use crate::Plan;
 use crate::disk::Disk;
-use crate::environment::{CALL_STEPS_MAX, Reply, STEPS_PER_SECOND};
+use crate::environment::STEPS_PER_SECOND;
 use crate::member::Member;
 use crate::workload::operator::{addition, removal};
 
-/// Ids of calls from here, so that they differ from those of clients.
-const FIRST_CALL: u64 = 1 << 61;
-const CALLS_END: u64 = 1 << 62;
-const LEARNERS_MAX: usize = 1;
+pub(super) const LEARNERS_MAX: usize = 1;
 /// Times that files are damaged in a run.
 const DAMAGES_MAX: usize = 5;
 /// Ids of members that replace others.
@@ -38,7 +36,6 @@ pub(super) struct Replacements {
     /// Members that start only by a step here, or never.
     pub(super) own: BTreeSet<u64>,
     created: u64,
-    calls: u64,
     damages: usize,
     operation: Option<Operation>,
     /// A learner that the operator has added and never starts.
@@ -64,8 +61,6 @@ struct Machine {
     /// When it was replaced, in seconds.
     replaced: Vec<u64>,
     is_refused: bool,
-    /// A read barrier: its call, when it began, and whether it has ended.
-    barrier: Option<(u64, u64, bool)>,
     /// When others have removed its member.
     removed_at: Option<u64>,
     /// The new member has run.
@@ -100,7 +95,6 @@ impl Replacements {
             draft: None,
             replaced: Vec::new(),
             is_refused: false,
-            barrier: None,
             removed_at: None,
             has_run: false,
         })
@@ -157,7 +151,6 @@ impl World {
         if !self.environment.plan.replaces {
             return;
         }
-        self.take_barriers();
         self.check_configurations();
         if has_failing_disk(self.environment.plan)
             && !self.environment.is_calm
@@ -185,8 +178,8 @@ impl World {
     }
 
     /// What some of the other members know.
-    fn answers(&mut self, key: u64) -> Vec<(u64, Vec<cluster::Member>)> {
-        let (now, own) = (self.environment.now, self.replacements.machines[&key].member);
+    pub(super) fn answers(&mut self, own: u64) -> Vec<(u64, Vec<cluster::Member>)> {
+        let now = self.environment.now;
         let mut answers = Vec::new();
         for member in self.members.values().filter(|member| member.id != own) {
             let is_awake = member.paused_until(now).is_none();
@@ -201,7 +194,7 @@ impl World {
     }
 
     fn step_before_start(&mut self, key: u64) {
-        let answers = self.answers(key);
+        let answers = self.answers(self.replacements.machines[&key].member);
         let lists: Vec<_> = answers.iter().map(|(_, members)| members.clone()).collect();
         let now_secs = self.environment.now / STEPS_PER_SECOND;
         let environment = &mut self.environment;
@@ -299,7 +292,7 @@ impl World {
     }
 
     /// Sends a change to one of those that have answered, as a member that does not run.
-    fn send_change(
+    pub(super) fn send_change(
         &mut self,
         from: u64,
         change: &ConfChange,
@@ -327,22 +320,8 @@ impl World {
         let now = self.environment.now;
         let Some(machine) = self.replacements.machines.get_mut(&key) else { return };
         let Some(member) = self.members.get_mut(&machine.member) else { return };
-        if !member.is_up() || member.paused_until(now).is_some() {
-            machine.barrier = None;
-            return;
-        }
-        let (process, disk) = member.parts();
-        let began = match machine.barrier {
-            Some((_, began, true)) => began,
-            Some((_, began, false)) if now - began < CALL_STEPS_MAX => return,
-            _ => {
-                self.replacements.calls += 1;
-                let call = FIRST_CALL + self.replacements.calls;
-                machine.barrier = Some((call, now, false));
-                return process.read_barrier(call, disk, &mut self.environment);
-            }
-        };
-        machine.barrier = None;
+        let Some(began) = self.barriers.pass(key, member, &mut self.environment) else { return };
+        let (process, _) = member.parts();
         let Some(plan) = machine.plan.clone() else { return };
         let (members, removed) = (process.reader.members(), process.reader.removed_members());
         let task = plan.while_running(process.id, &members, &removed, LEARNERS_MAX);
@@ -362,27 +341,12 @@ impl World {
             Task::Propose(change) => {
                 process.propose_change(FIRST_CALL, change, now);
             }
-            Task::Wait => {}
+            Task::Wait | Task::AskLeader(_) => {}
             Task::End => {
                 machine.plan = None;
                 self.replacements.done += usize::from(process.id == plan.new);
             }
         }
-    }
-
-    /// Takes the ends of read barriers out of the replies.
-    fn take_barriers(&mut self) {
-        let machines = &mut self.replacements.machines;
-        self.environment.replies.retain(|(call, reply)| {
-            if !(FIRST_CALL..CALLS_END).contains(call) {
-                return true;
-            }
-            let barriers = machines.values_mut().filter_map(|machine| machine.barrier.as_mut());
-            for (_, _, has_ended) in barriers.filter(|(own, ..)| own == call) {
-                *has_ended = matches!(reply, Reply::ReadReady);
-            }
-            false
-        });
     }
 
     /// No configuration may need a machine whose member is being replaced.

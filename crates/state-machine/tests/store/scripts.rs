@@ -186,6 +186,10 @@ pub(crate) enum Command {
         #[arg(key, optional)]
         learner: bool,
     },
+    MemberAddObserver {
+        id: u64,
+        url: String,
+    },
     MemberPromote(u64),
     MemberUpdate {
         id: u64,
@@ -199,6 +203,8 @@ pub(crate) enum Command {
         /// The highest rules level that the member knows; none for a member of etcd.
         #[arg(key, optional)]
         rules: u32,
+        #[arg(key, optional)]
+        arbiter: bool,
     },
     MemberList,
     /// By which rules the cluster computes, and what a member still has to publish.
@@ -594,6 +600,12 @@ impl goldenscript::Runner for Runner {
                 };
                 return self.change_members(kind, *id, member.to_addition_context(false));
             }
+            Command::MemberAddObserver { id, url } => {
+                let mut observer = member(*id, url, true);
+                observer.kind = retcd_state_machine::cluster::Kind::Observer;
+                let context = observer.to_addition_context(false);
+                return self.change_members(ConfChangeType::ConfChangeAddLearnerNode, *id, context);
+            }
             Command::MemberPromote(id) => {
                 let context = member(*id, "", true).to_addition_context(true);
                 return self.change_members(ConfChangeType::ConfChangeAddNode, *id, context);
@@ -605,7 +617,7 @@ impl goldenscript::Runner for Runner {
             Command::MemberRemove(id) => {
                 return self.change_members(ConfChangeType::ConfChangeRemoveNode, *id, Vec::new());
             }
-            Command::MemberPublish { id, name, url, rules } => {
+            Command::MemberPublish { id, name, url, rules, arbiter } => {
                 let attributes =
                     membershippb::Attributes { name: name.clone(), client_urls: vec![url.clone()] };
                 let set = membershippb::ClusterMemberAttrSetRequest {
@@ -613,6 +625,7 @@ impl goldenscript::Runner for Runner {
                     member_attributes: Some(attributes),
                     rules_level: *rules,
                     backup: None,
+                    is_arbiter: *arbiter,
                 };
                 return self.run_simple(|request| request.cluster_member_attr_set = Some(set));
             }

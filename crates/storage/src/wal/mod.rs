@@ -35,6 +35,7 @@
 
 mod direct;
 mod error;
+mod excerpt;
 mod preparation;
 mod reader;
 mod record;
@@ -43,9 +44,10 @@ mod segment;
 mod writer;
 
 pub use error::{Error, Operation};
+pub use excerpt::{Excerpt, excerpt};
 pub use preparation::Shortage;
 pub use reader::{Item, Reader, Replayed, Tail, read, valid_snapshots};
 pub use record::{EntryRef, Kind};
 pub use salvage::{Fragment, Salvaged, salvage};
-pub use segment::{SEGMENT_BYTES, SegmentName, exists, purge};
+pub use segment::{SEGMENT_BYTES, SegmentName, exists, newest_segment, purge};
 pub use writer::{Flushed, Options, Wal};

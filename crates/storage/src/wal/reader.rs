@@ -64,8 +64,7 @@ pub struct Tail {
 /// See [`Error`]; a torn tail is none.
 pub fn read(fs: &dyn Fs, dir: &Path, from: &walpb::Snapshot) -> Result<Replayed, Error> {
     let names = segment::from_index(fs, dir, from.index)?;
-    let mut reader = Reader::new(dir, open_all(fs, dir, &names)?);
-    Ok(replay(&mut reader, from, 0)?.replayed)
+    Ok(replay(&mut Reader::of(fs, dir, &names)?, from, 0)?.replayed)
 }
 
 /// The snapshot records whose index is committed, oldest first: a `.snap` file counts only when it is among them.
@@ -175,7 +174,12 @@ impl Reader {
     pub fn open(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
         let names = segment::list(fs, dir)?;
         segment::contiguous(dir, &names)?;
-        Ok(Reader::new(dir, open_all(fs, dir, &names)?))
+        Reader::of(fs, dir, &names)
+    }
+
+    /// Opens these segments, without locks.
+    pub(super) fn of(fs: &dyn Fs, dir: &Path, names: &[SegmentName]) -> Result<Self, Error> {
+        Ok(Reader::new(dir, open_all(fs, dir, names)?))
     }
 
     /// `segments`: at least one, in order.

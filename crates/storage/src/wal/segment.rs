@@ -45,6 +45,11 @@ pub fn exists(fs: &dyn Fs, dir: &Path) -> bool {
     fs.list(dir).is_ok_and(|names| names.iter().any(|name| SegmentName::parse(name).is_some()))
 }
 
+/// The segment that is being written. `None` if the directory cannot be listed.
+pub fn newest_segment(fs: &dyn Fs, dir: &Path) -> Option<SegmentName> {
+    list(fs, dir).ok()?.pop()
+}
+
 /// All segments of a directory, oldest first. Other files are ignored.
 pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let files = fs.list(dir).map_err(|error| match error.kind() {

@@ -184,6 +184,7 @@ mod tests {
             outcome,
             exceeds_quota: false,
             conf_change: None,
+            is_publication: false,
             is_skipped: false,
         }
     }

@@ -153,6 +153,8 @@ retcd_mvcc_version_bytes gauge state -
 retcd_mvcc_versions gauge state -
 retcd_queue_bytes gauge queue -
 retcd_queue_depth gauge queue -
+retcd_member_kind gauge kind -
+retcd_observer_source gauge member_id -
 retcd_replacements_total counter - -
 retcd_request_memory_bytes gauge use -
 retcd_traces_dropped_spans_total counter - -

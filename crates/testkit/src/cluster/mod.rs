@@ -20,6 +20,7 @@
 //! # }
 //! ```
 
+mod joining;
 mod node;
 mod plan;
 
@@ -69,10 +70,16 @@ impl Cluster {
         let members = plan.members.into_iter().enumerate();
         let nodes = members.map(|(slot, plan)| Node::new(slot, plan, links.as_ref())).collect();
         let mut cluster = Cluster { nodes, links };
-        let bootstrap_flags = cluster.bootstrap_flags("new");
+        let bootstrap_flags =
+            if plan.uses_join { cluster.join_flags() } else { cluster.bootstrap_flags("new") };
         for node in &mut cluster.nodes {
             node.bootstrap_flags.clone_from(&bootstrap_flags);
             node.start();
+        }
+        if plan.uses_join {
+            for slot in cluster.slots() {
+                cluster.joined(slot).await;
+            }
         }
         cluster.leader().await;
         cluster
@@ -81,6 +88,12 @@ impl Cluster {
     /// The slots of all members except removed ones.
     pub fn slots(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&slot| !self.nodes[slot].is_removed()).collect()
+    }
+
+    /// The slots of the members that serve clients: all but arbiters.
+    pub fn slots_with_keys(&self) -> Vec<usize> {
+        let has_keys = |slot: &usize| !self.nodes[*slot].plan.has_flag("--arbiter");
+        self.slots().into_iter().filter(has_keys).collect()
     }
 
     /// The slots of all members except these and removed ones.
@@ -157,7 +170,9 @@ impl Cluster {
             }
         }
         let (leader, _) = common?;
-        slots.iter().copied().find(|&slot| leader != 0 && self.nodes[slot].id == leader)
+        // An arbiter leads only for a moment.
+        let mut fit = self.slots_with_keys().into_iter().filter(|slot| slots.contains(slot));
+        fit.find(|&slot| leader != 0 && self.nodes[slot].id == leader)
     }
 
     /// Calls `Maintenance.Status` of one member.

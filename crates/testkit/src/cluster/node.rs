@@ -12,12 +12,12 @@ use crate::{Links, Port, Process};
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) name: String,
-    plan: MemberPlan,
+    pub(super) plan: MemberPlan,
     client_port: Port,
     peer_port: Port,
     /// The port of the proxy in front of the peer port, if the cluster has links.
     proxy_port: Option<Port>,
-    /// `--initial-cluster` and `--initial-cluster-state`, decided when the member is first started.
+    /// `--initial-cluster` and `--initial-cluster-state`, or `--join`; decided when the member is first started.
     pub(super) bootstrap_flags: Vec<String>,
     pub(super) id: u64,
     pub(super) state: State,

@@ -9,6 +9,7 @@ use crate::server_binary;
 pub struct Plan {
     pub(super) members: Vec<MemberPlan>,
     pub(super) has_links: bool,
+    pub(super) uses_join: bool,
 }
 
 /// How to start one member.
@@ -51,6 +52,10 @@ impl MemberPlan {
         self.args.extend(args.iter().map(ToString::to_string));
         self
     }
+
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.args.iter().any(|arg| arg == flag)
+    }
 }
 
 impl Default for MemberPlan {
@@ -67,7 +72,7 @@ impl Plan {
 
     /// Members that may differ.
     pub fn of(members: Vec<MemberPlan>) -> Self {
-        Plan { members, has_links: false }
+        Plan { members, has_links: false, uses_join: false }
     }
 
     /// Adds flags to every member.
@@ -85,6 +90,13 @@ impl Plan {
                 variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
             member.environment.extend(variables);
         }
+        self
+    }
+
+    /// The members find each other by `--join` with the addresses of all, and not by `--initial-cluster`.
+    #[must_use]
+    pub fn with_join(mut self) -> Self {
+        self.uses_join = true;
         self
     }
 

@@ -15,6 +15,7 @@
 //!
 //! [`Holders`] is a workload of its own, with locks and elections.
 
+mod ballast;
 mod clients;
 mod holders;
 mod targets;
@@ -168,6 +169,15 @@ impl Workload {
         Workload { shared, clients, watchers, goal }
     }
 
+    /// Writes about so many bytes into keys of their own, which are checked like all others.
+    ///
+    /// # Panics
+    /// A write fails.
+    pub async fn add_ballast(&mut self, bytes: usize) {
+        let records = ballast::write(&self.shared, bytes).await;
+        self.clients.spawn(std::future::ready(records));
+    }
+
     /// Makes the clients use the current members of the cluster.
     pub fn update_members(&self, cluster: &Cluster) {
         self.shared.targets.update(cluster);
@@ -228,7 +238,7 @@ impl Workload {
         let last = current_revision(cluster).await;
         let mut violations = Vec::new();
         let mut timelines = Vec::new();
-        for slot in cluster.slots() {
+        for slot in cluster.slots_with_keys() {
             match Timeline::new(history(cluster, slot, last).await) {
                 Ok(timeline) => timelines.push((slot, timeline)),
                 Err(violation) => violations.push(violation),
@@ -296,7 +306,7 @@ async fn history(cluster: &Cluster, slot: usize, last: i64) -> Vec<Event> {
 /// No member responds in time.
 async fn current_revision(cluster: &Cluster) -> i64 {
     let deadline = Instant::now() + CLUSTER_TIMEOUT;
-    for slot in cluster.slots().into_iter().cycle() {
+    for slot in cluster.slots_with_keys().into_iter().cycle() {
         let mut kv = KvClient::new(cluster.channel(slot));
         let request = RangeRequest { key: "any".into(), ..Default::default() };
         let outcome = tokio::time::timeout(READ_TIMEOUT, kv.range(request)).await;

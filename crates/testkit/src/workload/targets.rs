@@ -43,5 +43,5 @@ impl Targets {
 }
 
 fn channels(cluster: &Cluster) -> Vec<Channel> {
-    cluster.slots().into_iter().map(|slot| cluster.channel(slot)).collect()
+    cluster.slots_with_keys().into_iter().map(|slot| cluster.channel(slot)).collect()
 }

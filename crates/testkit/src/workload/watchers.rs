@@ -16,8 +16,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::Shared;
 use super::clients::KEYS;
+use super::{Shared, ballast};
 use retcd_checkers::{Event, Filter, Reply, Session, Timeline, Trace};
 
 /// The time limit for opening a stream, including the server's first response.
@@ -163,7 +163,8 @@ pub(super) async fn history(
             if reply.canceled {
                 return Err(format!("the watch was cancelled: {:?}", reply.cancel_reason));
             }
-            events.extend(reply.events.iter().map(Event::from));
+            events
+                .extend(reply.events.into_iter().map(|event| Event::from(&ballast::short(event))));
         }
         Ok(())
     };

@@ -1,7 +1,5 @@
 //! `etcd grpc-proxy` in front of real members: shared watches, cached reads, users, registration, health.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -13,6 +11,8 @@ use retcd_testkit::{
 };
 use tokio::time::timeout;
 
+use crate::fixture::get;
+
 fn start(extra_args: &[&str]) -> (Member, GrpcProxy) {
     let member = Member::start(&server_binary(), &[]);
     let proxy = GrpcProxy::start(&binary("etcd"), &[member.endpoint()], extra_args);
@@ -21,16 +21,6 @@ fn start(extra_args: &[&str]) -> (Member, GrpcProxy) {
 
 fn client(endpoint: &str) -> Client {
     Client::builder([endpoint]).timeout(TIMEOUT).build().unwrap()
-}
-
-/// The status and the body of an HTTP answer.
-fn get(endpoint: &str, path: &str) -> (String, String) {
-    let mut stream = TcpStream::connect(endpoint).unwrap();
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    let (head, body) = text.split_once("\r\n\r\n").unwrap();
-    (head.lines().next().unwrap_or_default().to_owned(), body.to_owned())
 }
 
 fn metric(endpoint: &str, path: &str, name: &str) -> String {

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
+mod arbiters;
 mod auth;
 mod bad_input;
 mod cluster;
@@ -26,6 +27,7 @@ mod grpc_proxy_faults;
 mod healing;
 mod holders;
 mod installations;
+mod joining;
 mod kills;
 mod lagging_members;
 mod large_lists;
@@ -35,6 +37,7 @@ mod losses;
 mod membership;
 mod mixed;
 mod moving;
+mod observers;
 mod paused_members;
 mod refusals;
 mod slow_disks;

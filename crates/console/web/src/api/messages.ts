@@ -115,6 +115,11 @@ export interface Members extends Reply {
   members?: MemberState[];
 }
 
+export interface Kinds extends Reply {
+  observers?: string[];
+  arbiters?: string[];
+}
+
 export interface Alarm {
   memberID?: Int64;
   alarm?: 'NOSPACE' | 'CORRUPT';

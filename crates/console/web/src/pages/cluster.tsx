@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks';
 import { call } from '../api/client';
 import { useRead } from '../api/hooks';
-import { type Alarm, hex, type MemberState, type Members, number, type Reply } from '../api/messages';
+import { type Alarm, hex, type Kinds, type MemberState, type Members, number, type Reply } from '../api/messages';
 import { canEdit } from '../mode';
 import { Question } from '../parts/dialog';
 import { Problem } from '../parts/notes';
@@ -13,8 +13,14 @@ type Change = { kind: 'lead' | 'promote' | 'remove'; of: MemberState } | { kind:
 
 const nameOf = ({ member }: MemberState) => member.name || hex(member.ID);
 
+function kindOf({ member }: MemberState, kinds?: Kinds) {
+  if (kinds?.observers?.includes(member.ID)) return 'observer';
+  return kinds?.arbiters?.includes(member.ID) ? 'arbiter' : undefined;
+}
+
 export function Cluster() {
   const { data, error, refresh } = useRead((signal) => call<Members>('inspection/members', {}, signal), [], 2000);
+  const kinds = useRead((signal) => call<Kinds>('inspection/kinds', {}, signal), [], 2000).data;
   const [change, setChange] = useState<Change>();
   const members = [...(data?.members ?? [])].sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', { numeric: true }));
   const statuses = members.flatMap((state) => state.status ?? []);
@@ -62,6 +68,7 @@ export function Cluster() {
                 <MemberRow
                   key={state.member.ID}
                   state={state}
+                  kind={kindOf(state, kinds)}
                   isLeader={state.member.ID === leader}
                   committed={committed}
                   onChange={(kind) => setChange({ kind, of: state })}
@@ -87,16 +94,17 @@ export function Cluster() {
 
 interface RowProps {
   state: MemberState;
+  kind: ReturnType<typeof kindOf>;
   isLeader: boolean;
   committed: number;
   onChange: (kind: 'lead' | 'promote' | 'remove') => void;
 }
 
-function MemberRow({ state, isLeader, committed, onChange }: RowProps) {
+function MemberRow({ state, kind, isLeader, committed, onChange }: RowProps) {
   const { member, status, error } = state;
   const applied = number(status?.raftAppliedIndex);
   const total = number(status?.dbSize);
-  const role = isLeader ? 'leader' : member.isLearner ? 'learner' : 'follower';
+  const role = kind ?? (isLeader ? 'leader' : member.isLearner ? 'learner' : 'follower');
   return (
     <tr>
       <th scope="row">
@@ -130,12 +138,12 @@ function MemberRow({ state, isLeader, committed, onChange }: RowProps) {
       </td>
       {canEdit && (
         <td class="buttons">
-          {member.isLearner && (
+          {member.isLearner && !kind && (
             <button type="button" onClick={() => onChange('promote')}>
               Promote
             </button>
           )}
-          {!member.isLearner && !isLeader && status && (
+          {!member.isLearner && !kind && !isLeader && status && (
             <button type="button" onClick={() => onChange('lead')}>
               Make leader
             </button>

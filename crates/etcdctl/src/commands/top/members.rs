@@ -29,6 +29,8 @@ pub(super) struct State {
     pub(super) endpoint: String,
     pub(super) status: Result<StatusResponse, String>,
     pub(super) counters: Option<Counters>,
+    /// Of an observer or an arbiter.
+    pub(super) kind: Option<&'static str>,
     /// How much each counter grew per second since the sample before.
     pub(super) rates: Option<Rates>,
 }
@@ -116,10 +118,16 @@ async fn poll_one(
     let state = State {
         endpoint,
         status: status.map_err(|error| error.message().into_owned()),
-        counters: page.ok().map(|page| counters(&page)),
+        counters: page.as_deref().ok().map(counters),
+        kind: page.as_deref().ok().and_then(kind),
         rates: None,
     };
     (state, names)
+}
+
+fn kind(page: &str) -> Option<&'static str> {
+    let is_named = |kind: &&str| page.contains(&format!("retcd_member_kind{{kind=\"{kind}\"}}"));
+    ["observer", "arbiter"].into_iter().find(is_named)
 }
 
 fn counters(page: &str) -> Counters {

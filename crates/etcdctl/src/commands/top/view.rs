@@ -140,7 +140,9 @@ fn row(members: &Members, state: &State) -> [String; HEADER.len()] {
         if let Some(name) = members.names.get(&id).filter(|name| !name.is_empty()) {
             row[0].clone_from(name);
         }
-        let role = if is_leader(status) {
+        let role = if let Some(kind) = state.kind {
+            kind
+        } else if is_leader(status) {
             "leader"
         } else if status.is_learner {
             "learner"

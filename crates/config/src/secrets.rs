@@ -1,0 +1,39 @@
+//! The flags whose values stay out of the log.
+
+const FLAGS: [&str; 3] = ["discovery-password", "discovery-user", "join-token"];
+const HIDDEN: &str = "(hidden)";
+
+/// The value of a flag for the log.
+pub(super) fn shown(flag: &str, value: &str) -> String {
+    if FLAGS.contains(&flag) { HIDDEN } else { value }.to_owned()
+}
+
+/// A command line for the log.
+pub fn without_secrets(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
+    let is_secret = |word: &str| word.starts_with('-') && FLAGS.contains(&word.trim_matches('-'));
+    let mut follows_flag = false;
+    let hide = |word: String| {
+        if std::mem::replace(&mut follows_flag, is_secret(&word)) {
+            return HIDDEN.to_owned();
+        }
+        match word.split_once('=') {
+            Some((flag, _)) if is_secret(flag) => format!("{flag}={HIDDEN}"),
+            _ => word,
+        }
+    };
+    arguments.into_iter().map(hide).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_hidden_in_both_forms_of_a_flag() {
+        let line = "etcd --join-token a --name join-token -discovery-password=b --join=c";
+        assert_eq!(
+            without_secrets(line.split(' ').map(str::to_owned)).join(" "),
+            "etcd --join-token (hidden) --name join-token -discovery-password=(hidden) --join=c"
+        );
+    }
+}

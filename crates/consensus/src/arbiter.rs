@@ -1,0 +1,152 @@
+//! Arbiter: a voter without keys, which leads only to give its entries to a member that has them.
+//!
+//! Of two full members A and B and an arbiter, A and the arbiter may have committed entries that B lacks. If A is lost then, B cannot be
+//! elected, since the arbiter's log is ahead:
+//!
+//! ```text
+//!   B ── asks for a vote ──► arbiter     refuses, and stands for election itself
+//!   B ◄── entries ────────── arbiter     leads; takes no proposals
+//!   B ◄── "your turn" ────── arbiter     as soon as B has them all
+//! ```
+//!
+//! For Raft it is a voter like any other, so safety does not depend on anything here, but for one rule: **it never sends a
+//! snapshot**. Entries that are no longer in memory are read from the disk instead ([`Node::missing_entries`]). If they are not there
+//! either, it steps down, and the cluster has no leader until a member with these entries is back.
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb::{self, MessageType};
+use retcd_api::raftpb;
+use retcd_mutants::{Mutant, is_on};
+
+use crate::convert;
+use crate::node::Node;
+
+/// For so many election timeouts an arbiter leads though no member gets further.
+const IDLE_TIMEOUTS_MAX: usize = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct Arbiter {
+    /// The commit index that each follower has reported last: up to there its log is right.
+    commits: BTreeMap<u64, u64>,
+    /// What was read from the disk since the last tick: for whom, and after which entry.
+    read: Vec<(u64, u64)>,
+    /// The sum of what the others have, and for how many ticks it has been that.
+    progress: (u64, usize),
+    transfers: usize,
+    /// It has led in vain, and no other member has led since.
+    has_given_up: bool,
+}
+
+/// Entries that a member needs, and that this arbiter has only on its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MissingEntries {
+    pub member: u64,
+    /// The member has the entries up to this one.
+    pub after: u64,
+    /// Index and term of the last entry that is not in memory.
+    pub until: (u64, u64),
+    term: u64,
+}
+
+impl Node {
+    pub fn is_arbiter(&self) -> bool {
+        self.arbiter.is_some()
+    }
+
+    /// What has to be read from the disk for [`send_missing`](Node::send_missing). The same is returned once in a tick.
+    pub fn missing_entries(&mut self) -> Option<MissingEntries> {
+        let arbiter = self.arbiter.as_ref().filter(|_| self.is_leader())?;
+        let base = self.first_index() - 1;
+        let until = (base, self.term_of(base)?);
+        let missing = self.other_full_voters().find_map(|member| {
+            let progress = self.raft.raft.prs().get(member)?;
+            let after = progress.matched.max(*arbiter.commits.get(&member)?).min(base);
+            let is_due = progress.next_idx <= base && !arbiter.read.contains(&(member, after));
+            is_due.then_some(MissingEntries { member, after, until, term: self.term() })
+        })?;
+        self.arbiter.as_mut()?.read.push((missing.member, missing.after));
+        Some(missing).filter(|_| !is_on(Mutant::ArbiterKeepsEntries))
+    }
+
+    /// Sends entries of this member's log. `before`: index and term of the one before them.
+    pub fn send_missing(
+        &mut self,
+        missing: MissingEntries,
+        before: (u64, u64),
+        entries: Vec<raftpb::Entry>,
+    ) {
+        let entries: Result<Vec<_>, _> = entries.into_iter().map(convert::entry_to_raft).collect();
+        let (Ok(entries), true) = (entries, self.is_leader() && self.term() == missing.term) else {
+            return;
+        };
+        let append = eraftpb::Message {
+            msg_type: MessageType::MsgAppend,
+            from: self.id(),
+            to: missing.member,
+            term: missing.term,
+            index: before.0,
+            log_term: before.1,
+            entries: entries.into(),
+            commit: self.commit_index(),
+            ..eraftpb::Message::default()
+        };
+        self.raft.raft.msgs.push(append);
+    }
+
+    pub(crate) fn note_commit_of(&mut self, response: &eraftpb::Message) {
+        if let Some(arbiter) = &mut self.arbiter {
+            arbiter.commits.insert(response.from, response.commit);
+        }
+    }
+
+    /// A candidate lacks entries that this member has.
+    pub(crate) fn note_lagging_candidate(&mut self) {
+        let raft = &self.raft.raft;
+        let has_leader = self.leader() != 0 && raft.election_elapsed < raft.election_timeout();
+        let may_help = self.arbiter.as_ref().is_some_and(|arbiter| !arbiter.has_given_up);
+        if may_help && !has_leader && raft.state != raft::StateRole::Candidate {
+            self.update();
+            self.start_election();
+        }
+    }
+
+    /// Has a member take over that has all entries of this arbiter.
+    pub(crate) fn hand_over(&mut self) {
+        let raft = &self.raft.raft;
+        if !self.is_arbiter() || !self.is_leader() || raft.lead_transferee.is_some() {
+            return;
+        }
+        let has_all = |id: &u64| {
+            let progress = raft.prs().get(*id);
+            progress.is_some_and(|peer| peer.recent_active && peer.matched == self.last_index())
+        };
+        let fit: Vec<u64> = self.other_full_voters().filter(has_all).collect();
+        if let Some(arbiter) = self.arbiter.as_mut().filter(|_| !fit.is_empty()) {
+            // In turn: one of them may be unable to stand.
+            arbiter.transfers += 1;
+            self.raft.transfer_leader(fit[arbiter.transfers % fit.len()]);
+        }
+    }
+
+    pub(crate) fn tick_arbiter(&mut self) {
+        let Some(mut arbiter) = self.arbiter.take() else { return };
+        arbiter.read.clear();
+        if self.is_leader() {
+            let peers = self.other_full_voters().filter_map(|id| self.raft.raft.prs().get(id));
+            let sum = peers.map(|peer| peer.matched).fold(0, u64::wrapping_add);
+            let (before, ticks) = arbiter.progress;
+            arbiter.progress = (sum, if sum == before { ticks + 1 } else { 0 });
+            if ticks > IDLE_TIMEOUTS_MAX * self.raft.raft.election_timeout() {
+                arbiter.has_given_up = true;
+                self.raft.raft.become_follower(self.term(), raft::INVALID_ID);
+            }
+        } else {
+            arbiter.progress = (0, 0);
+            arbiter.commits.clear();
+            arbiter.has_given_up &= self.leader() == 0;
+        }
+        self.arbiter = Some(arbiter);
+        self.update();
+    }
+}

@@ -1,0 +1,49 @@
+//! Priorities for the leadership: followers report theirs in responses to heartbeats. The caller decides what follows from them.
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb;
+
+use crate::node::Node;
+
+#[derive(Debug)]
+pub(crate) struct Priorities {
+    pub(crate) own: u32,
+    /// A commit index of this member, and for how many ticks it has not been applied.
+    unapplied: (u64, usize),
+    has_backlog: bool,
+    /// What followers have reported, unless it was 0.
+    reported: BTreeMap<u64, u32>,
+}
+
+impl Priorities {
+    pub(crate) fn new(own: u32) -> Self {
+        Priorities { own, unapplied: (0, 0), has_backlog: false, reported: BTreeMap::new() }
+    }
+
+    /// For the next response. The leader sees only how far the log is, but a member that has not applied it could not serve.
+    pub(crate) fn reported(&self) -> u64 {
+        if self.has_backlog { 0 } else { self.own.into() }
+    }
+
+    pub(crate) fn note(&mut self, response: &eraftpb::Message) {
+        match u32::try_from(response.reject_hint) {
+            Ok(0) | Err(_) => self.reported.remove(&response.from),
+            Ok(priority) => self.reported.insert(response.from, priority),
+        };
+    }
+
+    pub(crate) fn of(&self, follower: u64) -> u32 {
+        self.reported.get(&follower).copied().unwrap_or_default()
+    }
+}
+
+impl Node {
+    pub(crate) fn tick_priority(&mut self) {
+        let (index, ticks) = self.priorities.unapplied;
+        let is_applied = self.applied_index() >= index;
+        self.priorities.unapplied =
+            if is_applied { (self.commit_index(), 0) } else { (index, ticks + 1) };
+        self.priorities.has_backlog = !is_applied && ticks >= self.raft.raft.election_timeout() / 2;
+    }
+}

@@ -1,0 +1,112 @@
+//! Relay: an observer gets the log from a follower, so that it costs the leader only heartbeats.
+//!
+//! ```text
+//!              appends                    committed entries
+//!   leader ═══════════► follower (source) ═════════════════► observer
+//!      │                           ▲  subscription, each tick   │ ▲
+//!      │                           └────────────────────────────┘ │
+//!      └──── heartbeat, with the commit index ────────────────────┘    the response names the source
+//! ```
+//!
+//! For Raft an observer is a learner. While it names a source, the leader sends it no entries. Without one (no follower answers, or
+//! has the next entry, or keeps up with the leader) it names none, and the leader treats it like any learner: with appends, or with a
+//! snapshot.
+//!
+//! Invariants
+//! - **Only committed entries are relayed.** They are the same in every log, so it does not matter who sends them, in which term, or
+//!   how often. What the observer has from a leader at their place is replaced.
+//! - **No majority depends on an observer**, so its messages wait for no sync.
+//!
+//! The two messages have types of their own, and reach only observers and their sources:
+//!
+//! | | subscription | relayed entries |
+//! |---|---|---|
+//! | `index` | the observer's commit index | the entry before them |
+//! | `commit` | 1 if it wants an answer | the source's commit index |
+//! | `reject` | something was lost: begin again at `index` | the source cannot serve |
+
+mod leader;
+mod observer;
+mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use retcd_api::raftpb;
+
+use self::observer::Subscription;
+use self::source::Subscriber;
+use crate::node::Node;
+use crate::{Config, Error};
+
+const SUBSCRIPTION: i32 = 7001;
+const RELAYED: i32 = 7002;
+
+#[derive(Debug)]
+pub(crate) struct Relay {
+    max_message_bytes: u64,
+    max_inflight: usize,
+    /// After so many ticks the other side counts as gone, or as lagging.
+    patience: usize,
+    outbox: Vec<raftpb::Message>,
+    /// Of an observer.
+    subscription: Subscription,
+    /// Of a source.
+    subscribers: BTreeMap<u64, Subscriber>,
+    /// Of a leader: the source of each observer that has one, and those that have got a heartbeat since the last tick.
+    sources: BTreeMap<u64, u64>,
+    beaten: BTreeSet<u64>,
+}
+
+impl Relay {
+    pub(crate) fn new(config: &Config) -> Self {
+        Relay {
+            max_message_bytes: config.max_message_bytes,
+            max_inflight: config.max_inflight,
+            patience: config.election_ticks / 2,
+            outbox: Vec::new(),
+            subscription: Subscription::default(),
+            subscribers: BTreeMap::new(),
+            sources: BTreeMap::new(),
+            beaten: BTreeSet::new(),
+        }
+    }
+}
+
+/// Whether a message has entries that a follower passes on to an observer.
+pub fn is_relayed(message: &raftpb::Message) -> bool {
+    message.r#type == RELAYED
+}
+
+pub(crate) fn is_own(message: &raftpb::Message) -> bool {
+    [SUBSCRIPTION, RELAYED].contains(&message.r#type)
+}
+
+impl Node {
+    pub(crate) fn step_relay(&mut self, message: raftpb::Message) -> Result<(), Error> {
+        if is_relayed(&message) {
+            return self.step_relayed(message);
+        }
+        self.step_subscription(&message);
+        Ok(())
+    }
+
+    pub(crate) fn tick_relay(&mut self) {
+        self.relay.beaten.clear();
+        self.forget_silent_subscribers();
+        if self.is_observer() {
+            self.tick_observer();
+        }
+    }
+
+    /// The messages of an observer or a source, with all that was committed since the last call.
+    pub(crate) fn take_relayed(&mut self) -> Vec<raftpb::Message> {
+        if !self.relay.subscribers.is_empty() {
+            self.relay_committed();
+        }
+        std::mem::take(&mut self.relay.outbox)
+    }
+
+    fn relay_message(&self, r#type: i32, to: u64) -> raftpb::Message {
+        raftpb::Message { r#type, from: self.id(), to, term: self.term(), ..Default::default() }
+    }
+}

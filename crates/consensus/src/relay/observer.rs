@@ -1,0 +1,136 @@
+//! The observer's part in a relay: chooses a source, and appends what that sends.
+
+use raft::eraftpb;
+use retcd_api::raftpb;
+use retcd_mutants::{Mutant, is_on};
+
+use super::SUBSCRIPTION;
+use crate::node::Node;
+use crate::{Error, check, convert};
+
+#[derive(Debug, Default)]
+pub(super) struct Subscription {
+    /// The follower that is being asked; 0 for none.
+    source: u64,
+    /// Ticks since it was chosen.
+    age: usize,
+    /// Ticks since its last answer; `None` before the first one, and after a refusal.
+    silence: Option<usize>,
+    is_refused: bool,
+    /// Its commit index.
+    commit: u64,
+    /// A commit index of the leader that no source has reached, and for how many ticks.
+    unreached: Option<(u64, usize)>,
+    has_gap: bool,
+}
+
+impl Node {
+    pub fn is_observer(&self) -> bool {
+        self.observers.contains(&self.id())
+    }
+
+    /// The follower from which this observer gets the log.
+    pub fn source(&self) -> Option<u64> {
+        let Subscription { source, silence, unreached, .. } = self.relay.subscription;
+        let lags = unreached.is_some_and(|(_, ticks)| ticks > self.relay.patience);
+        let answers = silence.is_some_and(|ticks| ticks <= self.relay.patience);
+        (answers && !lags || is_on(Mutant::KeepRefusingSource)).then_some(source)
+    }
+
+    /// The source's place among the voters, from 1 on, or 0: an id would be too large for an index.
+    pub(crate) fn source_number(&self) -> u64 {
+        let Some(source) = self.source() else { return 0 };
+        let voters = self.conf_state().voters.iter();
+        voters.zip(1..).find(|(voter, _)| **voter == source).map_or(0, |(_, number)| number)
+    }
+
+    /// Takes a heartbeat. Only one to an observer has an index.
+    pub(crate) fn note_leaders_commit(&mut self, heartbeat: &eraftpb::Message) {
+        if heartbeat.index != 0 && heartbeat.term >= self.term() {
+            self.relay.subscription.unreached.get_or_insert((heartbeat.index, 0));
+            // Appends may never come to say that.
+            self.note_strict_term(heartbeat.term);
+        }
+    }
+
+    pub(super) fn tick_observer(&mut self) {
+        let raft = &self.raft.raft;
+        // The library lets a learner keep its leader for ever.
+        if raft.election_elapsed >= raft.election_timeout() {
+            self.forget_leader();
+        }
+        let subscription = &mut self.relay.subscription;
+        subscription.age += 1;
+        subscription.silence = subscription.silence.map(|ticks| ticks + 1);
+        let unreached = subscription.unreached.filter(|(index, _)| *index > subscription.commit);
+        subscription.unreached = unreached.map(|(index, ticks)| (index, ticks + 1));
+        self.choose_source();
+        let has_gap = std::mem::take(&mut self.relay.subscription.has_gap);
+        self.subscribe(true, has_gap);
+    }
+
+    /// Goes on to the next follower if the present one does not serve.
+    fn choose_source(&mut self) {
+        let Subscription { source, age, is_refused, unreached, .. } = self.relay.subscription;
+        let followers: Vec<u64> =
+            self.other_full_voters().filter(|id| *id != self.leader()).collect();
+        let may_serve = self.source().is_some() || !is_refused && age <= self.relay.patience;
+        let position = followers.iter().position(|id| *id == source);
+        if position.is_some() && may_serve {
+            return;
+        }
+        // Observers begin with different ones.
+        let first = usize::try_from(self.id() % 1021).unwrap_or_default();
+        let next = position.map_or(first, |position| position + 1) % followers.len().max(1);
+        let source = followers.get(next).copied().unwrap_or_default();
+        self.relay.subscription =
+            Subscription { source, unreached, has_gap: true, ..Subscription::default() };
+    }
+
+    fn subscribe(&mut self, wants_answer: bool, has_gap: bool) {
+        let source = self.relay.subscription.source;
+        if source != 0 {
+            let message = self.relay_message(SUBSCRIPTION, source);
+            let (index, commit) = (self.commit_index(), wants_answer.into());
+            self.relay.outbox.push(raftpb::Message { index, commit, reject: has_gap, ..message });
+        }
+    }
+
+    pub(super) fn step_relayed(&mut self, mut message: raftpb::Message) -> Result<(), Error> {
+        if !self.is_observer() || message.from != self.relay.subscription.source {
+            return Ok(());
+        }
+        let commit = self.commit_index();
+        let subscription = &mut self.relay.subscription;
+        subscription.is_refused = message.reject;
+        if message.reject {
+            subscription.silence = None;
+            return Ok(());
+        }
+        message.set_type(raftpb::MessageType::MsgApp);
+        let message = convert::message_to_raft(message)?;
+        check::message(&message, self.raft.raft.id)?;
+        subscription.silence = Some(0);
+        subscription.commit = subscription.commit.max(message.commit);
+        if message.index > commit {
+            // Reported with the next tick, not for each message that is under way.
+            subscription.has_gap = true;
+            return Ok(());
+        }
+        let entries = message.entries.as_slice();
+        let new = &entries[entries.partition_point(|entry| entry.index <= commit)..];
+        if let Some(last) = new.last() {
+            // No log has entries of a term that its member does not know.
+            if message.term > self.term() {
+                self.raft.raft.become_follower(message.term, raft::INVALID_ID);
+            }
+            let term = self.term_of(commit).unwrap_or_default();
+            self.raft.raft.raft_log.maybe_append(commit, term, last.index, new);
+            self.update();
+        }
+        if !message.entries.is_empty() {
+            self.subscribe(false, false);
+        }
+        Ok(())
+    }
+}

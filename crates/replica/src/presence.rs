@@ -1,0 +1,220 @@
+//! [`Presence`]: what a leader has seen of the other members over time, and what follows from it: who gives its place to a
+//! newcomer, and to whom the leadership goes.
+//!
+//! A new leader begins with nothing, so it waits the whole time again. So does one that was paused.
+//!
+//! Invariants of a replacement
+//! - **The members that answer are a majority**, before and after it.
+//! - **One at a time, and not against an operator.** Each change of the voters or of their URLs starts the time again, and a removal
+//!   is proposed only if no change of members was applied or proposed since it was decided.
+//! - **A newcomer takes one place.** It keeps in its plan which one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use retcd_consensus::{Node, ProgressState, Status};
+use retcd_mutants::{Mutant, is_on};
+use retcd_state_machine::cluster::{Member, Place};
+
+use crate::replacement::removal;
+use crate::replica::Replica;
+
+/// For so many election timeouts a preferred member has to keep up before it gets the leadership.
+const STEADY_TIMEOUTS: u32 = 5;
+/// Each hand-over that has not lasted doubles that time, at most so often.
+const DOUBLINGS_MAX: u32 = 7;
+
+/// A leader's decision to remove a member that is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Removal {
+    pub member: u64,
+    term: u64,
+    /// See [`Presence::changes`].
+    changes: u64,
+}
+
+pub(crate) struct Presence {
+    election_timeout: Duration,
+    members: Vec<Member>,
+    /// How often the members have changed.
+    changes: u64,
+    /// The term in which the following was seen, and when last.
+    term: u64,
+    observed: Duration,
+    peers: BTreeMap<u64, Peer>,
+    /// When the voters have last changed; `None` if that was after the last tick.
+    voters_changed: Option<Duration>,
+    /// When this member has last handed over to a preferred one, and how often in a row.
+    handed_over: Option<(Duration, u32)>,
+}
+
+struct Peer {
+    known_since: Duration,
+    heard: Option<Duration>,
+    /// A commit index that it has to reach, and since when.
+    mark: (u64, Duration),
+    /// Since when it keeps up and reports a priority.
+    steady_since: Option<Duration>,
+}
+
+impl Presence {
+    pub(crate) fn new(election_timeout: Duration) -> Self {
+        Presence {
+            election_timeout,
+            members: Vec::new(),
+            changes: 0,
+            term: 0,
+            observed: Duration::ZERO,
+            peers: BTreeMap::new(),
+            voters_changed: None,
+            handed_over: None,
+        }
+    }
+
+    pub(crate) fn set_members(&mut self, members: Vec<Member>) {
+        let voters = |members: &[Member]| -> Vec<(u64, Vec<String>)> {
+            let voters = members.iter().filter(|member| !member.is_learner);
+            voters.map(|voter| (voter.id, voter.peer_urls.clone())).collect()
+        };
+        if voters(&members) != voters(&self.members) && !is_on(Mutant::ReplaceAgainstOperator) {
+            self.voters_changed = None;
+        }
+        self.changes += u64::from(members != self.members);
+        self.members = members;
+    }
+
+    pub(crate) fn is_full_voter(&self, id: u64) -> bool {
+        self.member(id).is_some_and(|member| !member.is_learner && member.kind.is_full())
+    }
+
+    fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// To be called with each tick of a leader.
+    pub(crate) fn observe(&mut self, status: &Status, now: Duration) {
+        let mut before = std::mem::take(&mut self.peers);
+        if self.term != status.term || self.is_outdated(now) {
+            before.clear();
+        }
+        (self.term, self.observed) = (status.term, now);
+        self.voters_changed.get_or_insert(now);
+        for progress in &status.progress {
+            let new = Peer { known_since: now, heard: None, mark: (0, now), steady_since: None };
+            let mut peer = before.remove(&progress.id).unwrap_or(new);
+            if progress.recently_active {
+                peer.heard = Some(now);
+            }
+            if progress.matched >= peer.mark.0 {
+                peer.mark = (status.commit, now);
+            }
+            let is_steady = progress.priority > 0
+                && progress.state == ProgressState::Replicate
+                && now.saturating_sub(peer.mark.1) <= self.election_timeout / 2
+                && self.is_present(&peer, now);
+            peer.steady_since = peer.steady_since.or(Some(now)).filter(|_| is_steady);
+            self.peers.insert(progress.id, peer);
+        }
+    }
+
+    /// Whether this member has not looked for a while: it was paused, or leads no more. Then silence proves nothing.
+    fn is_outdated(&self, now: Duration) -> bool {
+        now.saturating_sub(self.observed) > self.election_timeout
+    }
+
+    fn is_present(&self, peer: &Peer, now: Duration) -> bool {
+        peer.heard.is_some_and(|heard| now.saturating_sub(heard) <= self.election_timeout)
+    }
+
+    /// The member to hand over to now, for its priority.
+    pub(crate) fn take_preferred(&mut self, status: &Status, now: Duration) -> Option<u64> {
+        let steady = |doublings: u32| self.election_timeout * (STEADY_TIMEOUTS << doublings);
+        let is_recent = |(at, _): &(Duration, u32)| now < *at + 2 * steady(DOUBLINGS_MAX);
+        let doublings = self.handed_over.filter(is_recent).map_or(0, |(_, count)| count);
+        let is_steady = |id: u64| {
+            let since = self.peers.get(&id).and_then(|peer| peer.steady_since);
+            since.is_some_and(|since| {
+                now >= since + steady(doublings) || is_on(Mutant::PreferAtOnce)
+            })
+        };
+        let higher = status.progress.iter().filter(|peer| peer.priority > status.priority);
+        let fit = higher.filter(|peer| self.is_full_voter(peer.id) && is_steady(peer.id));
+        let to = fit.max_by_key(|peer| peer.priority).filter(|_| status.transfer_to.is_none())?.id;
+        self.handed_over = Some((now, DOUBLINGS_MAX.min(doublings + 1)));
+        self.peers.values_mut().for_each(|peer| peer.steady_since = None);
+        Some(to)
+    }
+
+    /// For how long a member has not answered and the voters have stayed as they are; `None` if it answers.
+    fn absence(&self, id: u64, now: Duration) -> Option<Duration> {
+        let Some(peer) = self.peers.get(&id) else { return Some(Duration::ZERO) };
+        let since = peer.heard.unwrap_or(peer.known_since).max(self.voters_changed.unwrap_or(now));
+        (!self.is_present(peer, now)).then(|| now.saturating_sub(since))
+    }
+
+    /// Whether a member that was lost before this newcomer came would be missed by now. Raft takes up to an election timeout to
+    /// forget that a member has answered, and it counts as present for another one.
+    fn would_have_missed(&self, newcomer: u64, now: Duration) -> bool {
+        let known_since = self.peers.get(&newcomer).map_or(now, |peer| peer.known_since);
+        now.saturating_sub(known_since) > 3 * self.election_timeout
+    }
+
+    /// See [`Replica::place_for`]. Returns the member to remove now, too.
+    fn place(
+        &self,
+        (newcomer, chosen): (u64, Option<u64>),
+        after: Duration,
+        now: Duration,
+    ) -> (Place, Option<u64>) {
+        let absent = self.members.iter().filter_map(|m| Some((m, self.absence(m.id, now)?)));
+        let is_gone = |absence: Duration| absence > after || is_on(Mutant::ReplaceAtOnce);
+        let Some(newcomer) = self.member(newcomer) else {
+            let mut learners = absent.filter(|(member, _)| member.is_promotable());
+            let gone = learners.find(|(_, absence)| is_gone(*absence));
+            return (Place::Undecided, gone.map(|(learner, _)| learner.id));
+        };
+        let missed: Vec<_> = absent.filter(|(member, _)| !member.is_learner).collect();
+        let voters = self.members.iter().filter(|member| !member.is_learner).count();
+        let fitting = missed.iter().filter(|(member, _)| {
+            member.kind == newcomer.kind && chosen.is_none_or(|chosen| chosen == member.id)
+        });
+        match fitting.max_by_key(|(_, absence)| *absence) {
+            None if self.would_have_missed(newcomer.id, now) => (Place::Additional, None),
+            Some((member, absence)) if is_gone(*absence) && 2 * missed.len() < voters => {
+                (Place::Of(member.id), chosen)
+            }
+            Some(_) | None => (Place::Undecided, None),
+        }
+    }
+}
+
+impl<R: Copy + Ord> Replica<R> {
+    /// The place of a newcomer that has caught up, and what the commit loop has to propose for it. `chosen`: the member whose place
+    /// it has been given before. `replace_after`: for how long that must be gone; `None` for ever.
+    ///
+    /// A newcomer that is no member yet waits for room among the learners: then a learner that is gone is removed.
+    pub fn place_for(
+        &self,
+        newcomer: u64,
+        chosen: Option<u64>,
+        replace_after: Option<Duration>,
+        now: Duration,
+    ) -> (Place, Option<Removal>) {
+        let presence = self.presence.lock();
+        let is_current = |term: &u64| *term == presence.term && !presence.is_outdated(now);
+        let Some(term) = self.leading_term().filter(is_current) else {
+            return (Place::Undecided, None);
+        };
+        let Some(after) = replace_after else { return (Place::Additional, None) };
+        let (place, gone) = presence.place((newcomer, chosen), after, presence.observed);
+        (place, gone.map(|member| Removal { member, term, changes: presence.changes }))
+    }
+
+    /// Raft refuses it while another change is under way. The newcomer asks again.
+    pub(crate) fn propose_removal(&self, raft: &mut Node, decided: Removal) {
+        let is_current = self.presence.lock().changes == decided.changes;
+        if is_current && raft.is_leader() && raft.term() == decided.term {
+            let _ = raft.propose_conf_change(&removal(decided.member));
+        }
+    }
+}

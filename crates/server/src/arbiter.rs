@@ -1,0 +1,91 @@
+//! What differs for an arbiter: where its files are, how much of the log it keeps, and reading that for a member that lags.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use retcd_config::Config;
+use retcd_state_machine::cluster::Kind;
+use retcd_storage::data_dir::Layout;
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal;
+
+use crate::node::NodeHandle;
+
+/// It keeps so many segments of this size: the newest 56 to 60 MB of the log.
+pub(crate) const SEGMENTS: usize = 15;
+const SEGMENT_BYTES: u64 = 4_000_000;
+/// Of entries that are read and sent at once.
+const EXCERPT_BYTES: usize = 512 << 10;
+/// How often it looks for a member that lags while it leads, and otherwise whether it leads.
+const LEADING_POLL: Duration = Duration::from_millis(2);
+const FOLLOWING_POLL: Duration = Duration::from_millis(20);
+
+/// The kind that the flags ask for.
+pub(crate) fn kind(config: &Config) -> Kind {
+    match (config.is_arbiter, config.joining.is_observer) {
+        (true, _) => Kind::Arbiter,
+        (false, true) => Kind::Observer,
+        (false, false) => Kind::Full,
+    }
+}
+
+/// The data directory has files of an arbiter, and the flags ask for another member, or the reverse.
+#[derive(Debug, thiserror::Error)]
+pub enum OtherKind {
+    #[error("{} has the files of an arbiter, which holds no keys: start it with --arbiter", .0.display())]
+    Arbiter(PathBuf),
+    #[error("{} has the files of a member with keys: an arbiter needs an empty data directory", .0.display())]
+    Member(PathBuf),
+}
+
+/// The paths of the member's files.
+pub(crate) fn layout(config: &Config) -> Result<Layout, OtherKind> {
+    let dir = &config.data_dir;
+    let (member, arbiter) = (Layout::new(dir, config.wal_dir.clone()), Layout::of_arbiter(dir));
+    let is_used = |layout: &Layout| wal::exists(&RealFs, &layout.wal_dir());
+    match config.is_arbiter {
+        true if is_used(&member) => Err(OtherKind::Member(dir.clone())),
+        true => Ok(arbiter),
+        false if is_used(&arbiter) => Err(OtherKind::Arbiter(dir.clone())),
+        false => Ok(member),
+    }
+}
+
+pub(crate) fn log_options(config: &Config) -> wal::Options {
+    let segment_bytes = if config.is_arbiter { SEGMENT_BYTES } else { wal::SEGMENT_BYTES };
+    wal::Options { segment_bytes, ..wal::Options::default() }
+}
+
+/// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
+pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf) {
+    let mut warned = None;
+    loop {
+        let leads = node.leader() == Some(node.member_id());
+        tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
+        let Some(missing) = node.missing_entries() else { continue };
+        let dir = dir.clone();
+        let read = move || wal::excerpt(&RealFs, &dir, missing.after, missing.until, EXCERPT_BYTES);
+        let excerpt = match tokio::task::spawn_blocking(read).await {
+            Ok(Ok(excerpt)) => excerpt,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot read old entries of the log, trying again");
+                continue;
+            }
+            Err(_) => return,
+        };
+        let oldest = excerpt.as_ref().map_or(missing.until.0, |excerpt| excerpt.before.0);
+        // The first time its log may reach further than it knows to be committed.
+        if oldest > missing.after && warned.replace(missing) == Some(missing) {
+            tracing::error!(
+                member_id = %format!("{:x}", missing.member),
+                member_commit_index = missing.after,
+                oldest_index = oldest,
+                "a member lags by more than the arbiter's log reaches; there is no leader until the member with these entries is back"
+            );
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        if let Some(excerpt) = excerpt {
+            node.send_missing(missing, excerpt);
+        }
+    }
+}

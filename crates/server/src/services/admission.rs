@@ -1,0 +1,76 @@
+//! Admission of machines that join by themselves: who needs a token, and the tokens that this member has made.
+//!
+//! A certificate that the peer port accepts admits a machine. Without such certificates the port is open to all, as in etcd; then a
+//! cluster with authentication still adds no member that root has not allowed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use retcd_api::error::{Code, RpcError};
+use retcd_api::retcdpb as pb;
+use retcd_http_server::grpc::Metadata;
+use retcd_peer::joining::{Application, Denial};
+use sha2::{Digest, Sha256};
+
+use super::{Answer, HeaderKind, Services, decode, guard};
+
+const DEFAULT_TTL_SECS: u64 = 15 * 60;
+const TTL_SECS_MAX: u64 = 24 * 60 * 60;
+/// Valid ones at a time; more are refused.
+const TOKENS_MAX: usize = 1000;
+
+/// The hashes of the tokens, and when each ends by the member's clock.
+#[derive(Default)]
+pub(super) struct JoinTokens(Mutex<BTreeMap<[u8; 32], Duration>>);
+
+fn hash(token: &str) -> [u8; 32] {
+    Sha256::digest(token).into()
+}
+
+/// A token begins with the id of this member, which alone can check it.
+pub(super) async fn join_token(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let request: pb::JoinTokenRequest = decode(message)?;
+    guard::require_present_administrator(services, metadata).await?;
+    let ttl_secs = match u64::try_from(request.ttl_seconds) {
+        Ok(0) => DEFAULT_TTL_SECS,
+        Ok(secs @ ..=TTL_SECS_MAX) => secs,
+        Ok(_) | Err(_) => {
+            let text = "etcdserver: a token to join with is valid for 1 second to 24 hours";
+            return Err(RpcError::other(Code::InvalidArgument, text));
+        }
+    };
+    let now = services.node.now();
+    let mut tokens = services.join_tokens.0.lock();
+    tokens.retain(|_, end| *end > now);
+    if tokens.len() >= TOKENS_MAX {
+        let text = "etcdserver: too many tokens to join with are valid";
+        return Err(RpcError::other(Code::ResourceExhausted, text));
+    }
+    let token = format!("{:x}.{}", services.node.member_id(), retcd_tokens::random_letters());
+    tokens.insert(hash(&token), now + Duration::from_secs(ttl_secs));
+    Ok(Answer::message(HeaderKind::WithoutRevision, &pb::JoinTokenResponse { header: None, token }))
+}
+
+pub(super) fn admit(services: &Services, application: &Application) -> Result<(), Denial> {
+    let peer = &services.config.peer_security.tls;
+    let has_certificate = services.config.listen_peer_urls.iter().all(retcd_net::Url::is_tls)
+        && (peer.client_cert_auth || !peer.trusted_ca_file.as_os_str().is_empty());
+    if services.reader.auth_is_enabled() && !has_certificate {
+        let token = application.token.as_ref().ok_or(Denial::NeedsToken)?;
+        let end = services.join_tokens.0.lock().get(&hash(token)).copied();
+        end.filter(|end| *end > services.node.now()).ok_or(Denial::InvalidToken)?;
+    }
+    if application.kind.is_full() { Ok(()) } else { check_kinds_are_known(services) }
+}
+
+/// Refuses observers and arbiters while some member would take them for ordinary ones.
+pub(super) fn check_kinds_are_known(services: &Services) -> Result<(), Denial> {
+    let other = services.reader.member_without_kinds();
+    other.map_or(Ok(()), |member| Err(Denial::OtherProgram(member.name)))
+}

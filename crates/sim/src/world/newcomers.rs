@@ -1,0 +1,433 @@
+//! Machines that join by themselves, by the steps that ship: as members, observers and arbiters, for the first time or after they have
+//! lost their disks. Some never come back, and an operator changes members meanwhile.
+//!
+//! A voter loses its disk only while all others have theirs and know the voters: no cluster of three survives more.
+
+use std::collections::BTreeMap;
+
+use retcd_api::raftpb::{ConfChange, ConfChangeType, Message, MessageType};
+use retcd_consensus::InitialState;
+use retcd_replica::replacement::joining::{Waiting, founds};
+use retcd_replica::replacement::{self, Files, Reason, Step, Task};
+use retcd_state_machine::cluster::{self, Kind, Place};
+
+use super::World;
+use super::barrier::FIRST_CALL;
+use super::replacements::LEARNERS_MAX;
+use crate::Plan;
+use crate::disk::{Log, durable_state};
+use crate::environment::{Environment, STEPS_PER_TICK, clock};
+use crate::member::{Flags, Member, Process};
+use crate::workload::Members;
+
+/// Keys of machines that are not there at the beginning, and ids of members that join.
+const FIRST_KEY: u64 = 50;
+const FIRST_ID: u64 = 100;
+const NEWCOMERS_MAX: usize = 2;
+/// `--replace-after`, in steps.
+const REPLACE_AFTER: u64 = 200;
+/// How long machines may take to join when the faults are over.
+const SETTLE_STEPS: u64 = 6000;
+
+#[derive(Default)]
+pub(super) struct Machines {
+    /// By the number in their peer URLs.
+    all: BTreeMap<u64, Machine>,
+    created: u64,
+    lost_logs: Vec<(u64, Log)>,
+    /// When a leader has last got a response from a member: by leader and member.
+    heard: BTreeMap<(u64, u64), u64>,
+    /// The voters that each leader knows, and since when.
+    voters: BTreeMap<u64, (Voters, u64)>,
+}
+
+/// Ids and peer URLs.
+type Voters = Vec<(u64, Vec<String>)>;
+
+struct Machine {
+    flags: Flags,
+    /// Whose files it has.
+    member: Option<u64>,
+    plan: Option<replacement::Plan>,
+    /// It never runs again.
+    is_lost: bool,
+    /// The member elsewhere that was removed for it.
+    displaced: Option<u64>,
+}
+
+impl Machine {
+    fn new(flags: Flags, member: Option<u64>) -> Self {
+        Machine { flags, member, plan: None, is_lost: false, displaced: None }
+    }
+
+    fn is_joining(&self) -> bool {
+        !self.is_lost && (self.member.is_none() || self.plan.is_some())
+    }
+}
+
+fn url(key: u64) -> String {
+    super::member(key).peer_urls.remove(0)
+}
+
+fn replaces_absent(plan: Plan) -> bool {
+    plan.seed.is_multiple_of(3)
+}
+
+/// The arbiter's log does not reach far. Then a member with keys may be the only one that has an entry, and keeps its disk.
+fn has_short_log(plan: Plan) -> bool {
+    plan.seed % 7 == 4
+}
+
+impl Machines {
+    /// Gives the first members their flags.
+    pub(super) fn new(plan: Plan, members: &mut Members) -> Self {
+        let mut machines = Machines::default();
+        for member in members.values_mut().filter(|_| plan.has_newcomers) {
+            if member.id == plan.members && plan.seed % 5 != 4 {
+                member.flags.kind = Kind::Arbiter;
+                member.flags.segments_kept = usize::from(has_short_log(plan));
+            } else if member.id == 2 && plan.seed.is_multiple_of(2) {
+                member.flags.priority = 1;
+            }
+            machines.all.insert(member.id, Machine::new(member.flags, Some(member.id)));
+        }
+        machines
+    }
+
+    fn add(&mut self, flags: Flags) {
+        self.all.insert(FIRST_KEY + self.all.len() as u64, Machine::new(flags, None));
+    }
+
+    /// The logs on lost disks. Acknowledgements of what they had may still be on their way.
+    pub(super) fn lost_logs(&self) -> impl Iterator<Item = (u64, &Log)> {
+        self.lost_logs.iter().map(|(id, log)| (*id, log))
+    }
+
+    /// A message reaches a member.
+    pub(super) fn note(&mut self, message: &Message, to: &Process, environment: &mut Environment) {
+        if retcd_consensus::is_relayed(message) {
+            environment.newcomers.entries_relayed += message.entries.len();
+        }
+        if message.r#type() == MessageType::MsgHeartbeatResp
+            && to.replica.leading_term() == Some(message.term)
+        {
+            self.heard.insert((to.id, message.from), environment.now);
+        }
+    }
+}
+
+impl World {
+    pub(super) fn advance_newcomers(&mut self) {
+        if !self.environment.plan.has_newcomers {
+            return;
+        }
+        if !self.environment.is_calm {
+            self.change_machines();
+        }
+        if replaces_absent(self.environment.plan) {
+            self.note_voters();
+        }
+        for key in self.machines.all.keys().copied().collect::<Vec<_>>() {
+            if !self.machines.all[&key].is_joining() || !self.environment.rng.one_in(8) {
+                continue;
+            }
+            match self.machines.all[&key].member {
+                None => self.apply_for_membership(key),
+                Some(id) => self.settle(key, id),
+            }
+        }
+    }
+
+    /// New machines come, others lose their disks or are lost, and an operator gives members another URL.
+    fn change_machines(&mut self) {
+        let plan = self.environment.plan;
+        let count = |kind| {
+            let later = self.machines.all.range(FIRST_KEY..);
+            later.filter(|(_, machine)| machine.flags.kind == kind).count()
+        };
+        let (observers, newcomers) =
+            (count(Kind::Observer), count(Kind::Full) + count(Kind::Arbiter));
+        let keys: Vec<u64> = self.machines.all.keys().copied().collect();
+        let key = keys[self.environment.rng.index(keys.len())];
+        match self.environment.rng.below(3000) {
+            0..12 if observers < 2 && self.environment.acts() => {
+                self.machines.add(Flags { kind: Kind::Observer, ..Flags::default() });
+            }
+            12 if newcomers < NEWCOMERS_MAX && self.environment.acts() => {
+                self.machines.add(Flags::default());
+            }
+            13..28 if self.may_lose(key) && self.environment.acts() => self.lose_disk(key),
+            28..38 if replaces_absent(plan) && newcomers < NEWCOMERS_MAX && self.may_lose(key) => {
+                let flags = self.machines.all[&key].flags;
+                if flags.kind != Kind::Observer && self.environment.acts() {
+                    self.lose_disk(key);
+                    self.machines.all.entry(key).and_modify(|machine| machine.is_lost = true);
+                    self.machines.add(flags);
+                }
+            }
+            38..46 if replaces_absent(plan) && self.environment.acts() => self.add_url(key),
+            _ => {}
+        }
+    }
+
+    /// The members as the process knows them that has applied the most.
+    fn newest_members(&self) -> Vec<cluster::Member> {
+        let processes = self.members.values().filter_map(|member| member.process.as_ref());
+        let furthest = processes.max_by_key(|process| process.reader.applied_index());
+        furthest.map(|process| process.reader.members()).unwrap_or_default()
+    }
+
+    fn may_lose(&self, key: u64) -> bool {
+        let machine = &self.machines.all[&key];
+        if machine.is_lost || machine.flags.kind == Kind::Observer {
+            return !machine.is_lost;
+        }
+        let Some(newest) = self.environment.checkers.agreement.newest_configuration() else {
+            return false;
+        };
+        let knows_voters = |id: &u64| {
+            let state = self.members.get(id).and_then(|it| durable_state(&it.disk.database()));
+            state.is_some_and(|state| state.conf_state.voters == newest.voters)
+        };
+        let mut others = self.machines.all.iter().filter(|(other, _)| **other != key);
+        let is_alone = others.all(|(_, it)| !it.is_joining() || it.flags.kind == Kind::Observer);
+        let is_voter = machine.member.is_some_and(|id| newest.voters.contains(&id));
+        // While it returns it has nothing that the others lack.
+        let is_returning = key < FIRST_KEY && machine.is_joining() && !is_voter;
+        let may_hold_alone = has_short_log(self.environment.plan) && machine.flags.kind.is_full();
+        let has_lost_voter = || {
+            let mut lost = self.machines.all.iter().filter(|(_, machine)| machine.is_lost);
+            let members = self.newest_members();
+            members.is_empty()
+                || lost.any(|(key, _)| {
+                    members.iter().any(|it| it.peer_urls[0].eq_ignore_ascii_case(&url(*key)))
+                })
+        };
+        is_alone
+            && !may_hold_alone
+            && !has_lost_voter()
+            && (is_returning || newest.voters.len() > 2 && newest.voters.iter().all(knows_voters))
+    }
+
+    fn lose_disk(&mut self, key: u64) {
+        let Some(machine) = self.machines.all.get_mut(&key) else { return };
+        self.environment.trace(format_args!("machine {key} loses its disk: {:?}", machine.member));
+        self.environment.newcomers.disks_lost += 1;
+        (machine.plan, machine.displaced) = (None, None);
+        self.barriers.forget(key);
+        if let Some(id) = machine.member.take() {
+            self.crash(id);
+            self.machines
+                .lost_logs
+                .extend(self.members.remove(&id).map(|it| (id, it.disk.durable)));
+            self.replacements.own.insert(id);
+        }
+    }
+
+    fn add_url(&mut self, key: u64) {
+        let is_there = |member: &cluster::Member| member.peer_urls[0] == url(key);
+        let Some(mut member) = self.newest_members().into_iter().find(is_there) else { return };
+        member.peer_urls = vec![url(key), format!("http://spare:{}", self.environment.now)];
+        let change = ConfChange {
+            r#type: ConfChangeType::ConfChangeUpdateNode.into(),
+            node_id: member.id,
+            context: member.to_json().into(),
+            id: 0,
+        };
+        let answers = self.answers(0);
+        self.environment.trace(format_args!("operator: updates {}", member.id));
+        self.send_change(FIRST_ID, &change, &answers);
+    }
+
+    /// One step of a machine without files.
+    fn apply_for_membership(&mut self, key: u64) {
+        let mut answers = self.answers(0);
+        let first = self.environment.rng.index(answers.len().max(1));
+        answers.rotate_left(first);
+        let Some(plan) = self.machines.all[&key].plan.clone() else {
+            return self.search(key, !answers.is_empty());
+        };
+        let lists: Vec<_> = answers.iter().map(|(_, members)| members.clone()).collect();
+        let step = plan.before_start(Files::Missing, &lists, LEARNERS_MAX);
+        self.environment.trace(format_args!("machine {key}: {:?}: {step:?}", plan.stage()));
+        let Some(machine) = self.machines.all.get_mut(&key) else { return };
+        match step {
+            Step::Save(next) => machine.plan = Some(*next),
+            Step::StartEmpty => {
+                let seed = self.environment.plan.seed;
+                let mut member = Member::new(plan.new, seed, &InitialState::default());
+                member.flags = machine.flags;
+                machine.member = Some(plan.new);
+                self.members.insert(plan.new, member);
+                self.restart(plan.new);
+            }
+            Step::Propose(change) => self.send_change(plan.new, &change, &answers),
+            Step::Wait(Reason::NoAnswer) => machine.plan = None,
+            Step::Wait(Reason::OtherLearner) => {
+                self.ask_place(key, answers[0].0, (plan.new, None));
+            }
+            Step::Wait(Reason::NoMajority) => {}
+            Step::Start | Step::Forget | Step::Renew | Step::SetAside | Step::Refuse(..) => {
+                self.environment.checkers.violations.push(format!("machine {key}: {step:?}"));
+            }
+        }
+    }
+
+    /// Every machine was given the addresses of the first members.
+    fn search(&mut self, key: u64, has_answer: bool) {
+        let waiting = |(key, machine): (&u64, &Machine)| {
+            let may_found = machine.flags.kind.is_full();
+            (machine.member.is_none() && !machine.is_lost)
+                .then(|| Waiting { url: url(*key), may_found })
+        };
+        let answers: Vec<_> = self.machines.all.range(..FIRST_KEY).map(waiting).collect();
+        let Some(machine) = self.machines.all.get_mut(&key) else { return };
+        if has_answer {
+            self.machines.created += 1;
+            let id = FIRST_ID + self.machines.created;
+            self.replacements.own.insert(id);
+            machine.plan =
+                Some(replacement::Plan::to_join(1, id, machine.flags.kind, vec![url(key)]));
+        } else if founds(&url(key), &answers) {
+            self.environment
+                .checkers
+                .violations
+                .push(format!("machine {key} founds a second cluster"));
+        }
+    }
+
+    /// One step of a machine whose new member runs.
+    fn settle(&mut self, key: u64, id: u64) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        if self.barriers.pass(key, member, &mut self.environment).is_none() {
+            return;
+        }
+        let Some(plan) = self.machines.all[&key].plan.clone() else { return };
+        let (process, _) = member.parts();
+        let (members, leader) = (process.reader.members(), process.replica.leader());
+        let is_twice = members.iter().any(|it| it.id == id && !it.is_learner)
+            && members.iter().any(|it| plan.is_former(it) && !it.is_learner);
+        if is_twice {
+            self.environment.checkers.violations.push(format!("machine {key} has two votes"));
+        }
+        let mut task =
+            plan.while_running(id, &members, &process.reader.removed_members(), LEARNERS_MAX);
+        if let Task::AskLeader(chosen) = task {
+            task = plan.placed(self.ask_place(key, leader.unwrap_or_default(), (id, chosen)));
+        }
+        self.environment.trace(format_args!("machine {key} runs {id}: {task:?}"));
+        let Some(machine) = self.machines.all.get_mut(&key) else { return };
+        match task {
+            Task::Save(next) => machine.plan = Some(*next),
+            Task::Propose(change) => {
+                if let Some(process) = self.members.get_mut(&id).and_then(|it| it.process.as_mut())
+                {
+                    process.propose_change(FIRST_CALL, change, self.environment.now);
+                }
+            }
+            Task::Wait | Task::AskLeader(_) => {}
+            Task::End => {
+                machine.plan = None;
+                self.environment.newcomers.joined += 1;
+                self.environment.newcomers.places_taken += usize::from(machine.displaced.is_some());
+            }
+        }
+    }
+
+    /// Asks a member for a place, and checks the removal that it may decide.
+    fn ask_place(&mut self, key: u64, leader: u64, request: (u64, Option<u64>)) -> Place {
+        let (now, plan) = (self.environment.now, self.environment.plan);
+        let member = self.members.get_mut(&leader).filter(|it| it.paused_until(now).is_none());
+        let Some(process) = member.and_then(|member| member.process.as_mut()) else {
+            return Place::Undecided;
+        };
+        let after = replaces_absent(plan).then(|| clock(REPLACE_AFTER));
+        let (place, gone) = process.place_for(request, after, now);
+        let Some(gone) = gone else { return place };
+        self.environment.trace(format_args!("{leader} removes {gone} for {}", request.0));
+        let violations = &mut self.environment.checkers.violations;
+        // The leader looks once in a tick.
+        let is_recent = |at: u64| (STEPS_PER_TICK + 1..REPLACE_AFTER).contains(&(now - at));
+        if self.machines.heard.get(&(leader, gone)).is_some_and(|at| is_recent(*at)) {
+            violations.push(format!("{leader} removes {gone}, which has answered lately"));
+        }
+        if self.machines.voters.get(&leader).is_some_and(|(_, at)| now - at < REPLACE_AFTER) {
+            violations.push(format!("{leader} removes {gone} soon after the voters have changed"));
+        }
+        if let Some(machine) = self.machines.all.get_mut(&key).filter(|_| request.1.is_some())
+            && machine.displaced.replace(gone).is_some_and(|before| before != gone)
+        {
+            violations.push(format!("machine {key} takes the places of two members"));
+        }
+        place
+    }
+
+    fn note_voters(&mut self) {
+        let processes = self.members.values().filter_map(|member| member.process.as_ref());
+        for leader in processes.filter(|process| process.replica.is_leader()) {
+            let voters = leader.reader.members().into_iter().filter(|member| !member.is_learner);
+            let voters: Vec<_> = voters.map(|voter| (voter.id, voter.peer_urls)).collect();
+            let known =
+                self.machines.voters.entry(leader.id).or_insert_with(|| (voters.clone(), 0));
+            if known.0 != voters {
+                *known = (voters, self.environment.now);
+            }
+        }
+    }
+
+    /// Runs until every machine is what it wants to be, and all have applied the same. When the faults are over that has to happen.
+    pub(crate) fn wait_for_newcomers(&mut self) {
+        if !self.environment.plan.has_newcomers || !self.environment.checkers.violations.is_empty()
+        {
+            return;
+        }
+        for _ in 0..SETTLE_STEPS {
+            if self.unsettled().is_none() {
+                return;
+            }
+            self.run(1);
+        }
+        let unsettled = self.unsettled();
+        self.environment.checkers.violations.extend(unsettled);
+    }
+
+    fn unsettled(&self) -> Option<String> {
+        let members = self.newest_members();
+        let full_voters = members.iter().filter(|it| !it.is_learner && it.kind.is_full()).count();
+        let agreed = self.environment.checkers.agreement.len();
+        let processes = self.members.values().filter_map(|member| member.process.as_ref());
+        let removed: Vec<u64> = processes.flat_map(|it| it.local.removed.iter().copied()).collect();
+        for (key, machine) in self.machines.all.iter().filter(|(_, machine)| !machine.is_lost) {
+            let Some(id) = machine.member else {
+                return Some(format!("machine {key} is no member"));
+            };
+            // It was away for too long.
+            if replaces_absent(self.environment.plan) && removed.contains(&id) {
+                continue;
+            }
+            let listed = members.iter().find(|member| member.id == id);
+            let is_observer = machine.flags.kind == Kind::Observer;
+            if machine.is_joining() || listed.is_none_or(|member| member.is_learner != is_observer)
+            {
+                return Some(format!("machine {key} has not joined: {members:?}"));
+            }
+            let Some(process) = &self.members[&id].process else {
+                return Some(format!("{id} is down"));
+            };
+            if process
+                .replica
+                .leader()
+                .is_none_or(|id| self.members.get(&id).is_none_or(|it| it.flags.is_arbiter()))
+            {
+                return Some(format!("{id} has no leader with keys"));
+            }
+            if is_observer && full_voters > 1 && process.replica.raft().source().is_none() {
+                return Some(format!("the observer {id} gets the log from the leader"));
+            }
+            if self.workload.is_quiet && process.reader.applied_index() < agreed {
+                return Some(format!("{id} stays behind"));
+            }
+        }
+        None
+    }
+}

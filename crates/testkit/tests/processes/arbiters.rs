@@ -1,0 +1,92 @@
+//! Two members with keys and an arbiter survive the loss of any one of them.
+
+use std::path::Path;
+
+use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, server_binary};
+
+use crate::fixture::{client_of, etcdctl_of, get, until};
+
+const ARBITER: usize = 2;
+const VALUE: &[u8] = &[b'v'; 500_000];
+
+async fn start() -> Cluster {
+    let arbiter = MemberPlan::new().with_args(&["--arbiter"]);
+    let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::new(), arbiter]);
+    Cluster::start(plan.with_args(&["--heartbeat-interval=50", "--election-timeout=500"])).await
+}
+
+/// The second member is away while so many megabytes are written, and comes back when the first one is lost.
+async fn lose_the_member_that_is_ahead(cluster: &mut Cluster, megabytes: i64) {
+    cluster.kill(1);
+    cluster.leader().await;
+    let client = client_of(cluster, 0);
+    for number in 0..2 * megabytes {
+        let (key, value) = (format!("k{number}").into(), VALUE.into());
+        client.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
+    }
+    cluster.kill(0);
+    cluster.start_again(1);
+}
+
+async fn count_keys(cluster: &Cluster, slot: usize) -> i64 {
+    let (key, range_end) = ("k".into(), "l".into());
+    let all = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
+    client_of(cluster, slot).range(all).await.unwrap().count
+}
+
+fn size(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(files) => files.flatten().map(|file| size(&file.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+#[tokio::test]
+async fn an_arbiter_gives_its_entries_to_the_member_that_is_left() {
+    let mut cluster = start().await;
+    lose_the_member_that_is_ahead(&mut cluster, 10).await;
+    assert_eq!(cluster.leader().await, 1);
+    assert_eq!(count_keys(&cluster, 1).await, 20);
+}
+
+#[tokio::test]
+async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
+    let mut cluster = start().await;
+    lose_the_member_that_is_ahead(&mut cluster, 110).await;
+    until(&mut cluster, "a small disk", async |it| size(&it.data_dir(ARBITER)) < 100_000_000).await;
+    cluster.process(ARBITER).expect("lags by more than the arbiter's log reaches", CLUSTER_TIMEOUT);
+    cluster.start_again(0);
+    cluster.leader().await;
+    assert_eq!(count_keys(&cluster, 1).await, 220);
+}
+
+#[tokio::test]
+async fn an_arbiter_has_no_keys_and_says_so() {
+    let mut cluster = start().await;
+    let leader = cluster.leader().await;
+    let (etcdctl, arbiter) = (etcdctl_of(&cluster, leader), etcdctl_of(&cluster, ARBITER));
+    etcdctl.expect(&["put", "key", "value"]);
+    let refused = arbiter.run(&["put", "key", "other"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("holds no keys"), "{refused:?}");
+    assert!(arbiter.expect(&["endpoint", "status"]).ends_with(", arbiter\n"));
+    assert!(etcdctl.expect(&["member", "list"]).contains(", , false, arbiter\n"));
+    assert_eq!(get(&cluster.endpoint(ARBITER), "/readyz").1, "ok\n");
+    // It has no client URLs.
+    assert_eq!(etcdctl.expect(&["endpoint", "status", "--cluster"]).lines().count(), 2);
+    assert_ne!(etcdctl.run(&["move-leader", &format!("{:x}", cluster.id(ARBITER))]).code, 0);
+
+    cluster.kill(ARBITER);
+    etcdctl.expect(&["put", "key", "without it"]);
+    let mut as_member = std::process::Command::new(server_binary());
+    let ports = [retcd_testkit::Port::reserve(), retcd_testkit::Port::reserve()];
+    as_member.arg("--data-dir").arg(cluster.data_dir(ARBITER));
+    as_member.args([
+        "--listen-peer-urls",
+        &ports[0].url(),
+        "--listen-client-urls",
+        &ports[1].url(),
+    ]);
+    as_member.args(["--advertise-client-urls", &ports[1].url()]);
+    Process::spawn(&mut as_member).expect("start it with --arbiter", TIMEOUT);
+}

@@ -1,0 +1,129 @@
+//! Machines that join by themselves, take the place of members that are gone, and get the leadership that they ask for.
+
+use retcd_api::etcdserverpb::RangeRequest;
+use retcd_testkit::{Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, real_etcd};
+
+use crate::fixture::{client_of, etcdctl_of, put, until};
+
+const QUICK: &[&str] = &["--heartbeat-interval=50", "--election-timeout=500"];
+
+async fn has_key(cluster: &Cluster, slot: usize) -> bool {
+    let read = RangeRequest { key: "key".into(), ..RangeRequest::default() };
+    client_of(cluster, slot).range(read).await.unwrap().count == 1
+}
+
+/// The names of the voters, sorted.
+async fn voters(cluster: &Cluster, slot: usize) -> Vec<String> {
+    let members = cluster.members(slot).await.expect("the cluster serves");
+    let mut names: Vec<_> =
+        members.into_iter().filter(|it| !it.is_learner).map(|it| it.name).collect();
+    names.sort();
+    names
+}
+
+#[tokio::test]
+async fn machines_with_the_certificates_found_a_cluster_and_come_back_without_their_disks() {
+    let authority = Authority::new();
+    authority.sign("peer", &["127.0.0.1"]);
+    let files = [("cert", "peer.crt"), ("key", "peer.key"), ("trusted-ca", "ca.crt")];
+    let flags = files.map(|(flag, file)| format!("--peer-{flag}-file={}", authority.file(file)));
+    let member = MemberPlan::new().with_peer_tls(&flags.each_ref().map(String::as_str));
+    let mut cluster = Cluster::start(Plan::of(vec![member; 3]).with_join()).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["put", "key", "value"]);
+    let leader = cluster.leader().await;
+    // Certificates are enough, with authentication too.
+    etcdctl.expect(&["user", "add", "root:secret"]);
+    etcdctl.expect(&["auth", "enable"]);
+    cluster.destroy(leader);
+    cluster.start_again(leader);
+    cluster.process(leader).expect("this member has caught up", CLUSTER_TIMEOUT);
+    let root = etcdctl_of(&cluster, leader).with_env("ETCDCTL_USER", "root:secret");
+    assert_eq!(root.expect(&["get", "key"]), "key\nvalue\n");
+    assert_eq!(root.expect(&["member", "list"]).matches(", false\n").count(), 3);
+}
+
+/// The member that is down has the data.
+#[tokio::test]
+async fn empty_machines_found_no_cluster_while_one_address_is_silent() {
+    let mut cluster = Cluster::start(Plan::new(3).with_join()).await;
+    cluster.kill(2);
+    for slot in [0, 1] {
+        cluster.destroy(slot);
+    }
+    for slot in [0, 1] {
+        cluster.start_again(slot);
+    }
+    for slot in [0, 1] {
+        cluster.process(slot).expect("a new cluster is founded only when", CLUSTER_TIMEOUT);
+        assert!(!cluster.data_dir(slot).join("member/wal").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_with_authentication_and_no_certificates_asks_for_a_token() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["user", "add", "root:secret"]);
+    etcdctl.expect(&["auth", "enable"]);
+    assert_ne!(etcdctl.run(&["member", "token"]).code, 0);
+    let add = ["member", "add", "far", "--observer", "--peer-urls=http://127.0.0.1:1"];
+    assert_ne!(etcdctl.run(&add).code, 0);
+    let root = etcdctl.with_env("ETCDCTL_USER", "root:secret");
+    let token = root.expect(&["member", "token"]);
+    let wrong = format!("--join-token={}x", token.trim());
+    for (flags, error) in [(&[][..], "--join-token"), (&[wrong.as_str()], "token has expired")] {
+        let slot = cluster.join(MemberPlan::new().with_args(flags));
+        cluster.process(slot).expect(error, TIMEOUT);
+        assert!(!cluster.process(slot).wait(TIMEOUT).success());
+        cluster.forget(slot);
+    }
+    let slot = cluster.join(MemberPlan::new().with_args(&["--join-token", &token]));
+    cluster.process(slot).expect("this member has caught up", CLUSTER_TIMEOUT);
+    assert_eq!(root.expect(&["member", "list"]).matches(", false\n").count(), 2);
+    let log = cluster.process(slot).stderr();
+    assert!(!String::from_utf8_lossy(&log).contains(token.trim()));
+}
+
+#[tokio::test]
+async fn a_newcomer_takes_the_place_of_a_member_that_is_gone_and_of_no_other() {
+    let member = MemberPlan::new().with_args(QUICK).with_args(&["--replace-after=3s"]);
+    let mut cluster = Cluster::start(Plan::of(vec![member.clone(); 3])).await;
+    client_of(&cluster, 0).put(put("key", "value")).await.unwrap();
+    cluster.destroy(1);
+    cluster.forget(1);
+    let slot = cluster.join(member.clone());
+    cluster.joined(slot).await;
+    assert_eq!(voters(&cluster, slot).await, ["m0", "m2", "m3"]);
+    assert!(has_key(&cluster, slot).await);
+
+    let slot = cluster.join(member);
+    cluster.joined(slot).await;
+    assert_eq!(voters(&cluster, slot).await, ["m0", "m2", "m3", "m4"]);
+}
+
+#[tokio::test]
+async fn the_leadership_goes_to_the_member_with_the_highest_priority() {
+    let member = |priority| MemberPlan::new().with_args(&["--leader-priority", priority]);
+    let plan = Plan::of(vec![member("0"), member("2"), member("1")]).with_args(QUICK);
+    let mut cluster = Cluster::start(plan).await;
+    until(&mut cluster, "it leads", async |cluster| cluster.leader().await == 1).await;
+    cluster.kill(1);
+    until(&mut cluster, "the next one leads", async |cluster| cluster.leader().await == 2).await;
+    cluster.start_again(1);
+    until(&mut cluster, "it leads again", async |cluster| cluster.leader().await == 1).await;
+}
+
+#[tokio::test]
+async fn a_machine_joins_members_of_etcd() {
+    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 2])).await;
+    client_of(&cluster, 0).put(put("key", "value")).await.unwrap();
+    let slot = cluster.join(MemberPlan::new());
+    cluster.joined(slot).await;
+    cluster.destroy(slot);
+    cluster.start_again(slot);
+    cluster.joined(slot).await;
+    assert_eq!(voters(&cluster, 0).await, ["m0", "m1", "m2"]);
+    assert!(has_key(&cluster, slot).await);
+}
