@@ -5,6 +5,7 @@ mod gateway;
 mod grpc_proxy;
 #[cfg(test)]
 mod manual;
+mod small_memory;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -50,6 +51,9 @@ fn main() -> ExitCode {
 
 /// Runs the member until a signal ends it.
 fn run(config: Config) -> ExitCode {
+    if config.is_arbiter {
+        small_memory::prefer(&config);
+    }
     if let Err(error) = logging::install(&config.log) {
         log_with_defaults();
         tracing::warn!(error = %error, "failed to verify flags");
