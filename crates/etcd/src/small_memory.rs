@@ -8,7 +8,8 @@ use retcd_config::{Config, Warning};
 
 /// No huge pages, and free pages go back to the kernel at once. mimalloc reads these before `main`.
 const VARIABLES: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")];
-/// How often the pages of the program are released.
+/// How often the pages of the program are released: often while it starts, then ever more rarely, up to the second interval.
+const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 const RELEASE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts the program again with the allocator's variables, unless one of them is set. What fails only costs memory.
@@ -25,9 +26,11 @@ pub(crate) fn prefer(config: &Config) {
         let _ = Command::new(program).arg0(name).args(arguments).envs(VARIABLES).exec();
     }
     let _ = std::thread::Builder::new().name("release".to_owned()).spawn(|| {
+        let mut interval = FIRST_INTERVAL;
         loop {
-            std::thread::sleep(RELEASE_INTERVAL);
+            std::thread::sleep(interval);
             release_program();
+            interval = RELEASE_INTERVAL.min(interval * 3 / 2);
         }
     });
 }

@@ -1,6 +1,6 @@
 //! What differs for an arbiter: where its files are, how much of the log it keeps, and reading that for a member that lags.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use retcd_config::Config;
@@ -11,8 +11,8 @@ use retcd_storage::wal;
 
 use crate::node::NodeHandle;
 
-/// It keeps so many segments of this size: the newest 56 to 60 MB of the log.
-pub(crate) const SEGMENTS: usize = 15;
+/// How far back its log reaches at least.
+const REACH_BYTES: u64 = 56_000_000;
 const SEGMENT_BYTES: u64 = 4_000_000;
 /// Of entries that are read and sent at once.
 const EXCERPT_BYTES: usize = 512 << 10;
@@ -56,6 +56,22 @@ pub(crate) fn log_options(config: &Config) -> wal::Options {
     wal::Options { segment_bytes, ..wal::Options::default() }
 }
 
+/// How many segments of the log in `dir` stay: counted by their sizes, since a large write makes one longer. 0 for all.
+pub(crate) fn segments_kept(dir: &Path) -> usize {
+    let Ok(files) = std::fs::read_dir(dir) else { return 0 };
+    let mut segments: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
+    segments.retain(|path| path.extension().is_some_and(|ending| ending == "wal"));
+    segments.sort();
+    let mut bytes = 0;
+    let is_needed = |path: &&PathBuf| {
+        let newer = bytes;
+        bytes += path.metadata().map_or(0, |file| file.len());
+        newer < REACH_BYTES
+    };
+    // The newest one may be empty, whatever its size.
+    1 + segments.iter().rev().skip(1).take_while(is_needed).count()
+}
+
 /// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
 pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf) {
     let mut warned = None;
@@ -86,6 +102,22 @@ pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf) {
         }
         if let Some(excerpt) = excerpt {
             node.send_missing(missing, excerpt);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_segments_stay_if_they_are_long() {
+        for (bytes, kept) in [(SEGMENT_BYTES, 15), (20_000_000, 4)] {
+            let dir = tempfile::tempdir().unwrap();
+            for name in (10..40).map(|number| format!("{number}.wal")).chain(["9.tmp".to_owned()]) {
+                std::fs::File::create(dir.path().join(name)).unwrap().set_len(bytes).unwrap();
+            }
+            assert_eq!(segments_kept(dir.path()), kept);
         }
     }
 }

@@ -670,7 +670,7 @@ fn storage_settings(config: &Config) -> storage_thread::Settings {
         compaction_records: count(config.compaction_batch_limit),
         compaction_pause: config.compaction_sleep_interval,
         snapshot_entries: config.snapshot_count,
-        wal_files_max: if config.is_arbiter { arbiter::SEGMENTS } else { count(config.max_wals) },
+        wal_files_max: count(config.max_wals),
         snapshots_max: count(config.max_snapshots),
         purges_each_segment: config.is_arbiter,
     }

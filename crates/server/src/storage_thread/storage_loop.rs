@@ -24,6 +24,7 @@ use super::error::Error;
 use super::exporter::snapshot_of;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
+use crate::arbiter;
 use crate::disk_room::DiskRoom;
 
 /// How old the known size of the database may be when a caller asks for it.
@@ -63,7 +64,7 @@ pub(crate) struct Settings {
     /// Files of the log and of snapshots that stay; 0 keeps all.
     pub(crate) wal_files_max: usize,
     pub(crate) snapshots_max: usize,
-    /// An old segment of the log is removed as soon as there is a new one, however fast they fill.
+    /// Of an arbiter: its log is limited in bytes, and an old segment is removed as soon as there is a new one, however fast they fill.
     pub(crate) purges_each_segment: bool,
 }
 
@@ -448,7 +449,12 @@ impl StorageLoop {
             .map_err(|error| error.to_string())
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
-                wal::purge(&RealFs, &dir, limit(self.settings.wal_files_max))
+                let files_max = if self.settings.purges_each_segment {
+                    arbiter::segments_kept(&dir)
+                } else {
+                    self.settings.wal_files_max
+                };
+                wal::purge(&RealFs, &dir, limit(files_max))
                     .map(drop)
                     .map_err(|error| error.to_string())
             });
