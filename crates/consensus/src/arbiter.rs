@@ -24,6 +24,8 @@ use crate::node::Node;
 
 /// For so many election timeouts an arbiter leads though no member gets further.
 const IDLE_TIMEOUTS_MAX: usize = 3;
+/// Append messages to an arbiter that may be unanswered. They take its memory, up to a megabyte each.
+const INFLIGHT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Arbiter {
@@ -130,6 +132,10 @@ impl Node {
     }
 
     pub(crate) fn tick_arbiter(&mut self) {
+        // In every tick, since the library begins with its default whenever it tracks a member again.
+        for id in &self.arbiters {
+            self.raft.raft.adjust_max_inflight_msgs(*id, INFLIGHT_MAX);
+        }
         let Some(mut arbiter) = self.arbiter.take() else { return };
         arbiter.read.clear();
         if self.is_leader() {
