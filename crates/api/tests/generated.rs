@@ -27,13 +27,14 @@ const FILES: [&str; 14] = [
 ];
 
 /// What the log holds, and no client ever sees.
-const INTERNAL: [&str; 6] = [
+const INTERNAL: [&str; 7] = [
     "EmptyResponse",
     "InternalAuthenticateRequest",
     "InternalRaftRequest",
     "Metadata",
     "Request",
     "RequestHeader",
+    "LimitsSetRequest",
 ];
 
 /// Parses without `protoc`; prost and tonic generate.

@@ -1,12 +1,13 @@
 //! Copies of the database: etcd's database file in parts. The object `complete` comes last.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use retcd_storage::encryption::{self, ScratchFile};
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
@@ -138,12 +139,13 @@ pub(crate) async fn read(
     history: History,
     copy: &Copy,
     to: &Path,
-) -> Result<(), Error> {
-    let mut file = File::create(to).map_err(Error::io("create", to))?;
-    read_parts(store, keys, history, copy, &mut |content| {
-        file.write_all(&content).map_err(Error::io("write", to))
-    })
-    .await
+    disk_keys: &encryption::Keys,
+) -> Result<ScratchFile, Error> {
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(to);
+    let mut file = ScratchFile::new(file.map_err(Error::io("create", to))?, disk_keys);
+    let mut append = |content: Vec<u8>| file.append(&content).map_err(Error::io("write", to));
+    read_parts(store, keys, history, copy, &mut append).await?;
+    Ok(file)
 }
 
 /// Reads a copy, part by part, and checks it.

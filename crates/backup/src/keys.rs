@@ -3,13 +3,9 @@
 use std::path::Path;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
-use base64::Engine;
-use base64::alphabet::{STANDARD, URL_SAFE};
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use retcd_storage::encryption::{KEY_BYTES, parse_keys};
 
 use crate::Error;
-
-const KEY_BYTES: usize = 32;
 
 /// The first one encrypts, and each of them decrypts, so a key can be replaced while the backup is in use.
 pub struct Keys {
@@ -70,32 +66,13 @@ impl Keys {
 }
 
 fn parse(content: &[u8]) -> Option<Vec<[u8; KEY_BYTES]>> {
-    let (keys, rest) = content.as_chunks();
-    // A text of such a length is no key, whatever else it is.
-    if rest.is_empty() && (keys.len() == 1 || !content.is_ascii()) {
-        return Some(keys.to_vec());
-    }
-    let text = std::str::from_utf8(content).ok()?.trim_start_matches('\u{feff}');
-    text.lines().map(str::trim).filter(|line| !line.is_empty()).map(parse_line).collect()
-}
-
-fn parse_line(line: &str) -> Option<[u8; KEY_BYTES]> {
-    if line.len() == 2 * KEY_BYTES && line.is_ascii() {
-        let digits =
-            (0..KEY_BYTES).map(|at| u8::from_str_radix(&line[2 * at..2 * at + 2], 16).ok());
-        return digits.collect::<Option<Vec<u8>>>()?.try_into().ok();
-    }
-    let any_padding =
-        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
-    [&STANDARD, &URL_SAFE]
-        .into_iter()
-        .find_map(|alphabet| GeneralPurpose::new(alphabet, any_padding).decode(line).ok())?
-        .try_into()
-        .ok()
+    parse_keys(content).filter(|list| list.encrypts).map(|list| list.keys)
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+
     use super::*;
 
     #[test]

@@ -5,10 +5,20 @@ use std::sync::Arc;
 
 use retcd_conversion::{BboltFile, Replay};
 use retcd_state_machine::backend::{Backend, MemoryBackend};
+use retcd_storage::encryption;
 
 use crate::catalog::{Catalog, Copy, LogReader};
 use crate::names::{History, Position};
 use crate::{Batch, Error, Keys, Store, copy};
+
+/// Where a restore keeps its files.
+#[derive(Clone, Copy)]
+pub struct Work<'a> {
+    /// It exists.
+    pub dir: &'a Path,
+    /// They encrypt the files.
+    pub keys: &'a encryption::Keys,
+}
 
 /// The backup of one history.
 pub struct Backup<'a> {
@@ -55,7 +65,7 @@ pub struct Restored {
     pub newest_revision: i64,
 }
 
-/// Restores the state at `moment` to a database below `dir`, which exists.
+/// Restores the state at `moment` to a database below the directory of `work`.
 ///
 /// `only`: the history to take. Without it that is the newest one that reaches so far back, if each was made from the one before; of
 /// clusters that were written at the same time one has to be chosen.
@@ -67,7 +77,7 @@ pub async fn restore(
     keys: Option<&Keys>,
     only: Option<History>,
     moment: &Moment,
-    dir: &Path,
+    work: Work<'_>,
 ) -> Result<Restored, Error> {
     let mut all = Backup::all(store, keys).await?;
     let mut newest_revision = 0;
@@ -83,7 +93,7 @@ pub async fn restore(
     }
     let mut refusal = Error::Nothing { location: store.location().to_owned() };
     for backup in all.iter().rev() {
-        match backup.restore(moment, dir).await {
+        match backup.restore(moment, work).await {
             Err(error @ (Error::TooEarly { .. } | Error::NeverDeleted { .. })) => refusal = error,
             Err(error) => return Err(error),
             Ok(restored) => {
@@ -209,17 +219,17 @@ impl<'a> Backup<'a> {
         Ok(spans.into_iter().map(|(span, _)| span).collect())
     }
 
-    async fn restore(&self, moment: &Moment, dir: &Path) -> Result<Restored, Error> {
+    async fn restore(&self, moment: &Moment, work: Work<'_>) -> Result<Restored, Error> {
         let found;
         let moment = match moment {
             Moment::BeforeDelete(key) => {
-                found = Moment::Revision(self.last_deletion(key, dir).await? - 1);
+                found = Moment::Revision(self.last_deletion(key, work).await? - 1);
                 &found
             }
             moment => moment,
         };
         let copy = self.copy_before(moment)?;
-        let mut state = self.load(copy, dir).await?;
+        let mut state = self.load(copy, work).await?;
         let mut log = self.log_behind(copy);
         while !state.is_at(moment)
             && let Some(batches) = log.next().await?
@@ -273,14 +283,15 @@ impl<'a> Backup<'a> {
         self.catalog.reach(Position::default()) > Position::default()
     }
 
-    async fn load(&self, copy: Option<&Copy>, dir: &Path) -> Result<State, Error> {
+    async fn load(&self, copy: Option<&Copy>, work: Work<'_>) -> Result<State, Error> {
         let Some(copy) = copy else {
-            let replay = Replay::of(&MemoryBackend::default(), &dir.join("db"))?;
+            let replay = Replay::of(&MemoryBackend::default(), &work.dir.join("db"), work.keys)?;
             return Ok(State { replay, time_ms: 0 });
         };
-        let file = dir.join("copy");
-        copy::read(self.store, self.keys, self.catalog.history, copy, &file).await?;
-        let replay = Replay::of(&BboltFile::open(&file)?, &dir.join("db"))?;
+        let file = work.dir.join("copy");
+        let read =
+            copy::read(self.store, self.keys, self.catalog.history, copy, &file, work.keys).await?;
+        let replay = Replay::of(&BboltFile::of(read)?, &work.dir.join("db"), work.keys)?;
         std::fs::remove_file(&file).map_err(Error::io("remove", &file))?;
         Ok(State { replay, time_ms: copy.time_ms() })
     }
@@ -308,11 +319,11 @@ impl<'a> Backup<'a> {
     }
 
     /// The revision of the last deletion of a key. Goes back copy by copy, since compactions may have removed the trace.
-    async fn last_deletion(&self, key: &[u8], dir: &Path) -> Result<i64, Error> {
+    async fn last_deletion(&self, key: &[u8], work: Work<'_>) -> Result<i64, Error> {
         let mut end: Option<Position> = None;
         let nothing = self.has_first_entries().then_some(None);
         for copy in self.catalog.copies.iter().rev().map(Some).chain(nothing) {
-            let mut state = self.load(copy, dir).await?;
+            let mut state = self.load(copy, work).await?;
             let mut found = state.replay.reader().last_deletion(key, 0);
             let mut log = self.log_behind(copy);
             'log: while let Some(batches) = log.next().await? {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use retcd_api::etcdserverpb::{self as pb, InternalRaftRequest};
 use retcd_api::raftpb::Entry;
-use retcd_backup::restore::{Backup, Moment, Span, restore};
+use retcd_backup::restore::{Backup, Moment, Span, Work, restore};
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{Catalog, Error, History, Keys, Logged, Place, Position, Store, Tail};
 use retcd_bbolt::{PageSize, Writer as FileWriter};
@@ -52,7 +52,7 @@ fn keys(reader: &Reader) -> Pairs {
 impl Member {
     fn new(dir: &Path) -> Arc<Self> {
         let path = dir.join("db");
-        Loader::create(&path, Options::default()).unwrap().finish().unwrap();
+        Loader::create(&path, &Options::default()).unwrap().finish().unwrap();
         let backend = Arc::new(LmdbBackend::open(&path, Options::default()).unwrap());
         let machine = StateMachine::open(backend.clone(), Config::default()).unwrap();
         let reader = machine.reader();
@@ -126,7 +126,7 @@ impl writer::Member for Member {
             return Err(Error::Source("read the database".to_owned()));
         }
         let state = self.state.lock();
-        while let Some(flush) = self.reader.take_flush(1 << 20) {
+        while let Some(flush) = self.reader.take_flush(1 << 20).unwrap() {
             self.backend.commit(&flush.batch)?;
             self.reader.flushed(flush)?;
         }
@@ -246,19 +246,48 @@ fn each_moment_comes_back_as_it_was() {
                 _ => (Moment::Newest, keys(&member.reader)),
             };
             let to = tempfile::tempdir().unwrap();
-            let restored = restore(&store, Some(&key), None, &moment, to.path()).await.unwrap();
+            let restored = restore(
+                &store,
+                Some(&key),
+                None,
+                &moment,
+                Work { dir: to.path(), keys: &retcd_storage::encryption::Keys::default() },
+            )
+            .await
+            .unwrap();
             assert_eq!(restored.newest_revision, newest);
             let machine = StateMachine::open(restored.backend, Config::default()).unwrap();
             assert_eq!(machine.reader().revision(), restored.revision);
             assert_eq!(keys(&machine.reader()), expected, "{moment:?}");
         }
         let early = tempfile::tempdir().unwrap();
-        let early = restore(&store, Some(&key), None, &Moment::Time(1), early.path()).await;
+        let early = restore(
+            &store,
+            Some(&key),
+            None,
+            &Moment::Time(1),
+            Work { dir: early.path(), keys: &retcd_storage::encryption::Keys::default() },
+        )
+        .await;
         assert!(matches!(early, Err(Error::TooEarly { .. })));
         let (late, to) = (Moment::Revision(newest + 1), tempfile::tempdir().unwrap());
-        let late = restore(&store, Some(&key), None, &late, to.path()).await;
+        let late = restore(
+            &store,
+            Some(&key),
+            None,
+            &late,
+            Work { dir: to.path(), keys: &retcd_storage::encryption::Keys::default() },
+        )
+        .await;
         assert!(matches!(late, Err(Error::TooLate { .. })));
-        let refused = restore(&store, None, None, &Moment::Newest, to.path()).await;
+        let refused = restore(
+            &store,
+            None,
+            None,
+            &Moment::Newest,
+            Work { dir: to.path(), keys: &retcd_storage::encryption::Keys::default() },
+        )
+        .await;
         assert!(matches!(refused, Err(Error::Encrypted)));
     });
 }
@@ -311,7 +340,14 @@ fn entries_are_stored_together_also_while_more_come_in() {
 /// The keys at a moment.
 async fn restored(store: &Store, key: Option<&Keys>, moment: &Moment) -> Result<Pairs, Error> {
     let to = tempfile::tempdir().unwrap();
-    let restored = restore(store, key, None, moment, to.path()).await?;
+    let restored = restore(
+        store,
+        key,
+        None,
+        moment,
+        Work { dir: to.path(), keys: &retcd_storage::encryption::Keys::default() },
+    )
+    .await?;
     let machine = StateMachine::open(restored.backend, Config::default()).unwrap();
     Ok(keys(&machine.reader()))
 }
@@ -418,7 +454,15 @@ fn a_cluster_that_is_created_again_begins_another_history() {
         assert_eq!(past, keys(&first.reader));
         let to = tempfile::tempdir().unwrap();
         let only = Some("abc".parse::<History>().unwrap());
-        let oldest = restore(&store, None, only, &Moment::Newest, to.path()).await.unwrap();
+        let oldest = restore(
+            &store,
+            None,
+            only,
+            &Moment::Newest,
+            Work { dir: to.path(), keys: &retcd_storage::encryption::Keys::default() },
+        )
+        .await
+        .unwrap();
         assert_eq!(oldest.revision, last_revision);
 
         // With a key nothing is added to what others may have written.

@@ -2,8 +2,9 @@
 
 use retcd_api::retcdpb::{
     ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, KindsRequest,
-    KindsResponse, LoadRequest, LoadResponse, LocksRequest, LocksResponse, MembersRequest,
-    MembersResponse, RulesRequest, RulesResponse, UsageRequest, UsageResponse,
+    KindsResponse, LimitsRequest, LimitsResponse, LoadRequest, LoadResponse, LocksRequest,
+    LocksResponse, MembersRequest, MembersResponse, RulesRequest, RulesResponse, UsageRequest,
+    UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -102,6 +103,11 @@ impl Inspection {
     /// Which members are observers, and which are arbiters.
     pub async fn kinds(&self) -> Result<KindsResponse, Error> {
         self.ask("/retcdpb.Inspection/Kinds", &KindsRequest {}).await
+    }
+
+    /// The limits of users and prefixes with their use, as one member sees it. Prefixes are those of the store, without a namespace.
+    pub async fn limits(&self) -> Result<LimitsResponse, Error> {
+        self.ask("/retcdpb.Inspection/Limits", &LimitsRequest {}).await
     }
 
     async fn ask<Q, A>(&self, path: &'static str, request: &Q) -> Result<A, Error>

@@ -13,6 +13,7 @@ use retcd_api::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, MoveLeaderRequest,
     MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
+use retcd_api::retcdpb::{Limit, SetLimitRequest, SetLimitResponse};
 use tokio::time::Instant;
 
 use crate::attempts::Retry;
@@ -20,6 +21,22 @@ use crate::responses::TimedResponses;
 use crate::{Client, Error};
 
 impl Client {
+    /// Sets the limit of a user or a prefix; only members of retcd have limits. An amount of 0 means none, and -1 stays as it is.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
+    /// use retcd_client::api::retcdpb::{Amounts, Limit};
+    ///
+    /// let allowed = Some(Amounts { writes: 200, ..Amounts::default() });
+    /// client.set_limit(Limit { user: "ci".to_owned(), allowed, ..Limit::default() }).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn set_limit(&self, limit: Limit) -> Result<SetLimitResponse, Error> {
+        let request = SetLimitRequest { limit: Some(limit) };
+        self.unary(Retry::Repeatable, "/retcdpb.Operations/SetLimit", &request).await
+    }
+
     /// The status of the member: version, size of the database, leader, indexes.
     ///
     /// ```no_run

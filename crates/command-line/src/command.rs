@@ -68,7 +68,7 @@ impl Command {
 }
 
 /// One use of a command.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Invocation {
     /// From the program down to the command.
     pub(crate) path: Vec<&'static Command>,

@@ -118,6 +118,8 @@ struct Entry {
     flag: &'static Flag,
     value: String,
     is_changed: bool,
+    /// The value that the present one has replaced, if the flag was given twice.
+    earlier: Option<String>,
 }
 
 /// A command line, taken apart.
@@ -165,6 +167,7 @@ impl Flags {
             flag,
             value: flag.default.to_owned(),
             is_changed: false,
+            earlier: None,
         });
         Flags { entries: entries.collect() }
     }
@@ -252,10 +255,25 @@ impl Flags {
         if flag.kind == Kind::List && entry.is_changed {
             entry.value = format!("{},{checked}", entry.value);
         } else {
-            entry.value = checked;
+            entry.earlier =
+                Some(std::mem::replace(&mut entry.value, checked)).filter(|_| entry.is_changed);
         }
         entry.is_changed = true;
         Ok(())
+    }
+
+    /// Takes one of the last two values of a flag, which the other one keeps: the last one, unless `prefers` wants the one before.
+    pub fn take(&mut self, name: &str, prefers: impl FnOnce(&str, &str) -> bool) -> Option<String> {
+        let entry = Some(self.entry_mut(name)).filter(|entry| entry.is_changed)?;
+        let earlier = entry.earlier.take();
+        entry.is_changed = earlier.is_some();
+        match earlier {
+            Some(earlier) if prefers(&earlier, &entry.value) => Some(earlier),
+            earlier => Some(std::mem::replace(
+                &mut entry.value,
+                earlier.unwrap_or_else(|| entry.flag.default.to_owned()),
+            )),
+        }
     }
 
     fn entry(&self, name: &str) -> &Entry {

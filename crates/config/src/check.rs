@@ -13,7 +13,6 @@ use super::allow_list::AllowList;
 use super::error::Error;
 use super::feature_gates::{FeatureGates, Gate};
 use super::flags::Flag;
-use super::joining;
 use super::member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
@@ -22,6 +21,7 @@ use super::settings::Settings;
 use super::tls;
 use super::value::is_negative_duration;
 use super::warnings::Warning;
+use super::{joining, protection};
 use crate::logging;
 use crate::logging::rotation::Rotation;
 
@@ -114,6 +114,8 @@ pub(super) fn check(
             reuse_port: settings.bool("socket-reuse-port"),
             reuse_address: settings.bool("socket-reuse-address"),
         },
+        access_log: protection::access_log(&settings)?,
+        encryption: protection::encryption(&settings)?,
         joining: joining::read(&settings, &initial_cluster)?,
         is_arbiter: settings.bool("arbiter"),
         leader_priority: u32::try_from(settings.uint("leader-priority"))

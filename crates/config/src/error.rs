@@ -77,8 +77,8 @@ pub enum Error {
     ConflictingBootstrapFlags,
     #[error("--{0} and --{1} cannot be used together")]
     Conflict(&'static str, &'static str),
-    #[error("--{0} needs --join")]
-    NeedsJoin(&'static str),
+    #[error("--{0} needs --{1}")]
+    Needs(&'static str, &'static str),
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryHalfSet,
     #[error("unexpected clusterState {0:?}")]

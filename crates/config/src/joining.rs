@@ -49,10 +49,10 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
     if urls.is_empty() {
         let is_new = settings.text("initial-cluster-state") == "new";
         if is_set("join-token") {
-            return Err(Error::NeedsJoin("join-token"));
+            return Err(Error::Needs("join-token", "join"));
         }
         if is_set("observer") && is_new {
-            return Err(Error::NeedsJoin("observer"));
+            return Err(Error::Needs("observer", "join"));
         }
     } else if is_set("initial-cluster") {
         urls.extend(first_members.members().flat_map(|(_, urls)| urls.iter().cloned()));

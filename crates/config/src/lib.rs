@@ -27,6 +27,7 @@ mod joining;
 mod load;
 pub mod logging;
 mod member_config;
+mod protection;
 mod secrets;
 mod security;
 mod settings;
@@ -45,6 +46,7 @@ pub use member_config::{
     AutoCompaction, Backup, Config, Discovery, DistributedTracing, Keepalive, Registry,
     RegistryEndpoint, User,
 };
+pub use protection::{AccessLog, Encryption};
 pub use retcd_net::InitialCluster;
 pub use secrets::without_secrets;
 pub use security::{Security, UrlKind};

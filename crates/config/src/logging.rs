@@ -271,24 +271,49 @@ impl Sink {
         })
     }
 
-    fn write(&mut self, line: &str, metadata: &Metadata<'_>) -> io::Result<()> {
+    fn write_event(&mut self, line: &str, metadata: &Metadata<'_>) -> io::Result<()> {
+        let Self::Journal(journal) = self else { return self.write(line.as_bytes()) };
+        let (dir, _) = caller(metadata.file().unwrap_or_default());
+        let written = journal.write(line, level_name(metadata), dir.unwrap_or("."));
+        written.or_else(|_| io::stderr().lock().write_all(line.as_bytes()))
+    }
+
+    /// Writes whole lines.
+    fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         match self {
-            Self::Stderr => io::stderr().lock().write_all(line.as_bytes()),
+            Self::Stderr => io::stderr().lock().write_all(lines),
             Self::Stdout => {
                 let mut stdout = io::stdout().lock();
-                stdout.write_all(line.as_bytes())?;
+                stdout.write_all(lines)?;
                 stdout.flush()
             }
-            Self::File(file) => file.write_all(line.as_bytes()),
-            Self::Rotated(file) => file.write(line.as_bytes()),
-            Self::Journal(journal) => {
-                let (dir, _) = caller(metadata.file().unwrap_or_default());
-                let written = journal.write(line, level_name(metadata), dir.unwrap_or("."));
-                written.or_else(|_| io::stderr().lock().write_all(line.as_bytes()))
-            }
+            Self::File(file) => file.write_all(lines),
+            Self::Rotated(file) => file.write(lines),
+            Self::Journal(journal) => String::from_utf8_lossy(lines)
+                .lines()
+                .try_for_each(|line| journal.write(line, "info", "access")),
             #[cfg(test)]
-            Self::Memory(buffer) => buffer.lock().write_all(line.as_bytes()),
+            Self::Memory(buffer) => buffer.lock().write_all(lines),
         }
+    }
+}
+
+/// An output for lines that are no events: those of the access log.
+pub struct LineOutput(Sink);
+
+impl LineOutput {
+    /// # Errors
+    /// A file cannot be opened, or there is no journal.
+    pub fn open(output: &Output) -> Result<Self, Error> {
+        Sink::open(output).map(LineOutput)
+    }
+
+    /// Writes whole lines. A file is rotated only between two calls.
+    ///
+    /// # Errors
+    /// I/O; some of the lines may be written.
+    pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.0.write(lines)
     }
 }
 
@@ -346,7 +371,7 @@ impl<S: Subscriber> Layer<S> for LineLayer {
             format_event(line, self.format, now, event);
             for sink in &mut *self.sinks.lock() {
                 // A failure to write the log has nowhere to be reported.
-                let _ = sink.write(line, event.metadata());
+                let _ = sink.write_event(line, event.metadata());
             }
         };
         LINE.with(|line| match line.try_borrow_mut() {

@@ -11,6 +11,7 @@ use super::error::Error;
 use super::feature_gates::FeatureGates;
 use super::host;
 use super::joining::Joining;
+use super::protection::{AccessLog, Encryption};
 use super::security::Security;
 use super::warnings::Warning;
 use crate::logging;
@@ -50,6 +51,8 @@ pub struct Config {
     /// How the members of a new cluster are found; none: `initial_cluster` lists them. Otherwise that holds this member only.
     pub discovery: Option<Discovery>,
     pub joining: Joining,
+    pub access_log: Option<AccessLog>,
+    pub encryption: Encryption,
     /// It votes and holds no keys.
     pub is_arbiter: bool,
     pub leader_priority: u32,

@@ -1,6 +1,7 @@
 //! The flags whose values stay out of the log.
 
-const FLAGS: [&str; 3] = ["discovery-password", "discovery-user", "join-token"];
+const FLAGS: [&str; 4] =
+    ["discovery-password", "discovery-user", "encryption-key-command", "join-token"];
 const HIDDEN: &str = "(hidden)";
 
 /// The value of a flag for the log.

@@ -42,7 +42,7 @@ pub(crate) enum Step {
 /// The file is damaged, or of a version of etcd that is too old or too new; I/O. The file is not changed then.
 pub fn adopt(
     layout: &Layout,
-    options: Options,
+    options: &Options,
     logged: &dyn Fn(u64) -> Option<ConfState>,
 ) -> Result<Option<PathBuf>, Error> {
     adopt_in_steps(layout, options, logged, &mut |_| Ok(()))
@@ -50,7 +50,7 @@ pub fn adopt(
 
 pub(crate) fn adopt_in_steps(
     layout: &Layout,
-    options: Options,
+    options: &Options,
     logged: &dyn Fn(u64) -> Option<ConfState>,
     reached: &mut dyn FnMut(Step) -> Result<(), Error>,
 ) -> Result<Option<PathBuf>, Error> {

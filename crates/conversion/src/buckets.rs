@@ -18,7 +18,9 @@ const TRIM_BYTES: usize = 8 << 20;
 pub enum Recipient {
     /// It goes on with the same log.
     Member,
-    /// It gets what etcd's databases have.
+    /// It applies the entries after it, so it needs the rules levels, too.
+    Backup,
+    /// It gets what etcd's databases have, and the limits.
     Client,
 }
 
@@ -29,14 +31,15 @@ pub fn write<S: Sink>(
     recipient: Recipient,
 ) -> Result<(), Error> {
     write_changed(state, writer, &|bucket, key| match recipient {
-        Recipient::Client if is_own(bucket, key) => Kept::Not,
-        Recipient::Client | Recipient::Member => Kept::AsItIs,
+        Recipient::Client if is_own(bucket, key) && key != meta::LIMITS => Kept::Not,
+        Recipient::Backup if is_own(bucket, key) && key == meta::BACKUP => Kept::Not,
+        Recipient::Client | Recipient::Backup | Recipient::Member => Kept::AsItIs,
     })
 }
 
 /// Whether etcd's databases do not have this entry.
 pub(crate) fn is_own(bucket: Bucket, key: &[u8]) -> bool {
-    bucket == Bucket::Meta && meta::OWN.contains(&key)
+    bucket == Bucket::Meta && meta::is_own(key)
 }
 
 /// What to do with an entry.

@@ -18,6 +18,7 @@ use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, cluster, meta};
 use retcd_storage::backend::{LmdbBackend, Options, Pinned};
 use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Kind, Reader, Wal};
@@ -27,19 +28,20 @@ use crate::buckets::{Kept, is_own, write_changed};
 use crate::{Error, Membership, Version, durable_state};
 
 /// Exports the data dir `from` to `to`, whose directories are missing or empty. `target`: the version of etcd that will
-/// use it; for versions before 3.7 the cluster version is lowered to theirs.
+/// use it; for versions before 3.7 the cluster version is lowered to theirs. `keys`: those of `from`; etcd needs
+/// plain files.
 ///
 /// # Errors
 /// Nothing to export; damage; I/O. What was written is removed then.
-pub fn export(from: &DataDir, to: &Layout, target: Version) -> Result<(), Error> {
+pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Result<(), Error> {
     let path = from.layout().backend_path();
     if is_bbolt(&path)? {
         return Err(Error::NothingToExport { path });
     }
-    let backend = LmdbBackend::open(&path, Options::default())?;
+    let backend = LmdbBackend::open(&path, Options::with_keys(keys))?;
     let state = backend.pin()?;
     let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
-    let log = Log::read(&from.layout().wal_dir(), durable.index)?;
+    let log = Log::read(&from.layout().wal_dir(), durable.index, keys)?;
     log.check(&from.layout().wal_dir(), target)?;
 
     or_remove(to, || {
@@ -126,7 +128,7 @@ struct Log {
 }
 
 impl Log {
-    fn read(dir: &Path, applied: u64) -> Result<Self, Error> {
+    fn read(dir: &Path, applied: u64, keys: &Keys) -> Result<Self, Error> {
         let mut reader = Reader::open(&RealFs, dir)?;
         let mut log =
             Log { metadata: Vec::new(), hard_state: HardState::default(), entries: Vec::new() };
@@ -134,7 +136,7 @@ impl Log {
             match item.kind {
                 Kind::Metadata => log.metadata = item.data.to_vec(),
                 Kind::State => log.hard_state = item.hard_state()?,
-                Kind::Entry => log.add(item.entry()?, dir, applied)?,
+                Kind::Entry => log.add(item.entry(keys)?, dir, applied)?,
                 Kind::Snapshot | Kind::Crc => {}
             }
         }

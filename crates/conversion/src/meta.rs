@@ -7,6 +7,7 @@ use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::backend::Pinned;
+use retcd_storage::encryption::Keys;
 
 use crate::open_stored;
 
@@ -21,15 +22,15 @@ pub fn applied_index(state: &Pinned) -> Result<u64, Failure> {
 }
 
 /// The same of a file in either format, or of none.
-pub fn applied_index_of(path: &Path) -> Result<u64, Failure> {
-    let Some(file) = open_stored(path)? else { return Ok(0) };
+pub fn applied_index_of(path: &Path, keys: &Keys) -> Result<u64, Failure> {
+    let Some(file) = open_stored(path, keys)? else { return Ok(0) };
     parse_index(file.get(Bucket::Meta, meta::CONSISTENT_INDEX)?)
 }
 
 /// The members that a file in either format lists.
-pub fn member_ids_of(path: &Path) -> Result<Vec<u64>, Failure> {
+pub fn member_ids_of(path: &Path, keys: &Keys) -> Result<Vec<u64>, Failure> {
     let mut ids = Vec::new();
-    let Some(file) = open_stored(path)? else { return Ok(ids) };
+    let Some(file) = open_stored(path, keys)? else { return Ok(ids) };
     file.scan(Bucket::Members, &[], &mut |key, _| {
         let id = std::str::from_utf8(key).ok().and_then(|id| u64::from_str_radix(id, 16).ok());
         ids.extend(id);

@@ -17,6 +17,7 @@ use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal::{Fragment, Salvaged, salvage};
 
@@ -39,10 +40,10 @@ pub struct Database {
 
 impl Remains {
     /// Reads a data directory, which the caller has locked.
-    pub fn read(layout: &Layout) -> Self {
-        let database = Database::read(&layout.backend_path());
+    pub fn read(layout: &Layout, keys: &Keys) -> Self {
+        let database = Database::read(&layout.backend_path(), keys);
         let from = database.as_ref().map_or(0, |database| database.position.1);
-        Remains { database, log: salvage(&RealFs, &layout.wal_dir(), from) }
+        Remains { database, log: salvage(&RealFs, &layout.wal_dir(), from, keys) }
     }
 
     /// The member whose directory it is, if its log says so.
@@ -68,8 +69,8 @@ impl Remains {
 }
 
 impl Database {
-    fn read(path: &Path) -> Result<Self, Error> {
-        let backend = open_stored(path)?;
+    fn read(path: &Path, keys: &Keys) -> Result<Self, Error> {
+        let backend = open_stored(path, keys)?;
         let empty = || Error::Empty { path: path.to_path_buf() };
         let backend = backend.ok_or_else(empty)?;
         let state = DurableState::read(|key| backend.get(Bucket::Meta, key))?;
@@ -157,8 +158,13 @@ pub struct Recovered {
 ///
 /// # Errors
 /// Damage; I/O.
-pub fn recover(way: &Way<'_>, remains: &[Remains], path: &Path) -> Result<Recovered, Error> {
-    let mut replay = Replay::of(&*way.backend, path)?;
+pub fn recover(
+    way: &Way<'_>,
+    remains: &[Remains],
+    path: &Path,
+    keys: &Keys,
+) -> Result<Recovered, Error> {
+    let mut replay = Replay::of(&*way.backend, path, keys)?;
     for entries in &way.entries {
         replay.apply(entries)?;
     }

@@ -8,6 +8,7 @@ use retcd_api::raftpb::{Entry, EntryType};
 use retcd_state_machine::backend::{Backend, Failure};
 use retcd_state_machine::{Applied, Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
+use retcd_storage::encryption::Keys;
 
 use crate::{Error, load};
 
@@ -27,11 +28,11 @@ impl Replay {
     ///
     /// # Errors
     /// Damage; I/O.
-    pub fn of(from: &dyn Backend, path: &Path) -> Result<Self, Error> {
-        let mut loader = Loader::create(path, Options::default())?;
+    pub fn of(from: &dyn Backend, path: &Path, keys: &Keys) -> Result<Self, Error> {
+        let mut loader = Loader::create(path, &Options::with_keys(keys))?;
         load(from, &mut loader)?;
         loader.finish()?;
-        let backend = Arc::new(LmdbBackend::open(path, Options::default())?);
+        let backend = Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?);
         let config = Config { quota_bytes: None, ..Config::default() };
         let machine = StateMachine::open(backend.clone(), config)?;
         let reader = machine.reader();
@@ -78,7 +79,7 @@ impl Replay {
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
-        while let Some(flush) = self.reader.take_flush(FLUSH_BYTES) {
+        while let Some(flush) = self.reader.take_flush(FLUSH_BYTES)? {
             self.backend.commit(&flush.batch)?;
             self.reader.flushed(flush)?;
         }

@@ -14,6 +14,7 @@ use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, cluster, meta};
 use retcd_storage::backend::{Loader, Options};
 use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -48,8 +49,9 @@ pub fn restore(
     to: &Layout,
     new: &NewCluster,
     bump: Option<u64>,
+    keys: &Keys,
 ) -> Result<(), Error> {
-    or_remove(to, || fill(snapshot, to, new, bump))
+    or_remove(to, || fill(snapshot, to, new, bump, keys))
 }
 
 fn fill(
@@ -57,12 +59,13 @@ fn fill(
     to: &Layout,
     new: &NewCluster,
     bump: Option<u64>,
+    keys: &Keys,
 ) -> Result<(), Error> {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let snap_dir = to.snap_dir();
     fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
 
-    let mut loader = Loader::create(&to.backend_path(), Options::default())?;
+    let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
     let is_kept = |bucket| !matches!(bucket, Bucket::Members | Bucket::MembersRemoved);
     let found = buckets::load_some(snapshot, &mut loader, &is_kept)?;
     if let Some(bump) = bump {
@@ -80,7 +83,7 @@ fn fill(
     sync_dir(&snap_dir)?;
     let version = snapshot.get(Bucket::Cluster, cluster::VERSION)?;
     let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-    first.write(fs, to, new, version)
+    first.write(fs, to, new, version, keys)
 }
 
 /// Increases the revision as etcd does: by an empty record at the new revision and a scheduled compaction up to it.
@@ -139,20 +142,23 @@ impl FirstEntries {
         to: &Layout,
         new: &NewCluster,
         version: Option<String>,
+        keys: &Keys,
     ) -> Result<(), Error> {
         let (index, term) = (self.commit, TERM);
         let conf_state = Some(self.conf_state.clone());
-        Snapshots::new(fs.clone(), &to.snap_dir()).save(&raftpb::Snapshot {
-            data: Membership::of(&new.members, version).to_store_json().into(),
-            metadata: Some(raftpb::SnapshotMetadata {
-                conf_state: conf_state.clone(),
-                index,
-                term,
-            }),
-        })?;
+        Snapshots::new(fs.clone(), &to.snap_dir()).with_keys(keys.clone()).save(
+            &raftpb::Snapshot {
+                data: Membership::of(&new.members, version).to_store_json().into(),
+                metadata: Some(raftpb::SnapshotMetadata {
+                    conf_state: conf_state.clone(),
+                    index,
+                    term,
+                }),
+            },
+        )?;
         let metadata = etcdserverpb::Metadata { node_id: new.own, cluster_id: new.id };
-        let mut wal =
-            Wal::create(fs, &to.wal_dir(), &metadata.encode_to_vec(), wal::Options::default())?;
+        let options = wal::Options { keys: keys.clone(), ..wal::Options::default() };
+        let mut wal = Wal::create(fs, &to.wal_dir(), &metadata.encode_to_vec(), options)?;
         let vote = self.conf_state.voters.first().copied().unwrap_or_default();
         let hard_state = HardState { term, vote, commit: self.commit };
         wal.append(Some(&hard_state), self.entries.iter().map(EntryRef::from))?;

@@ -7,12 +7,13 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use retcd_bbolt::Database;
+use retcd_bbolt::{Database, ReadAt};
 use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{is_bbolt, is_lmdb};
+use retcd_storage::encryption::{Keys, ScratchFile};
 
 use crate::Error;
 
@@ -21,23 +22,48 @@ use crate::Error;
 /// A scan from a key on reads one page per level of the tree first, so a state machine can be opened on it.
 #[derive(Debug)]
 pub struct BboltFile {
-    database: Database<File>,
+    database: Database<Content>,
     buckets: Vec<(Bucket, retcd_bbolt::Bucket)>,
+}
+
+#[derive(Debug)]
+enum Content {
+    File(File),
+    Scratch(Box<ScratchFile>),
+}
+
+impl ReadAt for Content {
+    fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> std::io::Result<()> {
+        match self {
+            Content::File(file) => file.read_exact_at(bytes, offset),
+            Content::Scratch(file) => file.read_exact_at(bytes, offset),
+        }
+    }
+
+    fn size_bytes(&self) -> std::io::Result<u64> {
+        match self {
+            Content::File(file) => file.size_bytes(),
+            Content::Scratch(file) => Ok(file.bytes()),
+        }
+    }
 }
 
 impl BboltFile {
     /// # Errors
     /// No bbolt file, or a damaged one; I/O.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        Self::of(File::open(path).map_err(Error::io("open", path))?)
+        Self::new(Content::File(File::open(path).map_err(Error::io("open", path))?))
+    }
+
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn of(file: ScratchFile) -> Result<Self, Error> {
+        Self::new(Content::Scratch(file.into()))
     }
 
     /// Unknown buckets are ignored, as in etcd.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub fn of(file: File) -> Result<Self, Error> {
-        let database = Database::open(file)?;
+    fn new(content: Content) -> Result<Self, Error> {
+        let database = Database::open(content)?;
         let mut buckets = Vec::new();
         let mut all = database.buckets();
         while let Some(stored) = all.next()? {
@@ -64,14 +90,14 @@ impl BboltFile {
 ///
 /// # Errors
 /// Damage; I/O.
-pub fn open_stored(path: &Path) -> Result<Option<Arc<dyn Backend>>, Error> {
+pub fn open_stored(path: &Path, keys: &Keys) -> Result<Option<Arc<dyn Backend>>, Error> {
     if is_bbolt(path)? {
         return Ok(Some(Arc::new(BboltFile::open(path)?)));
     }
     if !is_lmdb(path)? {
         return Ok(None);
     }
-    Ok(Some(Arc::new(LmdbBackend::open(path, Options::default())?)))
+    Ok(Some(Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?)))
 }
 
 fn failure(fault: retcd_bbolt::Fault) -> Failure {

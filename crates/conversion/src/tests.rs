@@ -18,6 +18,7 @@ use retcd_state_machine::schema::{self, Bucket, auth, cluster, meta};
 use retcd_state_machine::{Config, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -118,18 +119,18 @@ fn names(layout: &Layout) -> Vec<String> {
 fn a_database_of_etcd_is_converted_and_kept() {
     let file = bbolt_file(&content());
     let (_root, layout) = dir_with(&file);
-    let kept = adopt(&layout, Options::default(), &|_| None).unwrap().unwrap();
+    let kept = adopt(&layout, &Options::default(), &|_| None).unwrap().unwrap();
     assert_eq!(kept, layout.snap_dir().join("db.bbolt"));
     assert_eq!(std::fs::read(&kept).unwrap(), file);
     assert_eq!(names(&layout), ["db", "db.bbolt"]);
     assert_eq!(read_ours(&layout.backend_path()), content());
-    assert_eq!(adopt(&layout, Options::default(), &|_| None).unwrap(), None, "once is enough");
+    assert_eq!(adopt(&layout, &Options::default(), &|_| None).unwrap(), None, "once is enough");
 
     // The next time etcd's file comes back, the older one stays.
     std::fs::write(layout.snap_dir().join("back"), &file).unwrap();
     std::fs::rename(layout.snap_dir().join("back"), layout.backend_path()).unwrap();
     assert_eq!(
-        adopt(&layout, Options::default(), &|_| None).unwrap(),
+        adopt(&layout, &Options::default(), &|_| None).unwrap(),
         Some(layout.snap_dir().join("db.bbolt.2"))
     );
 }
@@ -139,7 +140,7 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
     let file = bbolt_file(&content());
     for last in [Step::Started, Step::Converted, Step::Kept, Step::Replaced] {
         let (_root, layout) = dir_with(&file);
-        let stopped = adopt_in_steps(&layout, Options::default(), &|_| None, &mut |step| {
+        let stopped = adopt_in_steps(&layout, &Options::default(), &|_| None, &mut |step| {
             if step == last { Err(Error::Empty { path: "stopped".into() }) } else { Ok(()) }
         });
         assert!(matches!(stopped, Err(Error::Empty { .. })), "{last:?}");
@@ -149,7 +150,7 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
         }
         let is_of_etcd = is_bbolt(&layout.backend_path()).unwrap();
         assert_eq!(is_of_etcd, last != Step::Replaced, "{last:?}: the old state or the new one");
-        adopt(&layout, Options::default(), &|_| None).unwrap();
+        adopt(&layout, &Options::default(), &|_| None).unwrap();
         assert_eq!(read_ours(&layout.backend_path()), content(), "{last:?}");
         assert_eq!(std::fs::read(layout.snap_dir().join("db.bbolt")).unwrap(), file);
         let left: Vec<_> =
@@ -177,7 +178,7 @@ fn a_database_that_cannot_be_converted_is_not_changed() {
     for (content, words) in cases {
         let file = bbolt_file(&content);
         let (_root, layout) = dir_with(&file);
-        let error = adopt(&layout, Options::default(), &|_| None).unwrap_err().to_string();
+        let error = adopt(&layout, &Options::default(), &|_| None).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
         assert_eq!(std::fs::read(layout.backend_path()).unwrap(), file);
         assert_eq!(names(&layout), ["db"]);
@@ -274,7 +275,7 @@ fn rafts_membership_is_that_of_the_stored_members() {
         meta.remove(meta::CONF_STATE);
         meta.extend(stored.map(|json| (meta::CONF_STATE.to_vec(), json.into())));
         let (_root, layout) = dir_with(&bbolt_file(&content));
-        adopt(&layout, Options::default(), &|_| None).unwrap();
+        adopt(&layout, &Options::default(), &|_| None).unwrap();
         let found = &read_ours(&layout.backend_path())[&Bucket::Meta][meta::CONF_STATE];
         assert_eq!(String::from_utf8_lossy(found), expected, "{stored:?}");
     }
@@ -287,7 +288,7 @@ fn members_that_only_the_database_lists_have_no_vote() {
     content.get_mut(&Bucket::Members).unwrap().insert(b"cd".to_vec(), former.to_json());
     let (_root, layout) = dir_with(&bbolt_file(&content));
     let logged = ConfState { voters: vec![0xab], ..ConfState::default() };
-    adopt(&layout, Options::default(), &|_| Some(logged.clone())).unwrap();
+    adopt(&layout, &Options::default(), &|_| Some(logged.clone())).unwrap();
     let converted = read_ours(&layout.backend_path());
     assert_eq!(converted[&Bucket::Meta][meta::CONF_STATE], schema::conf_state_json(&logged));
     assert_eq!(converted[&Bucket::Members], content[&Bucket::Members]);
@@ -320,7 +321,7 @@ fn a_bbolt_file_is_a_backend() {
 /// A data dir of ours at [`INDEX`], whose log goes on to index 10: committed to 9.
 fn our_dir() -> (TempDir, Layout) {
     let (root, layout) = dir_with(&bbolt_file(&content()));
-    adopt(&layout, Options::default(), &|_| None).unwrap();
+    adopt(&layout, &Options::default(), &|_| None).unwrap();
     let metadata = etcdserverpb::Metadata { node_id: ID, cluster_id: 5 }.encode_to_vec();
     let options = wal::Options::default();
     let mut wal = Wal::create(Arc::new(RealFs), &layout.wal_dir(), &metadata, options).unwrap();
@@ -345,7 +346,7 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     let (root, layout) = our_dir();
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    export(&from, &to, Version::OWN).unwrap();
+    export(&from, &to, Version::OWN, &Keys::default()).unwrap();
     assert_eq!(read(&BboltFile::open(&to.backend_path()).unwrap()), content());
 
     let snapshots = Snapshots::new(Arc::new(RealFs), &to.snap_dir());
@@ -357,7 +358,7 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     let conf_state = Some(ConfState { voters: vec![ID], ..ConfState::default() });
     let at = walpb::Snapshot { index: INDEX, term: 2, conf_state };
     assert_eq!(valid.last(), Some(&at));
-    let log = wal::read(&RealFs, &to.wal_dir(), &at).unwrap();
+    let log = wal::read(&RealFs, &to.wal_dir(), &at, &Keys::default()).unwrap();
     let metadata = etcdserverpb::Metadata { node_id: ID, cluster_id: 5 }.encode_to_vec();
     assert_eq!(log.metadata, metadata);
     assert_eq!(log.hard_state, HardState { term: 3, vote: ID, commit: 9 });
@@ -366,7 +367,7 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     assert_eq!(entries, [(8, 2), (9, 3), (10, 3)]);
 
     // And back.
-    adopt(&to, Options::default(), &|_| None).unwrap();
+    adopt(&to, &Options::default(), &|_| None).unwrap();
     assert_eq!(read_ours(&to.backend_path()), content());
 }
 
@@ -376,7 +377,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
     let from = DataDir::open(layout).unwrap();
     let versions_in = |from: &DataDir, to: &str, target: Version| {
         let to = Layout::new(root.path().join(to), None);
-        export(from, &to, target).unwrap();
+        export(from, &to, target, &Keys::default()).unwrap();
         let content = read(&BboltFile::open(&to.backend_path()).unwrap());
         let text = |bucket, key: &[u8]| {
             content[&bucket].get(key).map(|value| String::from_utf8_lossy(value).into_owned())
@@ -390,7 +391,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
 
     // A cluster that was downgraded has these versions already.
     let downgraded = Layout::new(root.path().join("3.6"), None);
-    adopt(&downgraded, Options::default(), &|_| None).unwrap();
+    adopt(&downgraded, &Options::default(), &|_| None).unwrap();
     let from = DataDir::open(downgraded).unwrap();
     assert_eq!(versions_in(&from, "again", Version::OWN), of_3_6);
 }
@@ -400,7 +401,7 @@ fn an_export_needs_a_database_of_ours() {
     let (root, layout) = dir_with(&bbolt_file(&content()));
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    let error = export(&from, &to, Version::OWN).unwrap_err();
+    let error = export(&from, &to, Version::OWN, &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::NothingToExport { .. }), "{error}");
 }
 
@@ -413,7 +414,7 @@ fn an_export_that_fails_leaves_no_file() {
     std::fs::write(&file, b"").unwrap();
     // The log comes last, and there can be no directory for it.
     let to = Layout::new(target.path().join("etcd"), Some(file.join("wal")));
-    let error = export(&from, &to, Version::OWN).unwrap_err();
+    let error = export(&from, &to, Version::OWN, &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::Wal(_)), "{error}");
     assert!(!to.member_dir().exists());
 }

@@ -16,6 +16,7 @@ use retcd_conversion::open_stored;
 use retcd_go_format::os_error;
 use retcd_state_machine::backend::Backend;
 use retcd_storage::data_dir::{self, DataDir, Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
 
 /// The time between two attempts to take a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -51,9 +52,9 @@ pub(crate) enum Lock {
 }
 
 impl LockedDatabase {
-    pub(crate) fn open(path: &Path, invocation: &Invocation) -> Result<Self, Failure> {
+    pub(crate) fn open(path: &Path, invocation: &Invocation, keys: &Keys) -> Result<Self, Failure> {
         let lock = lock(path, invocation)?;
-        let backend = open_stored(path).map_err(|error| Failure::error(&error))?;
+        let backend = open_stored(path, keys).map_err(|error| Failure::error(&error))?;
         let backend = backend.ok_or_else(|| Failure::error(&"invalid database"))?;
         Ok(LockedDatabase { backend, _lock: lock })
     }

@@ -15,6 +15,7 @@
 mod commands;
 mod file;
 mod growth;
+mod keys;
 mod log;
 #[cfg(test)]
 mod manual;

@@ -80,10 +80,15 @@ Flags:
       --rev int   maximum revision to hash (default: latest revision)
 
 Global Flags:
-      --timeout duration   time to wait to obtain a file lock on db file, 0 to
-                           block indefinitely (default 10s)
-  -w, --write-out string   set the output format (fields, json, protobuf,
-                           simple, table) (default \"simple\")
+      --encryption-key-command string   a command that prints these keys
+      --encryption-key-file string      the keys of encrypted data directories;
+                                        the first one encrypts a new one
+      --timeout duration                time to wait to obtain a file lock on db
+                                        file, 0 to block indefinitely (default
+                                        10s)
+  -w, --write-out string                set the output format (fields, json,
+                                        protobuf, simple, table) (default
+                                        \"simple\")
 ";
     let (code, stdout, stderr) = etcdutl(&["hashkv", "--help"]);
     assert_eq!((code, stdout.as_str(), stderr.as_str()), (Some(0), expected, ""));

@@ -11,6 +11,7 @@ use retcd_api::{mvccpb, raftpb, snappb, walpb};
 use retcd_bbolt::{Database, Fault, PageSize, Writer};
 use retcd_simulated_disk::SimFs;
 use retcd_state_machine::mvcc::{KeyValue, RecordKey, Revision};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Access, Fs as _};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
@@ -38,7 +39,7 @@ pub(crate) fn wal(input: &[u8]) -> bool {
     };
     let disk = disk("0000000000000000-0000000000000000.wal", &segment);
     let snapshots = wal::valid_snapshots(&disk, Path::new(DIR), 0);
-    let replayed = wal::read(&disk, Path::new(DIR), &walpb::Snapshot::default());
+    let replayed = wal::read(&disk, Path::new(DIR), &walpb::Snapshot::default(), &Keys::default());
     snapshots.is_ok() && replayed.is_ok()
 }
 

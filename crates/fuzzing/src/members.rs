@@ -161,7 +161,7 @@ pub(crate) fn requests(input: &[u8]) -> bool {
             machine.set_conf_state(&conf_state(&reader));
         }
     }
-    while let Some(flush) = reader.take_flush(usize::MAX) {
+    while let Some(flush) = reader.take_flush(usize::MAX).expect("memory does not fail") {
         backend.commit(&flush.batch).expect("memory does not fail");
         reader.flushed(flush).expect("memory does not fail");
     }

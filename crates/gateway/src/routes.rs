@@ -87,9 +87,11 @@ routes! {
     "inspection/load" => "retcdpb.Inspection/Load";
     "inspection/rules" => "retcdpb.Inspection/Rules";
     "inspection/kinds" => "retcdpb.Inspection/Kinds";
+    "inspection/limits" => "retcdpb.Inspection/Limits";
     "operations/transfer-leadership" => "retcdpb.Operations/TransferLeadership";
     "operations/add-observer" => "retcdpb.Operations/AddObserver";
     "operations/join-token" => "retcdpb.Operations/JoinToken";
+    "operations/set-limit" => "retcdpb.Operations/SetLimit";
 }
 
 /// Every route.

@@ -67,6 +67,10 @@ mutants! {
     TakeTornRecord,
     /// The name of a new log segment is not synced.
     ForgetSegmentName,
+    /// Entries are written plain though the member has a key.
+    LogWithoutKey,
+    /// What the keys below a limited prefix take is not counted at a start.
+    ForgetLimitUse,
 
     // Replacement of damaged members.
     /// A damaged member leaves the cluster before the new one is added.

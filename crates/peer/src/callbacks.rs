@@ -177,6 +177,9 @@ pub trait DatabaseFiles: Send + Sync + 'static {
     /// The newest file format that this member takes.
     fn format_max(&self) -> u32;
 
+    /// The key that a file must have to be taken; 0 for none.
+    fn key_id(&self) -> u32;
+
     /// False for an arbiter, which gets [rows](Row) instead of a file.
     fn holds_keys(&self) -> bool;
 

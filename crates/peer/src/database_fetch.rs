@@ -6,7 +6,8 @@
 //!
 //! Nothing is converted, so this is as fast as disk and network are, and the leader has no work with it. A source keeps the file
 //! pinned for a while after the last read, and the receiver keeps what it has: after a break it opens the file again and goes on
-//! from there. If no source delivers, the leader sends a database as to a member of etcd.
+//! from there. If no source delivers, the leader sends a database as to a member of etcd. So it does if the files are not
+//! encrypted with the receiver's key.
 //!
 //! An arbiter gets no file: the answer to "open" has all that it keeps.
 
@@ -199,10 +200,16 @@ impl Task {
     ) -> Result<(Message, u64), Failed> {
         let mut caller = Caller::default();
         let (format_max, without_keys) = (self.files.format_max(), !self.files.holds_keys());
-        let open = own::Open { message: offered.clone(), format_max, without_keys };
+        let open = own::Open {
+            message: offered.clone(),
+            format_max,
+            without_keys,
+            key_id: self.files.key_id(),
+        };
         let answer = caller.call(&self.shared, (url, own::OPEN), &open, OPEN_TIMEOUT).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
-        let own::Opened { id, bytes, snapshot, rows } = decoded(&answer).map_err(Failed::Source)?;
+        let own::Opened { id, bytes, snapshot, rows, key_id } =
+            decoded(&answer).map_err(Failed::Source)?;
         drop(caller);
         let message = Message { snapshot: Some(snapshot), ..offered.clone() };
         let index = snapshot_index(&message);
@@ -213,6 +220,10 @@ impl Task {
             }
             self.files.save_rows(rows, index).await.map_err(Failed::Local)?;
             return Ok((message, answer.body().len() as u64));
+        }
+        if key_id != open.key_id {
+            self.close(url, id);
+            return Err(Failed::Source("its database is not encrypted".to_owned()));
         }
         let download = self.files.download(id, bytes, index).await.map_err(Failed::Local)?;
         let Download { offset, sender, saved } = download;

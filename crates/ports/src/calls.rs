@@ -59,6 +59,10 @@ impl<M: Deref<Target = Metrics>> Call<M> {
         }
     }
 
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
     /// The answer is there. Returns how long it took.
     pub fn answered(&mut self) -> Duration {
         *self.took.insert(self.started.elapsed())

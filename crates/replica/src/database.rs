@@ -82,10 +82,14 @@ impl DatabaseWriter {
     }
 
     /// Takes a batch of about `bytes` from memory for the next [`flush`](Self::flush), unless there is one.
-    pub fn take(&mut self, bytes: usize) {
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub fn take(&mut self, bytes: usize) -> Result<(), Failure> {
         if self.taken.is_none() {
-            self.taken = self.reader.take_flush(bytes);
+            self.taken = self.reader.take_flush(bytes)?;
         }
+        Ok(())
     }
 
     /// Writes the batch that was taken, if any. Returns false when the database has no room for it, or the log does not have
@@ -119,7 +123,7 @@ impl DatabaseWriter {
     pub fn flush(&mut self, environment: &mut impl DatabaseEnvironment) -> Result<bool, Failure> {
         let target = self.reader.applied_index();
         loop {
-            self.take(FLUSH_BYTES_MAX);
+            self.take(FLUSH_BYTES_MAX)?;
             if self.taken.is_none() {
                 return Ok(true);
             }
@@ -142,7 +146,10 @@ impl DatabaseWriter {
         environment: &mut impl DatabaseEnvironment,
     ) -> Result<Compaction, Failure> {
         let step = match self.delayed_compaction.take() {
-            Some(batch) => CompactionStep::Work(batch),
+            Some(mut batch) => {
+                self.reader.refresh_compaction(&mut batch)?;
+                CompactionStep::Work(batch)
+            }
             None => self.reader.compaction_step(records)?,
         };
         Ok(match step {

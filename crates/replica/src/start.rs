@@ -52,7 +52,7 @@ pub fn open_log(
     let applied = if is_on(Mutant::CutUnconfirmed) { 0 } else { applied };
     let newest = snapshots.newest()?.as_ref().map(wal_record);
     if let Some(from) = newest {
-        match Wal::open(fs.clone(), dir, &from, options) {
+        match Wal::open(fs.clone(), dir, &from, options.clone()) {
             Ok((wal, replayed)) if from.index <= replayed.hard_state.commit.max(applied) => {
                 return Ok((from, wal, replayed));
             }

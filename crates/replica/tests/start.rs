@@ -8,6 +8,7 @@ use std::sync::Arc;
 use retcd_api::raftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use retcd_replica::start::{Error, initial_state, open_log, wal_record};
 use retcd_simulated_disk::SimFs;
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -26,9 +27,10 @@ fn a_log_cut_behind_an_unconfirmed_snapshot_opens_if_the_database_has_reached_it
         segment_bytes: SEGMENT_BYTES,
         prepares_in_background: false,
         applied_index: 0,
+        keys: Keys::default(),
     };
 
-    let mut log = Wal::create(Arc::clone(&fs), Path::new(DIR), b"ids", options).unwrap();
+    let mut log = Wal::create(Arc::clone(&fs), Path::new(DIR), b"ids", options.clone()).unwrap();
     let entries: Vec<Entry> =
         (1..=40).map(|index| Entry { term: 2, index, ..Entry::default() }).collect();
     let state = HardState { term: 2, vote: 1, commit: 25 };
@@ -46,7 +48,8 @@ fn a_log_cut_behind_an_unconfirmed_snapshot_opens_if_the_database_has_reached_it
     assert!(!wal::purge(fs.as_ref(), Path::new(DIR), 1).unwrap().is_empty());
     drop(log);
 
-    let open = |applied| open_log(Arc::clone(&fs), Path::new(DIR), &snapshots, applied, options);
+    let open =
+        |applied| open_log(Arc::clone(&fs), Path::new(DIR), &snapshots, applied, options.clone());
     assert!(matches!(open(29), Err(Error::Wal(wal::Error::SnapshotNotFound { .. }))));
     let (from, _log, replayed) = open(30).unwrap();
     assert_eq!(from.index, 30);

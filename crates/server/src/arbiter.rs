@@ -6,6 +6,7 @@ use std::time::Duration;
 use retcd_config::Config;
 use retcd_state_machine::cluster::Kind;
 use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
@@ -51,9 +52,9 @@ pub(crate) fn layout(config: &Config) -> Result<Layout, OtherKind> {
     }
 }
 
-pub(crate) fn log_options(config: &Config) -> wal::Options {
+pub(crate) fn log_options(config: &Config, keys: &Keys) -> wal::Options {
     let segment_bytes = if config.is_arbiter { SEGMENT_BYTES } else { wal::SEGMENT_BYTES };
-    wal::Options { segment_bytes, ..wal::Options::default() }
+    wal::Options { segment_bytes, keys: keys.clone(), ..wal::Options::default() }
 }
 
 /// How many segments of the log in `dir` stay: counted by their sizes, since a large write makes one longer. 0 for all.
@@ -73,14 +74,15 @@ pub(crate) fn segments_kept(dir: &Path) -> usize {
 }
 
 /// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
-pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf) {
+pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     let mut warned = None;
     loop {
         let leads = node.leader() == Some(node.member_id());
         tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
         let Some(missing) = node.missing_entries() else { continue };
-        let dir = dir.clone();
-        let read = move || wal::excerpt(&RealFs, &dir, missing.after, missing.until, EXCERPT_BYTES);
+        let (dir, keys) = (dir.clone(), keys.clone());
+        let read =
+            move || wal::excerpt(&RealFs, &dir, &keys, missing.after, missing.until, EXCERPT_BYTES);
         let excerpt = match tokio::task::spawn_blocking(read).await {
             Ok(Ok(excerpt)) => excerpt,
             Ok(Err(error)) => {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{Error, Keys, Logged, Place, Tail};
 use retcd_config::{self as config, Config};
+use retcd_conversion::Recipient;
 use retcd_peer::Chunks;
 use retcd_ports::runtime;
 use retcd_state_machine::{DurableState, Reader};
@@ -159,7 +160,7 @@ impl writer::Member for Member {
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let export = self.node.exporter().for_client().await;
+        let export = self.node.exporter().for_client(Recipient::Backup).await;
         let Export { state, chunks, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         let DurableState { index, term, .. } = state;

@@ -32,6 +32,7 @@ use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::{self, Kind, Member};
 use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
@@ -147,8 +148,9 @@ impl Start {
     }
 }
 
-/// The means for requests to other members before this one runs.
+/// What a start needs beside the configuration: the means for requests to other members, and the keys of the files.
 pub(crate) struct PeerAccess<'a> {
+    pub(crate) keys: &'a Keys,
     pub(crate) runtime: &'a Runtime,
     pub(crate) dialer: &'a Dialer,
     pub(crate) listeners: &'a [(Bound, TlsMode)],
@@ -168,13 +170,14 @@ pub(crate) fn boot(
 ) -> Result<Boot, Error> {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let dir = data_dir.layout().wal_dir();
-    let snapshots = Snapshots::new(fs.clone(), &data_dir.layout().snap_dir());
+    let snapshots = Snapshots::new(fs.clone(), &data_dir.layout().snap_dir())
+        .with_keys(peer_access.keys.clone());
     let is_initialized = wal::exists(fs.as_ref(), &dir);
     config.log_start(is_initialized);
     let start = if is_initialized {
         restart(config, fs, data_dir.layout(), &snapshots, peer_access, joined)?
     } else if let Some(joined) = joined {
-        join(config, fs, &dir, joined)?
+        join(config, fs, &dir, joined, peer_access.keys)?
     } else {
         let config = peer_access.runtime.block_on(with_members(config))?;
         first_start(&config, fs, &dir, peer_access)?
@@ -236,7 +239,7 @@ fn first_start(
             return Err(Error::OnlyArbiter);
         }
         peer_access.runtime.block_on(first.check_not_bootstrapped(config, peer_access.dialer))?;
-        let mut wal = create_log(config, fs, dir, first.ids)?;
+        let mut wal = create_log(config, fs, dir, first.ids, peer_access.keys)?;
         let initial = first.write(&mut wal)?;
         let (ids, peers) = (first.ids, first.members);
         return Ok(Start {
@@ -251,7 +254,7 @@ fn first_start(
     }
     let (ids, peers) =
         peer_access.runtime.block_on(find_running_cluster(config, peer_access.dialer))?;
-    join(config, fs, dir, Joined { ids, members: peers })
+    join(config, fs, dir, Joined { ids, members: peers }, peer_access.keys)
 }
 
 /// A member that others have added to their cluster.
@@ -262,14 +265,26 @@ pub(crate) struct Joined {
 }
 
 /// Creates an empty log: the others send everything.
-fn join(config: &Config, fs: Arc<dyn Fs>, dir: &Path, joined: Joined) -> Result<Start, Error> {
+fn join(
+    config: &Config,
+    fs: Arc<dyn Fs>,
+    dir: &Path,
+    joined: Joined,
+    keys: &Keys,
+) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
-    Ok(Start::empty(ids, create_log(config, fs, dir, ids)?, members))
+    Ok(Start::empty(ids, create_log(config, fs, dir, ids, keys)?, members))
 }
 
-fn create_log(config: &Config, fs: Arc<dyn Fs>, dir: &Path, ids: Ids) -> Result<Wal, wal::Error> {
+fn create_log(
+    config: &Config,
+    fs: Arc<dyn Fs>,
+    dir: &Path,
+    ids: Ids,
+    keys: &Keys,
+) -> Result<Wal, wal::Error> {
     let metadata = etcdserverpb::Metadata { node_id: ids.member, cluster_id: ids.cluster };
-    Wal::create(fs, dir, &metadata.encode_to_vec(), arbiter::log_options(config))
+    Wal::create(fs, dir, &metadata.encode_to_vec(), arbiter::log_options(config, keys))
 }
 
 /// Restarts from the log.
@@ -282,10 +297,11 @@ fn restart(
     joined: Option<Joined>,
 ) -> Result<Start, Error> {
     let dir = &*layout.wal_dir();
-    let applied = applied_index(layout);
+    let applied = applied_index(layout, peer_access.keys);
     // The other members are removed by their entries, so all are needed for that.
     let forgotten = if config.force_new_cluster { 0 } else { applied };
-    let options = wal::Options { applied_index: forgotten, ..arbiter::log_options(config) };
+    let options =
+        wal::Options { applied_index: forgotten, ..arbiter::log_options(config, peer_access.keys) };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
     let metadata = etcdserverpb::Metadata::decode(replayed.metadata.clone())
         .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
@@ -300,7 +316,7 @@ fn restart(
     let log_bytes = replayed.data_bytes;
     let mut initial = start::initial_state(&from, replayed);
     if config.force_new_cluster {
-        let database = Database::read(&layout.backend_path())?;
+        let database = Database::read(&layout.backend_path(), peer_access.keys)?;
         force_new_cluster(&mut wal, &mut initial, ids.member, &database)?;
     }
     let peers = Vec::new();
@@ -470,9 +486,9 @@ struct Database {
 }
 
 impl Database {
-    fn read(path: &Path) -> Result<Self, Failure> {
-        let applied = retcd_conversion::applied_index_of(path)?;
-        Ok(Database { applied, members: retcd_conversion::member_ids_of(path)? })
+    fn read(path: &Path, keys: &Keys) -> Result<Self, Failure> {
+        let applied = retcd_conversion::applied_index_of(path, keys)?;
+        Ok(Database { applied, members: retcd_conversion::member_ids_of(path, keys)? })
     }
 }
 

@@ -22,6 +22,7 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::Kind;
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::backend::{Format, Pinned, PinnedFile};
+use retcd_storage::encryption::KeyId;
 
 use crate::node::NodeHandle;
 use crate::storage_thread::{Hold, Importer, snapshot_of};
@@ -63,11 +64,20 @@ impl MemberFiles {
             let text = format!("the receiver does not take a database of format {}", format as u32);
             return Err(io::Error::other(text));
         }
+        if export.file.key_ids() != [KeyId(open.key_id)] {
+            return Err(io::Error::other("the two members do not encrypt with the same key"));
+        }
         let fitted =
             with_snapshot(open.message.clone(), self.node.member_id(), export.snapshot.clone());
         let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
         export.used = Instant::now();
-        Ok(Opened { id: export.id, bytes: export.file.bytes(), snapshot, rows: Vec::new() })
+        Ok(Opened {
+            id: export.id,
+            bytes: export.file.bytes(),
+            snapshot,
+            rows: Vec::new(),
+            key_id: open.key_id,
+        })
     }
 
     async fn open_file(self, open: Open) -> io::Result<Opened> {
@@ -120,7 +130,7 @@ impl MemberFiles {
             tokio::task::spawn_blocking(read).await?.map_err(io::Error::other)?;
         let fitted = with_snapshot(message, self.node.member_id(), snapshot.unwrap_or_default());
         let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
-        Ok(Opened { id: 0, bytes: 0, snapshot, rows })
+        Ok(Opened { id: 0, bytes: 0, snapshot, rows, key_id: 0 })
     }
 
     fn with_export<T>(&self, id: u64, with: impl FnOnce(&mut Export) -> T) -> Option<T> {
@@ -189,6 +199,10 @@ impl DatabaseFiles for MemberFiles {
 
     fn format_max(&self) -> u32 {
         self.importer.format_max() as u32
+    }
+
+    fn key_id(&self) -> u32 {
+        self.importer.key_id().0
     }
 
     fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>> {

@@ -3,6 +3,7 @@
 //! [`server::run`] runs a member. `services/` executes the calls that arrive at its [ports](retcd_ports), `node/` has the write
 //! path and linearizable reads, `storage_thread/` the database, `background/` what happens without a call.
 
+mod access_log;
 mod arbiter;
 mod background;
 mod backup;
@@ -11,6 +12,7 @@ mod damage;
 mod database_files;
 mod discovery;
 mod disk_room;
+mod encryption;
 mod load;
 mod member_thread;
 mod memory_lock;

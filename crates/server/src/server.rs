@@ -32,6 +32,7 @@ use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
+use retcd_storage::encryption::Keys;
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
 use retcd_tokens::{self as tokens, Tokens};
@@ -39,6 +40,7 @@ use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::access_log::AccessLog;
 use crate::arbiter;
 use crate::background::{self, Inconsistent};
 use crate::backup::Backup;
@@ -46,6 +48,7 @@ use crate::bootstrap::{self, Boot, PeerAccess};
 use crate::damage;
 use crate::database_files::MemberFiles;
 use crate::disk_room::DiskRoom;
+use crate::encryption::{self, Encryption};
 use crate::member_thread;
 use crate::memory_lock;
 use crate::node::background_commit;
@@ -57,7 +60,7 @@ use crate::node::{Limits, NodeHandle};
 use crate::replacement::{self, History, Prepared};
 use crate::restart;
 use crate::services::peer_requests::PeerService;
-use crate::services::{Services, inspection};
+use crate::services::{Services, inspection, limits};
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::welcome;
 
@@ -92,6 +95,10 @@ pub enum Error {
     Unforced { damage: String },
     #[error(transparent)]
     OtherKind(#[from] arbiter::OtherKind),
+    #[error(transparent)]
+    Encryption(#[from] encryption::Error),
+    #[error("--access-log: {0}")]
+    AccessLog(#[from] retcd_config::logging::Error),
     #[error(transparent)]
     Replacement(#[from] replacement::Error),
 }
@@ -250,10 +257,14 @@ fn try_boot(
         }
         let opened = Arc::new(storage_thread::recover(
             data_dir.layout(),
-            backend_options(config),
+            backend_options(config, access.keys),
             snapshot,
             initial,
         )?);
+        // Before the log gets more entries, so that an older release refuses these files. Without room the next commit does it.
+        opened
+            .use_current_key()
+            .or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })?;
         if let Some(bytes) = config.bootstrap_defrag_threshold_bytes {
             storage_thread::defragment_at_start(&opened, bytes)?;
         }
@@ -310,7 +321,10 @@ impl Member {
         let tokens = Tokens::load(&config.auth_token)?;
         let layout = arbiter::layout(&config)?;
         let data_dir = wait_for_data_dir(&layout)?;
-        let peer_access = PeerAccess { runtime, dialer: &dialer, listeners };
+        let encryption = Arc::new(Encryption::load(&config, &layout)?);
+        let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
+        let peer_access =
+            PeerAccess { keys: &encryption.keys, runtime, dialer: &dialer, listeners };
         // Started again with the same flags, a forced new cluster would remove members that were added since.
         let damage = if config.self_heal && !config.force_new_cluster {
             damage::Reporter::new(&config.data_dir)
@@ -388,7 +402,7 @@ impl Member {
         let committer = Arc::new(Mutex::new(committer));
         let importer = Importer::new(
             data_dir.layout(),
-            backend_options(&config),
+            backend_options(&config, &encryption.keys),
             node.metrics().clone(),
             memory,
         );
@@ -404,6 +418,7 @@ impl Member {
             settings: storage_settings(&config),
             importer: importer.clone(),
             data_dir,
+            encryption: encryption.clone(),
         };
         let log = node.clone();
         let note_snapshot = move |record| log.note_snapshot(record);
@@ -426,8 +441,16 @@ impl Member {
             })
             .transpose()?;
         let status = backup.as_ref().map(Backup::status);
-        let services =
-            Arc::new(Services::new(config.clone(), node.clone(), reader, tokens, status));
+        access_log.as_ref().map(AccessLog::start).transpose().map_err(Error::Thread)?;
+        let services = Arc::new(Services::new(
+            config.clone(),
+            node.clone(),
+            reader,
+            tokens,
+            status,
+            encryption,
+            access_log,
+        ));
         Ok(Member {
             config,
             services,
@@ -479,9 +502,17 @@ impl Member {
         tasks.spawn(self.until_stop(inspection::measure_load(self.services.clone())));
         let finish = replacement::finish(node.clone(), reader.clone(), self.config.clone());
         tasks.spawn(self.until_stop(finish));
+        let encryption = &self.services.encryption;
+        tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
+        tasks.spawn(self.until_stop(encryption::move_log_on(self.services.clone())));
+        tasks.spawn(self.until_stop(limits::keep_agreed(self.services.clone())));
         if self.config.is_arbiter {
             let dir = Layout::of_arbiter(&self.config.data_dir).wal_dir();
-            tasks.spawn(self.until_stop(arbiter::give_entries(node.clone(), dir)));
+            tasks.spawn(self.until_stop(arbiter::give_entries(
+                node.clone(),
+                dir,
+                encryption.keys.clone(),
+            )));
         }
         let connections = TaskTracker::new();
         let (services, committer, stop) =
@@ -633,6 +664,7 @@ impl Member {
 
     /// Ends the node's threads, after everything that was accepted is applied and written.
     fn stop(self) {
+        self.services.access_log.iter().for_each(AccessLog::finish);
         self.services.node.close();
         let _ = self.commit_thread.join();
         slow_disk::stop(&self.services.node, self.slow_disk_thread.thread());
@@ -676,8 +708,8 @@ fn storage_settings(config: &Config) -> storage_thread::Settings {
     }
 }
 
-fn backend_options(config: &Config) -> backend::Options {
-    backend::Options { compresses: config.compresses_values(), ..backend::Options::default() }
+fn backend_options(config: &Config, keys: &Keys) -> backend::Options {
+    backend::Options { compresses: config.compresses_values(), ..backend::Options::with_keys(keys) }
 }
 
 fn state_machine_config(config: &Config) -> retcd_state_machine::Config {

@@ -19,9 +19,12 @@ use retcd_simulated_disk::{Faults, SimFs};
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::{Backend, Batch, Change, Failure, MemoryBackend};
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::{self, Snapshots};
 use retcd_storage::wal::{self, EntryRef, Wal};
+
+use crate::encryption::Encryption;
 
 /// Small, so that segments change often.
 const SEGMENT_BYTES: u64 = 8 << 10;
@@ -29,6 +32,7 @@ const SEGMENT_BYTES: u64 = 8 << 10;
 pub(crate) struct Disk {
     pub(crate) fs: SimFs,
     files: Files,
+    pub(crate) encryption: Encryption,
     /// What is durable in the log, for the checkers.
     pub(crate) durable: Log,
     fault: Fault,
@@ -56,6 +60,9 @@ impl From<start::Error> for StartError {
         match error {
             start::Error::Wal(wal::Error::Io { .. })
             | start::Error::Snapshot(snapshot::Error::Io { .. }) => StartError::Disk,
+            start::Error::Wal(error @ wal::Error::MissingKey { .. }) => {
+                panic!("a key was given up too early: {error}")
+            }
             error => StartError::Damaged(error.to_string()),
         }
     }
@@ -98,8 +105,13 @@ fn snap_dir() -> PathBuf {
     PathBuf::from("/member/snap")
 }
 
-fn options(applied_index: u64) -> wal::Options {
-    wal::Options { segment_bytes: SEGMENT_BYTES, prepares_in_background: false, applied_index }
+fn options(applied_index: u64, keys: &Keys) -> wal::Options {
+    wal::Options {
+        segment_bytes: SEGMENT_BYTES,
+        prepares_in_background: false,
+        applied_index,
+        keys: keys.clone(),
+    }
 }
 
 /// The state that a database has.
@@ -139,16 +151,24 @@ pub(crate) fn without_keys(database: &MemoryBackend) -> MemoryBackend {
 
 impl Disk {
     /// The disk of a member that has never run: with the first entries of a new cluster, or with none if it joins one.
-    pub(crate) fn new(seed: u64, initial: &InitialState) -> Self {
+    pub(crate) fn new(seed: u64, initial: &InitialState, encrypts: bool) -> Self {
+        let encryption = Encryption::new(seed, encrypts);
         let fs = SimFs::new(seed);
         fs.create_dir_all(&snap_dir()).expect("the disk works");
         let shared: Arc<dyn Fs> = Arc::new(fs.clone());
-        let mut wal = Wal::create(shared, &wal_dir(), &[], options(0)).expect("the disk works");
+        let mut wal = Wal::create(shared, &wal_dir(), &[], options(0, &encryption.keys))
+            .expect("the disk works");
         let entries = initial.entries.iter().map(EntryRef::from);
         let hard_state = Some(&initial.hard_state).filter(|_| !initial.entries.is_empty());
         wal.append(hard_state, entries).expect("the first entries are good");
         wal.flush(true).expect("the disk works");
-        Disk { fs, files: Files::default(), durable: Log::default(), fault: Fault::None }
+        Disk {
+            fs,
+            encryption,
+            files: Files::default(),
+            durable: Log::default(),
+            fault: Fault::None,
+        }
     }
 
     /// A disk with the same content, as an operator may keep one.
@@ -158,17 +178,30 @@ impl Disk {
         let received = self.files.received.borrow();
         let received = received.iter().map(|(index, database)| (*index, Arc::new(database.copy())));
         *files.received.borrow_mut() = received.collect();
-        Disk { fs: self.fs.copy(), files, durable: self.durable.clone(), fault: self.fault }
+        Disk {
+            fs: self.fs.copy(),
+            encryption: self.encryption.clone(),
+            files,
+            durable: self.durable.clone(),
+            fault: self.fault,
+        }
     }
 
     /// Reads everything for the next process, as the server does at its start.
     pub(crate) fn open(&mut self) -> Result<Opened, StartError> {
         let fs: Arc<dyn Fs> = Arc::new(self.fs.clone());
-        let snapshots = Snapshots::new(fs.clone(), &snap_dir());
+        self.encryption.restart();
+        let snapshots =
+            Snapshots::new(fs.clone(), &snap_dir()).with_keys(self.encryption.keys.clone());
         snapshots.remove_leftovers().map_err(start::Error::from)?;
         let applied = applied_index(&self.files.own.borrow());
-        let (snapshot, wal, replayed) =
-            start::open_log(fs, &wal_dir(), &snapshots, applied, options(applied))?;
+        let (snapshot, wal, replayed) = start::open_log(
+            fs,
+            &wal_dir(),
+            &snapshots,
+            applied,
+            options(applied, &self.encryption.keys),
+        )?;
         let log_bytes = replayed.data_bytes;
         let initial = start::initial_state(&snapshot, replayed);
         let lost = self.durable.first_lost(&initial);
@@ -205,9 +238,26 @@ impl Disk {
         let _ = wal::purge(&self.fs, &wal_dir(), segments_max);
     }
 
+    pub(crate) fn purge_former_keys(&mut self) {
+        self.encryption.purge(&self.fs, &wal_dir());
+    }
+
+    /// A file of the log that should be encrypted, and is not.
+    pub(crate) fn readable_file(&self) -> Option<String> {
+        self.encryption.readable_file(&self.fs, &wal_dir())
+    }
+
     /// Reads entries of an arbiter's log again, a few at a time.
     pub(crate) fn excerpt(&self, missing: MissingEntries) -> Option<wal::Excerpt> {
-        wal::excerpt(&self.fs, &wal_dir(), missing.after, missing.until, 2000).ok()?
+        wal::excerpt(
+            &self.fs,
+            &wal_dir(),
+            &self.encryption.keys,
+            missing.after,
+            missing.until,
+            2000,
+        )
+        .ok()?
     }
 
     /// Begins a fault, or ends the present one. Returns what it is now.

@@ -20,6 +20,7 @@
 
 mod checkers;
 mod disk;
+mod encryption;
 mod environment;
 mod member;
 pub mod model;
@@ -59,6 +60,8 @@ pub struct Plan {
     pub has_damage: bool,
     /// Files are damaged again and again, and members are replaced.
     pub replaces: bool,
+    /// Logs are encrypted with changing keys, proposals have authors, and keys are limited.
+    pub protects: bool,
     /// The leader and one follower are cut off again and again, and the others take the leader for dead.
     pub splits_leader_off: bool,
     /// Machines join as members and observers and lose their disks, and most clusters have an arbiter.
@@ -76,6 +79,7 @@ impl Plan {
         };
         let changes_members = seed.is_multiple_of(3) && members > 1;
         Plan {
+            protects: false,
             seed,
             members,
             changes_members,
@@ -99,6 +103,7 @@ impl Plan {
             _ => 3,
         };
         Plan {
+            protects: false,
             seed,
             members,
             changes_members: false,
@@ -128,6 +133,13 @@ impl Plan {
     /// A run that is about leaders that have been replaced and do not know it yet.
     pub fn with_splits(seed: u64) -> Self {
         Plan { members: 5, changes_members: false, splits_leader_off: true, ..Plan::of(seed) }
+    }
+
+    /// Any kind of run with encryption, stamps and limits.
+    pub fn with_protection(seed: u64) -> Self {
+        let plan = [Plan::of, Plan::with_newcomers, Plan::of, Plan::with_replacements, Plan::of]
+            [(seed % 5) as usize];
+        Plan { protects: true, ..plan(seed) }
     }
 }
 

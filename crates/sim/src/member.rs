@@ -32,7 +32,9 @@ use retcd_state_machine::{Applied, Config as StateConfig, Reader, Response, Stat
 use retcd_storage::snapshot::SaveTimes;
 
 use self::calls::Calls;
+use crate::Plan;
 use crate::disk::{Disk, Opened, StartError, durable_state};
+use crate::encryption::SECRET;
 use crate::environment::{
     CALL_STEPS_MAX, CLOCK_RATE_MAX, CLOCK_RATE_MIN, ELECTION_STEPS, Environment, Reply,
     STEPS_PER_TICK, clock,
@@ -104,6 +106,7 @@ pub(crate) struct Local {
     ticks: u64,
     /// Entries wait for room in the log.
     is_log_full: bool,
+    has_stamps: bool,
     last_id: u64,
     requests: Requests<u64>,
     /// Keep-alives among the calls that wait for a read index: their leases.
@@ -128,8 +131,8 @@ pub(crate) struct Local {
 
 impl Member {
     /// A member of a new cluster, or one that joins with an empty disk.
-    pub(crate) fn new(id: u64, seed: u64, initial: &InitialState) -> Self {
-        let disk = Disk::new(seed ^ id << 32, initial);
+    pub(crate) fn new(id: u64, plan: &Plan, initial: &InitialState) -> Self {
+        let disk = Disk::new(plan.seed ^ id << 32, initial, plan.protects);
         Member {
             id,
             flags: Flags::default(),
@@ -167,6 +170,12 @@ impl Member {
     pub(crate) fn start(&mut self, environment: &mut Environment) -> Result<(), StartError> {
         self.incarnations += 1;
         self.paused = 0;
+        if let Some(file) = self.disk.readable_file() {
+            environment
+                .checkers
+                .violations
+                .push(format!("member {}: {file} is not encrypted", self.id));
+        }
         let opened = self.disk.open()?;
         let lost = opened.lost;
         self.process =
@@ -287,6 +296,7 @@ impl Process {
                 clock_ahead: 0,
                 ticks: 0,
                 is_log_full: false,
+                has_stamps: environment.plan.protects,
                 last_id: id << 48 | incarnation << 32,
                 requests: Requests::default(),
                 renewals: BTreeMap::new(),
@@ -510,7 +520,7 @@ impl Process {
         writer.write_taken(database)?;
         match environment.rng.below(100) {
             0..2 => {
-                writer.take(if environment.rng.one_in(3) { 200 } else { FLUSH_BYTES_MAX });
+                writer.take(if environment.rng.one_in(3) { 200 } else { FLUSH_BYTES_MAX })?;
                 self.committed_at = environment.now + environment.rng.below(20);
             }
             2 => while reader.evict(10) {},
@@ -525,6 +535,12 @@ impl Process {
                 database.disk.purge(database.local.flags.segments_kept);
             }
             7 => database.disk.purge(1),
+            8 if environment.plan.protects && environment.rng.one_in(10) => {
+                database.disk.encryption.change_key();
+            }
+            9 if environment.plan.protects && !database.local.flags.is_arbiter() => {
+                database.disk.purge_former_keys();
+            }
             _ => {}
         }
         let saved = local.saved.drain(..).map(Command::SnapshotSaved);
@@ -583,7 +599,11 @@ impl Local {
         now: u64,
     ) -> u64 {
         let id = self.new_id();
-        request.header = Some(pb::RequestHeader { id, ..Default::default() });
+        let mut header = pb::RequestHeader { id, ..Default::default() };
+        if self.has_stamps {
+            (header.time_ms, header.author) = (now.cast_signed(), [&[2], SECRET].concat().into());
+        }
+        request.header = Some(header);
         let data = request.encode_to_vec().into();
         let waiter = call.map(|call| self.waiter(call, now));
         self.requests.proposals.push(Proposal { id, data, waiter, leaders_term });

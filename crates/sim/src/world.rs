@@ -61,8 +61,7 @@ impl World {
         environment.known.extend(ids.clone());
         let voters = ConfState { voters: ids.clone().collect(), ..ConfState::default() };
         environment.checkers.agreement.bootstrap(&initial.entries, voters);
-        let mut members: Members =
-            ids.map(|id| (id, Member::new(id, plan.seed, &initial))).collect();
+        let mut members: Members = ids.map(|id| (id, Member::new(id, &plan, &initial))).collect();
         let machines = Machines::new(plan, &mut members);
         for member in members.values_mut() {
             member.start(&mut environment).expect("a new disk works");
@@ -432,10 +431,8 @@ impl World {
             let is_new = !self.members.contains_key(&id) && !self.replacements.own.contains(&id);
             if is_new && self.environment.rng.one_in(20) {
                 self.environment.trace(format_args!("{id} joins"));
-                self.members.insert(
-                    id,
-                    Member::new(id, self.environment.plan.seed, &InitialState::default()),
-                );
+                self.members
+                    .insert(id, Member::new(id, &self.environment.plan, &InitialState::default()));
                 self.restart(id);
             }
         }

@@ -57,6 +57,7 @@ fn plan(mutant: Mutant, seed: u64) -> Plan {
         | Mutant::ReplaceAgainstOperator
         | Mutant::PreferAtOnce => Plan::with_newcomers(seed),
         Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
+        Mutant::LogWithoutKey | Mutant::ForgetLimitUse => Plan::with_protection(seed),
         _ => Plan::of(seed),
     }
 }

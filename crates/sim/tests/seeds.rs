@@ -134,6 +134,13 @@ fn leaders_that_are_cut_off_answer_nothing_stale() {
 }
 
 #[test]
+fn encryption_stamps_and_limits_lose_nothing() {
+    let sum = run_seeds(Plan::with_protection, Duration::ZERO);
+    assert!(sum.acknowledged_writes > sum.runs * 20, "{sum:?}");
+    assert!(simulate(Plan::with_protection(2), true) == simulate(Plan::with_protection(2), true));
+}
+
+#[test]
 fn a_seed_always_gives_the_same_history() {
     for seed in [3, 10, 15] {
         let first = simulate(Plan::of(seed), true);

@@ -44,7 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             took += start.elapsed();
             out.clear();
         }
-        while let Some(flush) = reader.take_flush(32 << 20) {
+        while let Some(flush) = reader.take_flush(32 << 20).expect("memory does not fail") {
             // Without a disk behind it the copy is not needed.
             reader.flushed(flush)?;
         }

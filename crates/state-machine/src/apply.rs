@@ -3,27 +3,32 @@
 //! The order of the checks is etcd's. Compares, revisions and leases are checked further down, when the request is
 //! executed; a request that is refused there has changed nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::raftpb::{ConfChange, Entry, EntryType};
+use retcd_api::retcdpb::StoredLimits;
 use retcd_mutants::{Mutant, is_on};
 
 use crate::auth::{Action, Caller, required_action};
 use crate::backend::{Change, Failure};
-use crate::check::charge;
+use crate::check::{charge, txn_keys};
 use crate::entry::{decode_parts, decode_v2};
 use crate::flush::meta_change;
 use crate::lease::{GrantError, Lessor};
+use crate::limits::{LimitTable, capacity};
 use crate::machine::{Applied, Response};
 use crate::mvcc::pieces::Limits;
 use crate::mvcc::range::{Query, read_revision};
 use crate::mvcc::write::{Writer, into_failure};
 use crate::mvcc::{KeyRange, RecordKey, Revision, txn};
 use crate::rejection::Rejection;
+use crate::rules::LIMITS_LEVEL;
 use crate::schema::{Bucket, meta};
+use crate::stamps::Author;
 use crate::store::{Shared, Store};
 
 /// The inner result is the deterministic response, the outer error a local failure.
@@ -113,13 +118,45 @@ impl Applier<'_> {
         applied.outcome = match self.check(&request) {
             Ok(()) => {
                 let fits_quota = self.shared.fits_quota(self.store, quota_charge(&request));
+                let (revision, records) = (self.store.revision, self.store.sizes.records);
                 let outcome = self.request(&request, entry.index, is_awaited)?;
+                if let Some(header) = &request.header {
+                    let store = &mut *self.store;
+                    if store.revision > revision {
+                        store.stamps.push(store.revision, store.sizes.records - records, header);
+                    }
+                    if !is_awaited && !store.limits.is_empty() && outcome.is_ok() {
+                        self.count_remote_write(&request, Author::of(header));
+                    }
+                }
+                if let (true, Err(Rejection::OverLimit(exceeded))) = (is_awaited, &outcome) {
+                    self.store.limits.count_refusal(exceeded);
+                }
                 applied.exceeds_quota = !fits_quota && outcome.is_ok();
                 outcome
             }
             Err(rejection) => Err(rejection),
         };
         Ok(applied)
+    }
+
+    /// Counts a write that another member has admitted against the rates of this one, so that they hold for the whole cluster.
+    fn count_remote_write(&self, request: &pb::InternalRaftRequest, author: Author<'_>) {
+        let limits = &self.store.limits;
+        let (prefixes, bytes) = if let Some(put) = &request.put {
+            (limits.of_keys([&*put.key]), put.encoded_len())
+        } else if let Some(txn) = &request.txn {
+            (limits.of_keys(txn_keys(txn, true)), txn.encoded_len())
+        } else if let Some(delete) = &request.delete_range {
+            (limits.of_keys([&*delete.key]), delete.encoded_len())
+        } else if request.lease_grant.is_some() {
+            (Vec::new(), 0)
+        } else {
+            return;
+        };
+        for limit in prefixes.into_iter().chain(limits.of_author(author.name)) {
+            limit.add_remote_write(bytes as u64, self.now);
+        }
     }
 
     /// Checks alarms and permissions; the first refusal counts.
@@ -200,10 +237,18 @@ impl Applier<'_> {
         if let Some(checkpoint) = &request.lease_checkpoint {
             return Ok(self.lease_checkpoint(checkpoint));
         }
+        if let Some(limits) = &request.limits_set {
+            return Ok(self.limits_set(limits, index));
+        }
         if let Some(alarm) = &request.alarm {
             return Ok(Ok(self.alarm(alarm)));
         }
         if let Some(attributes) = &request.cluster_member_attr_set {
+            let level = self.store.cluster.levels().of(attributes.member_id);
+            if level != Some(attributes.rules_level) && self.store.limits.version() > 0 {
+                // It may have run another program, and missed limits.
+                self.replace_limits(&StoredLimits { version: 0, ..self.store.limits.stored() });
+            }
             let changes = self.store.cluster.set_attributes(attributes);
             return Ok(Ok(self.queue_changes(changes)));
         }
@@ -226,6 +271,11 @@ impl Applier<'_> {
         let mut writer = self.writer();
         if let Err(rejection) = txn::check_put(&writer, request) {
             return Ok(Err(rejection));
+        }
+        if writer.store().enforces_capacity()
+            && let Err(exceeded) = capacity::check(writer.store(), &[request], &[])
+        {
+            return Ok(Err(Rejection::OverLimit(exceeded.into())));
         }
         let mut body = Vec::new();
         txn::put(&mut writer, request, &mut body)?;
@@ -329,6 +379,26 @@ impl Applier<'_> {
         }
         drop(lessor);
         Ok(self.empty_response())
+    }
+
+    fn limits_set(
+        &mut self,
+        request: &pb::LimitsSetRequest,
+        index: u64,
+    ) -> Result<Response, Rejection> {
+        let stored = StoredLimits::decode(request.limits.clone());
+        let is_current = request.based_on == self.store.limits.version();
+        let limits = stored.ok().filter(|_| is_current).ok_or(Rejection::LimitsChanged)?.limits;
+        let is_agreed = !limits.is_empty() && self.store.cluster.rules_level() >= LIMITS_LEVEL;
+        self.replace_limits(&StoredLimits { version: if is_agreed { index } else { 0 }, limits });
+        Ok(self.empty_response())
+    }
+
+    fn replace_limits(&mut self, stored: &StoredLimits) {
+        let table = Arc::new(LimitTable::new(stored, &self.store.limits, &self.store.index));
+        self.store.pending.push(table.change());
+        *self.shared.limits.write() = table.clone();
+        self.store.limits = table;
     }
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> Response {

@@ -217,6 +217,21 @@ impl<'a> Intervals<'a> {
     }
 }
 
+/// The first keys of all operations of a transaction, in both branches: of those that write, or else of those that read.
+pub fn txn_keys(txn: &pb::TxnRequest, writes: bool) -> Vec<&[u8]> {
+    let mut keys = Vec::new();
+    for op in txn.success.iter().chain(&txn.failure) {
+        match &op.request {
+            Some(Request::RequestPut(put)) if writes => keys.push(&*put.key),
+            Some(Request::RequestDeleteRange(delete)) if writes => keys.push(&*delete.key),
+            Some(Request::RequestRange(range)) if !writes => keys.push(&*range.key),
+            Some(Request::RequestTxn(nested)) => keys.append(&mut txn_keys(nested, writes)),
+            _ => {}
+        }
+    }
+    keys
+}
+
 /// Whether the transaction need not go through the log: it holds only ranges, and other transactions of this kind.
 pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {

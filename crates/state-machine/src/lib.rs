@@ -28,6 +28,7 @@
 //! | `auth` | users, roles, permissions, tokens |
 //! | `lease`, `watch` | leases and their expiry; watchers and the delivery of events |
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
+//! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
 //! | `backup` | what the cluster remembers of its continuous backup |
 //! | `store`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
 //! | `backend`, `schema` | the interface to the database, and its buckets |
@@ -51,6 +52,7 @@ mod durable;
 pub mod entry;
 mod flush;
 pub mod lease;
+pub mod limits;
 pub mod machine;
 pub mod mvcc;
 mod open;
@@ -59,6 +61,7 @@ mod recent_reads;
 pub mod rejection;
 pub mod rules;
 pub mod schema;
+pub mod stamps;
 mod store;
 pub mod watch;
 

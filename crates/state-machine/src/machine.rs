@@ -111,6 +111,7 @@ impl StateMachine {
         gauges.update(&store);
         gauges.set_size(size);
         let shared = Shared {
+            limits: RwLock::new(store.limits.clone()),
             store: RwLock::new(store),
             lessor: Mutex::new(lessor),
             tokens: Mutex::new(Tokens::new(config.token_ttl)),
@@ -206,6 +207,7 @@ impl StateMachine {
         let mut store = self.shared.store.write();
         state.generation = store.generation + 1;
         *self.shared.lessor.lock() = lessor;
+        *self.shared.limits.write() = state.limits.clone();
         *self.shared.hashes.lock() = Hashes::default();
         let old = std::mem::replace(&mut *store, state);
         // A snapshot does not say whether a user was changed in between: tokens stay valid for users who could still

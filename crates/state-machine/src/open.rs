@@ -23,12 +23,14 @@ use crate::backup::Backup;
 use crate::cluster::Cluster;
 use crate::flush::Pending;
 use crate::lease::Lessor;
+use crate::limits::LimitTable;
 use crate::mvcc::index::{Entry, Index, Version};
 use crate::mvcc::tail::Tail;
 use crate::mvcc::{Compactions, KeyValue, RecordKey, Revision};
 use crate::recent_reads::RecentReads;
 use crate::rules::Levels;
 use crate::schema::{Bucket, meta, parse_conf_state, parse_number};
+use crate::stamps;
 use crate::store::{Sizes, Store, Tally};
 
 /// Reads everything. The leases go to `lessor`, with their keys.
@@ -52,7 +54,11 @@ pub(crate) fn open(
         compactions.resume(scheduled);
     }
     let applied_index = number(&*backend, meta::CONSISTENT_INDEX)?;
+    let counted = if is_on(Mutant::ForgetLimitUse) { &Index::default() } else { &index };
+    let limits = LimitTable::new(&LimitTable::read(&*backend)?, &LimitTable::default(), counted);
     Ok(Store {
+        limits: Arc::new(limits),
+        stamps: stamps::Unflushed::default(),
         index,
         tail: Tail::new(revision),
         pending: Pending::new(applied_index),

@@ -4,6 +4,7 @@
 //! storage thread takes flushes, and does compaction, cache and hashing in slices.
 
 mod inspection;
+mod limits;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use crate::mvcc::{
 use crate::rejection::Rejection;
 use crate::rules::NEWEST_LEVEL;
 use crate::schema::Bucket;
+use crate::stamps::{self, Stamp};
 use crate::store::{Census, SLICE, Shared, Store, Tally};
 use crate::watch::{History, HistoryError};
 
@@ -608,14 +610,15 @@ impl Reader {
 impl Reader {
     /// The next batch to write, of up to about `max_bytes`. `None` when all is on disk. Commit the batch, then call
     /// [`flushed`](Self::flushed); one flush at a time.
-    pub fn take_flush(&self, max_bytes: usize) -> Option<Flush> {
+    pub fn take_flush(&self, max_bytes: usize) -> Result<Option<Flush>, Failure> {
         let (mark, changes, bytes, mut from) = {
             let mut store = self.shared.store.write();
-            let mark = store.pending.cut(max_bytes)?;
+            let Some(mark) = store.pending.cut(max_bytes) else { return Ok(None) };
             let changes = store.pending.take_changes(mark);
             (mark, changes, store.pending.bytes_to(mark), store.tail.flushed())
         };
         let mut batch = Batch { changes, ..Batch::default() };
+        let mut new_stamps: Vec<Stamp> = Vec::new();
         while from < mark.records {
             let to = mark.records.min(from + SLICE as u64);
             let store = self.shared.store.read();
@@ -623,9 +626,16 @@ impl Reader {
             batch
                 .records
                 .extend(records.map(|record| (record.record_key(), Arc::clone(&record.kv))));
+            // A revision has at least one record, so these are no more.
+            let newer = store.stamps.after(new_stamps.last().map_or(0, Stamp::revision));
+            new_stamps.extend(
+                newer.take(SLICE).take_while(|stamp| stamp.revision() <= mark.revision).cloned(),
+            );
             from = to;
         }
-        Some(Flush { batch, applied_index: mark.index, bytes, mark })
+        let backend = Arc::clone(&self.shared.store.read().backend);
+        batch.changes.extend(stamps::add(&*backend, &new_stamps)?);
+        Ok(Some(Flush { batch, applied_index: mark.index, bytes, mark }))
     }
 
     /// Marks a committed flush as on disk, and drops records from memory that are over the history's limits.
@@ -640,6 +650,7 @@ impl Reader {
             store.tail.mark_flushed(mark.records, mark.revision, record_bytes);
             self.shared.gauges.update(&store);
         }
+        while self.shared.store.write().stamps.drop_flushed(mark.revision, 8 * SLICE) {}
         while self.shared.store.write().tail.trim(SLICE, self.shared.config.history_bytes) {}
         self.refresh_size()
     }
@@ -665,6 +676,12 @@ impl Reader {
     /// committed before the next call.
     pub fn compaction_step(&self, records: usize) -> Result<CompactionStep, Failure> {
         self.shared.compaction_step(records)
+    }
+
+    /// Brings the batch of a compaction step up to date, if flushes may have been committed since it was made.
+    pub fn refresh_compaction(&self, batch: &mut Batch) -> Result<(), Failure> {
+        let backend = Arc::clone(&self.shared.store.read().backend);
+        stamps::follow_compaction(&*backend, batch)
     }
 
     /// Gives up the large answers under way that delay the pending compaction.

@@ -2,6 +2,8 @@
 
 use retcd_api::error::{Code, RpcError};
 
+use crate::limits::Exceeded;
+
 /// Why the state machine refused a request.
 ///
 /// Every member that applies the same entry must reach the same rejection, so nothing local (disk, memory, time) may
@@ -98,6 +100,10 @@ pub enum Rejection {
     InvalidAuthManagement,
     #[error("auth revision {given} is older than the current one, {current}")]
     OldAuthRevision { given: u64, current: u64 },
+    #[error(transparent)]
+    OverLimit(Box<Exceeded>),
+    #[error("etcdserver: the limits were changed meanwhile")]
+    LimitsChanged,
     /// A request kind that this release does not serve. Its entry still counts as applied.
     #[error("{0} is not built yet")]
     NotBuilt(&'static str),
@@ -158,6 +164,8 @@ impl From<&Rejection> for RpcError {
             Rejection::NoPassword => RpcError::NoPasswordUser,
             Rejection::InvalidAuthManagement => RpcError::InvalidAuthMgmt,
             Rejection::OldAuthRevision { .. } => RpcError::AuthOldRevision,
+            Rejection::OverLimit(exceeded) => Exceeded::clone(exceeded).into(),
+            Rejection::LimitsChanged => RpcError::other(Code::Aborted, rejection.to_string()),
             Rejection::NotBuilt(_) => RpcError::other(Code::Unimplemented, rejection.to_string()),
         }
     }

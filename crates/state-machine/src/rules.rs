@@ -8,6 +8,7 @@
 //! | 0 | those of etcd 3.7 |
 //! | 1 | a granted permission replaces each one of the role with the same keys; the cluster version falls only in a downgrade; a store without keys has the same hash before and after a compaction |
 //! | 2 | the same; there may be observers and arbiters |
+//! | 3 | the same; a write that exceeds the keys or bytes of a [limit](crate::limits) is refused |
 //!
 //! With its name, a member publishes the highest level that it knows. The cluster has the lowest level of all members, and
 //! 0 while a downgrade is enabled.
@@ -26,10 +27,11 @@ use crate::flush::meta_change;
 use crate::schema::{Bucket, meta, parse_number};
 
 /// The highest level that this release knows.
-pub const NEWEST_LEVEL: u32 = 2;
+pub const NEWEST_LEVEL: u32 = 3;
 /// The first level with [kinds](crate::cluster::Kind) of members. It is checked before such a member is proposed, and not when
 /// the entry is applied: a member that has never run has no level, and must not keep the next one out.
 pub(crate) const KINDS_LEVEL: u32 = 2;
+pub(crate) const LIMITS_LEVEL: u32 = 3;
 
 /// What the members have published.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -76,6 +76,7 @@ pub fn is_kept_by_arbiter(bucket: Bucket, key: &[u8]) -> bool {
         Bucket::Key | Bucket::Lease => false,
         Bucket::Meta => {
             ![meta::SCHEDULED_COMPACT_REVISION, meta::FINISHED_COMPACT_REVISION].contains(&key)
+                && !key.starts_with(meta::STAMPS)
         }
         Bucket::Alarm
         | Bucket::Auth
@@ -107,8 +108,15 @@ pub mod meta {
     pub const RULES_INDEX: &[u8] = b"rulesIndex";
     /// JSON: what is known of [the continuous backup](crate::backup::Backup). Not in etcd's databases.
     pub const BACKUP: &[u8] = b"backup";
-    /// The keys that etcd's databases do not have.
-    pub const OWN: [&[u8]; 3] = [RULES_LEVELS, RULES_INDEX, BACKUP];
+    /// `retcdpb.StoredLimits`, while there are [limits](crate::limits). Not in etcd's databases.
+    pub const LIMITS: &[u8] = b"limits";
+    /// Followed by the number of a block of [stamps](crate::stamps): 8 bytes, big endian. Not in etcd's databases.
+    pub const STAMPS: &[u8] = b"who/";
+
+    /// Whether etcd's databases do not have this key.
+    pub fn is_own(key: &[u8]) -> bool {
+        [RULES_LEVELS, RULES_INDEX, BACKUP, LIMITS].contains(&key) || key.starts_with(STAMPS)
+    }
 }
 
 /// The keys of bucket `auth`.

@@ -1,6 +1,6 @@
 //! Store: the state that the writer and the readers share.
 //!
-//! Lock order: the store, then the lessor, then the tokens or the holds. The writer holds the store's lock for one batch of entries,
+//! Lock order: the store, then the lessor, then the tokens, the limits or the holds. The writer holds the store's lock for one batch of entries,
 //! a reader for [`SLICE`] keys. Numbers that are read often are copied to atomics when a batch ends.
 
 use std::sync::Arc;
@@ -16,12 +16,15 @@ use crate::cache::CacheCursors;
 use crate::cluster::Cluster;
 use crate::flush::Pending;
 use crate::lease::Lessor;
+use crate::limits::LimitTable;
 use crate::machine::Config;
 use crate::mvcc::index::{Entry, Index, Version};
 use crate::mvcc::pieces::Holds;
 use crate::mvcc::tail::Tail;
 use crate::mvcc::{Compactions, Hashes};
 use crate::recent_reads::RecentReads;
+use crate::rules::LIMITS_LEVEL;
+use crate::stamps;
 
 /// Keys that a reader visits under one lock, while the writer waits.
 pub(crate) const SLICE: usize = 128;
@@ -47,6 +50,8 @@ pub(crate) struct Store {
     pub(crate) cluster: Cluster,
     pub(crate) alarms: Alarms,
     pub(crate) auth: Auth,
+    pub(crate) limits: Arc<LimitTable>,
+    pub(crate) stamps: stamps::Unflushed,
     /// Bytes of the values in the index.
     pub(crate) cached_bytes: usize,
     pub(crate) recent_reads: Arc<RecentReads>,
@@ -102,6 +107,13 @@ impl Store {
         }
     }
 
+    /// Whether a write is refused that exceeds the keys or bytes of a limit.
+    pub(crate) fn enforces_capacity(&self) -> bool {
+        self.limits.has_capacity()
+            && self.limits.version() > 0
+            && self.cluster.rules_level() >= LIMITS_LEVEL
+    }
+
     /// The encoded version of a key if it is in memory.
     pub(crate) fn locate(&self, entry: &Entry, version: Version) -> Option<Encoded> {
         if version == entry.newest
@@ -124,6 +136,8 @@ pub(crate) struct Shared {
     pub(crate) holds: Mutex<Holds>,
     /// The same as in the store, for readers without its lock.
     pub(crate) recent_reads: Arc<RecentReads>,
+    /// Likewise.
+    pub(crate) limits: RwLock<Arc<LimitTable>>,
     pub(crate) gauges: Gauges,
 }
 
@@ -136,6 +150,7 @@ pub(crate) struct Gauges {
     pub(crate) applied_index: AtomicU64,
     pub(crate) auth_is_enabled: AtomicBool,
     pub(crate) auth_revision: AtomicU64,
+    pub(crate) has_limits: AtomicBool,
     pub(crate) pending_bytes: AtomicUsize,
     pub(crate) total_bytes: AtomicU64,
     pub(crate) in_use_bytes: AtomicU64,
@@ -150,6 +165,7 @@ impl Gauges {
         self.pending_bytes.store(store.pending.bytes(), Ordering::Relaxed);
         self.auth_is_enabled.store(store.auth.is_enabled(), Ordering::Relaxed);
         self.auth_revision.store(store.auth.revision(), Ordering::Relaxed);
+        self.has_limits.store(!store.limits.is_empty(), Ordering::Relaxed);
         self.revision.store(store.revision, Ordering::Release);
         // Last: a reader that has waited for this index must see the other values, too.
         self.applied_index.store(store.applied_index, Ordering::Release);

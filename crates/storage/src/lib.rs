@@ -9,10 +9,11 @@
 //! The three parts are independent. The log and the snapshot files use a small file system interface ([`fs`]), with a
 //! real implementation and a simulated one that loses unsynced writes in a crash. A failed sync is never
 //! retried: the content of the disk is unknown after it, so the caller must end the process and read everything again.
-//! What only had no room has changed nothing, and may be repeated.
+//! What only had no room has changed nothing, and may be repeated. With keys, all three use [`encryption`].
 
 pub mod backend;
 pub mod data_dir;
+pub mod encryption;
 pub mod fs;
 pub mod snapshot;
 mod sys;

@@ -6,7 +6,7 @@
 //! A file is valid only when the log has a record of it whose index is committed. The file is written first, then the
 //! record, then later entries; so a file without a record was left by a crash and is ignored.
 //!
-//! The format is that of etcd's `server/etcdserver/api/snap`.
+//! The format is that of etcd's `server/etcdserver/api/snap`. With keys, the members are encrypted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,11 @@ use bytes::Bytes;
 use prost::Message;
 use retcd_api::{raftpb, snappb, walpb};
 
+use crate::encryption::{Keys, Opener, Sealer};
 use crate::fs::{Access, Fs, is_shortage, read_all};
+
+/// In front of members that are encrypted. etcd's JSON cannot begin with it.
+const ENCRYPTED: &[u8] = b"\0";
 
 /// A failure of the snapshot files: I/O, or a snapshot that has no metadata. Each stops the member.
 #[derive(Debug, thiserror::Error)]
@@ -53,12 +57,18 @@ impl Error {
 pub struct Snapshots {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
+    keys: Keys,
 }
 
 impl Snapshots {
     /// `dir`: `member/snap`, which exists.
     pub fn new(fs: Arc<dyn Fs>, dir: &Path) -> Self {
-        Snapshots { fs, dir: dir.to_path_buf() }
+        Snapshots { fs, dir: dir.to_path_buf(), keys: Keys::default() }
+    }
+
+    #[must_use]
+    pub fn with_keys(self, keys: Keys) -> Self {
+        Snapshots { keys, ..self }
     }
 
     /// Writes a snapshot; durable, under its name, when it returns.
@@ -71,7 +81,14 @@ impl Snapshots {
         let name = Name::of(metadata.ok_or(Error::Empty)?);
         let path = self.dir.join(name.to_string());
         let temporary = self.dir.join(format!("{name}.tmp"));
-        let bytes = encode(snapshot);
+        let bytes = match Sealer::current(&self.keys) {
+            None => encode(snapshot),
+            Some(mut sealer) => {
+                let mut data = ENCRYPTED.to_vec();
+                sealer.seal(name.to_string().as_bytes(), &snapshot.data, &mut data);
+                encode(&raftpb::Snapshot { data: data.into(), metadata: snapshot.metadata.clone() })
+            }
+        };
         let encode = started.elapsed();
         self.write(&temporary, &bytes, &path).inspect_err(|_| {
             // The first error is returned.
@@ -140,6 +157,15 @@ impl Snapshots {
         Ok(surplus)
     }
 
+    /// Removes the snapshots below an index.
+    ///
+    /// # Errors
+    /// I/O.
+    pub fn purge_before(&self, index: u64) -> Result<(), Error> {
+        let mut older = self.names()?.into_iter().filter(|name| name.index < index);
+        older.try_for_each(|name| self.remove(&name.to_string()))
+    }
+
     /// Removes incomplete files that a crash has left: `tmp*`, `db.tmp.*`, `*.tmp`.
     ///
     /// # Errors
@@ -160,7 +186,13 @@ impl Snapshots {
             self.fs.open(&path, Access::Read).map_err(|source| io_error("open", &path, source))?;
         let bytes = read_all(file.as_ref()).map_err(|source| io_error("read", &path, source))?;
         let damaged = |reason| Error::Damaged { file: path.clone(), reason };
-        let snapshot = decode(bytes.into()).map_err(damaged)?;
+        let mut snapshot = decode(bytes.into()).map_err(damaged)?;
+        if let Some(envelope) = snapshot.data.strip_prefix(ENCRYPTED) {
+            // A start needs only the metadata, so these files never keep a former key in use.
+            let (place, mut data) = (name.to_string(), Vec::new());
+            let opened = Opener::default().open(&self.keys, place.as_bytes(), envelope, &mut data);
+            snapshot.data = opened.map_or_else(|_| Bytes::new(), |()| data.into());
+        }
         match &snapshot.metadata {
             Some(metadata) if Name::of(metadata) == name => Ok(snapshot),
             _ => Err(damaged("it holds a snapshot of another term or index")),

@@ -14,6 +14,7 @@ use prost::Message;
 use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata};
 use retcd_api::raftpb::{ConfChange, Entry, EntryType};
 use retcd_api::walpb;
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Kind, Options, Reader, SegmentName, Wal};
@@ -42,7 +43,7 @@ fn test_reading(etcd: &Etcd, encodes_as_we_do: bool) {
         }
     }
     let dir = data.path().join("member/wal");
-    let replayed = wal::read(&RealFs, &dir, &walpb::Snapshot::default()).unwrap();
+    let replayed = wal::read(&RealFs, &dir, &walpb::Snapshot::default(), &Keys::default()).unwrap();
     let metadata = Metadata::decode(replayed.metadata.clone()).unwrap();
     assert!(metadata.node_id != 0 && metadata.cluster_id != 0, "{metadata:?}");
     assert_eq!(replayed.hard_state.vote, metadata.node_id);
@@ -91,7 +92,7 @@ fn snapshots_of_etcd_are_found_and_the_log_is_read_from_there() {
     assert!(newest.data.starts_with(b"{\"Root\""), "the membership of the v2 store");
 
     let from = walpb::Snapshot { index: metadata.index, term: metadata.term, conf_state: None };
-    let replayed = wal::read(&RealFs, &dir, &from).unwrap();
+    let replayed = wal::read(&RealFs, &dir, &from, &Keys::default()).unwrap();
     assert_eq!(replayed.hard_state.vote, conf_state.voters[0]);
     assert_contiguous(&replayed.entries, metadata.index + 1);
     assert!(replayed.entries.len() <= 20, "{}", replayed.entries.len());
@@ -119,7 +120,7 @@ fn etcd_continues_a_log_that_we_opened() {
     assert_eq!(server.get("before"), "before\n1\n");
     server.put("after", "2");
     drop(server);
-    let replayed = wal::read(&RealFs, &dir, &from).unwrap();
+    let replayed = wal::read(&RealFs, &dir, &from, &Keys::default()).unwrap();
     assert!(replayed.hard_state.term > state.term);
     let keys: Vec<_> = puts(&replayed.entries).into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, [b"before".to_vec(), b"after".to_vec()]);
@@ -159,7 +160,7 @@ fn rewrite(from: &Path, to: &Path) {
                 wal.as_mut().unwrap().save_snapshot(&item.snapshot().unwrap()).unwrap();
             }
             Kind::Entry => {
-                let entry = item.entry().unwrap();
+                let entry = item.entry(&Keys::default()).unwrap();
                 let entries = std::iter::once(EntryRef::from(&entry));
                 wal.as_mut().unwrap().append(None, entries).unwrap();
             }

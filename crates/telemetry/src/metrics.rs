@@ -187,6 +187,11 @@ metrics! {
     backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports an error of the backup.";
     backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or look at the backup; each is repeated.";
     backup_written_bytes_total: Counter = one(), "retcd_backup_written_bytes_total", "Bytes of the log that this member has written to the backup, compressed.";
+    access_log_dropped_total: Counter = one(), "retcd_access_log_dropped_total", "Lines of the access log that could not be written.";
+    encryption_key: GaugeVec<2> = by(["key_id", "state"]), "retcd_encryption_key", "1 for the current key, and for each former key that files may still need; `none` stands for no encryption.";
+    limit_allowed: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_allowed", "What the limit of a user or a prefix allows: writes, reads, throughput, watches, keys or bytes.";
+    limit_used: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_used", "How much of that is used, as this member sees it.";
+    limit_refused_total: CounterVec<2> = by(["scope", "name"]), "retcd_limit_refused_total", "Calls that this member has refused because of a limit.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";

@@ -118,9 +118,11 @@ rpcs! {
     Load: "retcdpb.Inspection" "Load" Unary;
     Rules: "retcdpb.Inspection" "Rules" Unary;
     Kinds: "retcdpb.Inspection" "Kinds" Unary;
+    Limits: "retcdpb.Inspection" "Limits" Unary;
     TransferLeadership: "retcdpb.Operations" "TransferLeadership" Unary;
     AddObserver: "retcdpb.Operations" "AddObserver" Unary;
     JoinToken: "retcdpb.Operations" "JoinToken" Unary;
+    SetLimit: "retcdpb.Operations" "SetLimit" Unary;
 }
 
 /// The error for a path that is not in the table.

@@ -39,10 +39,10 @@ impl Member {
     ///
     /// # Panics
     /// It does not start in time.
-    pub fn start_on(binary: &Path, fill: impl FnOnce(&Path)) -> Self {
+    pub fn start_on(binary: &Path, extra_args: &[&str], fill: impl FnOnce(&Path)) -> Self {
         let dir = TempDir::new().expect("a temporary directory can be made");
         fill(dir.path());
-        Self::start_in(dir, binary, &[])
+        Self::start_in(dir, binary, extra_args)
     }
 
     fn start_in(dir: TempDir, binary: &Path, extra_args: &[&str]) -> Self {

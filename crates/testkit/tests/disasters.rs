@@ -316,7 +316,7 @@ async fn play(round: Round) -> Report {
 
 /// A member with what is in the backup.
 fn restore(location: &str, environment: &[(&str, String)]) -> Member {
-    Member::start_on(&server_binary(), |dir| {
+    Member::start_on(&server_binary(), &[], |dir| {
         let mut command = Command::new(binary("etcdutl"));
         command.args(["restore", "--from", location, "--data-dir"]).arg(dir.join("data"));
         command.envs(environment.iter().map(|(name, value)| (name, value)));

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_client::Client;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Fault, HangingDisk, Load, MemberPlan, Plan, SLOW, TIMEOUT, Workload,
-    hanging_disk, server_binary, skip,
+    CLUSTER_TIMEOUT, Cluster, Fault, HangingDisk, Load, MemberPlan, Plan, SLOW, TIMEOUT, Tool,
+    Workload, binary, files_with, hanging_disk, server_binary, skip,
 };
 use tokio::sync::Semaphore;
 
@@ -289,7 +289,8 @@ async fn replaced_members() {
     .await;
 }
 
-/// Two members, an arbiter, two observers and a newcomer lose their disks in turn, and start again with the same command.
+/// Two members, an arbiter, two observers and a newcomer lose their disks in turn, and start again with the same command. Their
+/// files are encrypted.
 ///
 /// `LOST_DISKS` sets how many (6 when not given), `LOST_DISK_SECONDS` the time between two, and `BALLAST_MB` the size of the data.
 #[tokio::test]
@@ -301,12 +302,16 @@ async fn members_of_all_kinds_that_lose_their_disks() {
     let _permit = CLUSTERS.acquire().await.expect("never closed");
     let of_kind = |flag| MemberPlan::new().with_args(&[flag]);
     let first = vec![MemberPlan::new(), MemberPlan::new(), of_kind("--arbiter")];
-    let mut cluster = Cluster::start(Plan::of(first).with_join()).await;
+    let key = format!("--encryption-key-command=echo {}", "5e".repeat(32));
+    let mut cluster = Cluster::start(Plan::of(first).with_join().with_args(&[&key])).await;
+    let etcdctl = Tool::new(&binary("etcdctl"), &cluster.endpoint(0));
+    etcdctl.expect(&["user", "add", "secret-user:secret-password"]);
+    etcdctl.expect(&["role", "add", "secret-role"]);
     let load = Load { writers: 8, watchers: 3, ..Load::default() };
     let mut workload = Workload::start(&cluster, load);
     workload.add_ballast(number("BALLAST_MB", 1) * 1_000_000).await;
     for plan in [of_kind("--observer"), of_kind("--observer"), MemberPlan::new()] {
-        let slot = cluster.join(plan);
+        let slot = cluster.join(plan.with_args(&[&key]));
         cluster.joined(slot).await;
     }
     workload.update_members(&cluster);
@@ -328,6 +333,15 @@ async fn members_of_all_kinds_that_lose_their_disks() {
     let report = workload.finish(&mut cluster).await;
     println!("lost disks: back after at most {longest:.1?}, {report:?}");
     assert_eq!(report.violations, []);
+
+    etcdctl.expect(&["put", "secret-key", "secret-value"]);
+    etcdctl.expect(&["defrag", "--command-timeout=120s"]);
+    for slot in cluster.slots() {
+        cluster.kill(slot);
+        // Also the hash of the password, and the author of every put.
+        let secrets = ["secret-", "ballast/", "$2a$10$", "$2b$10$", "127.0.0.1"];
+        assert_eq!(files_with(&cluster.data_dir(slot), &secrets), [""; 0]);
+    }
 }
 
 #[tokio::test]

@@ -4077,6 +4077,12 @@ pub struct RequestHeader {
     pub username: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub auth_revision: u64,
+    /// When a change of keys was proposed, in milliseconds since 1970. Members of etcd skip it.
+    #[prost(int64, tag = "7001")]
+    pub time_ms: i64,
+    /// Who has made it, unless that is the user: the kind in one byte, then the name. Members of etcd skip it.
+    #[prost(bytes = "bytes", tag = "7002")]
+    pub author: ::prost::bytes::Bytes,
 }
 impl ::prost::Name for RequestHeader {
     const NAME: &'static str = "RequestHeader";
@@ -4086,6 +4092,28 @@ impl ::prost::Name for RequestHeader {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/etcdserverpb.RequestHeader".into()
+    }
+}
+/// Replaces all limits.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitsSetRequest {
+    /// The version of the limits that these are made from.
+    #[prost(uint64, tag = "1")]
+    pub based_on: u64,
+    /// An encoded retcdpb.StoredLimits.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub limits: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for LimitsSetRequest {
+    const NAME: &'static str = "LimitsSetRequest";
+    const PACKAGE: &'static str = "etcdserverpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "etcdserverpb.LimitsSetRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/etcdserverpb.LimitsSetRequest".into()
     }
 }
 /// Exactly one of the requests is set. Everything that could differ between members (ids, times,
@@ -4166,6 +4194,9 @@ pub struct InternalRaftRequest {
     pub downgrade_info_set: ::core::option::Option<
         super::membershippb::DowngradeInfoSetRequest,
     >,
+    /// Comes with a request for the alarms, which is all that members of etcd see.
+    #[prost(message, optional, tag = "7001")]
+    pub limits_set: ::core::option::Option<LimitsSetRequest>,
     #[prost(message, optional, tag = "9900")]
     pub downgrade_version_test: ::core::option::Option<DowngradeVersionTestRequest>,
 }

@@ -234,6 +234,9 @@ pub struct HistoryResponse {
     /// The last compaction. Of what was before it only the version that was valid then is left.
     #[prost(int64, tag = "4")]
     pub compact_revision: i64,
+    /// When and by whom the revisions of these versions were written, as far as that is known.
+    #[prost(message, repeated, tag = "5")]
+    pub stamps: ::prost::alloc::vec::Vec<Stamp>,
 }
 impl ::prost::Name for HistoryResponse {
     const NAME: &'static str = "HistoryResponse";
@@ -243,6 +246,88 @@ impl ::prost::Name for HistoryResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/retcdpb.HistoryResponse".into()
+    }
+}
+/// When and by whom a revision was written.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stamp {
+    /// The revision.
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// In milliseconds since 1970, by the clock of the member that has received the call; 0 if it is not known.
+    #[prost(int64, tag = "2")]
+    pub time_ms: i64,
+    /// What the name is.
+    #[prost(enumeration = "stamp::Kind", tag = "3")]
+    pub kind: i32,
+    /// The author, cut after 256 bytes.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `Stamp`.
+pub mod stamp {
+    /// What the name is.
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// There is none.
+        Unknown = 0,
+        /// An authenticated user.
+        User = 1,
+        /// The common name of a client certificate.
+        Certificate = 2,
+        /// The IP address of the client.
+        Address = 3,
+        /// There is none: the keys of a lease were deleted because it had expired.
+        LeaseExpiry = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::User => "USER",
+                Self::Certificate => "CERTIFICATE",
+                Self::Address => "ADDRESS",
+                Self::LeaseExpiry => "LEASE_EXPIRY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "USER" => Some(Self::User),
+                "CERTIFICATE" => Some(Self::Certificate),
+                "ADDRESS" => Some(Self::Address),
+                "LEASE_EXPIRY" => Some(Self::LeaseExpiry),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for Stamp {
+    const NAME: &'static str = "Stamp";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Stamp".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Stamp".into()
     }
 }
 /// Asks for locks and elections.
@@ -568,6 +653,185 @@ impl ::prost::Name for JoinTokenResponse {
         "/retcdpb.JoinTokenResponse".into()
     }
 }
+/// How much a user or a prefix may use, or does use.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Amounts {
+    /// Calls a second that write, in the whole cluster.
+    #[prost(int64, tag = "1")]
+    pub writes: i64,
+    /// Calls a second that read, at one member.
+    #[prost(int64, tag = "2")]
+    pub reads: i64,
+    /// Bytes a second: what is written in the whole cluster, and what is read at one member.
+    #[prost(int64, tag = "3")]
+    pub throughput: i64,
+    /// Open watches at one member.
+    #[prost(int64, tag = "4")]
+    pub watches: i64,
+    /// Keys below the prefix.
+    #[prost(int64, tag = "5")]
+    pub keys: i64,
+    /// The size of the newest versions of these keys.
+    #[prost(int64, tag = "6")]
+    pub bytes: i64,
+}
+impl ::prost::Name for Amounts {
+    const NAME: &'static str = "Amounts";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Amounts".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Amounts".into()
+    }
+}
+/// The limit of a user or a prefix.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Limit {
+    /// The user. It is also compared with certificate names and addresses of clients that are not authenticated.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// What the keys begin with, if there is no user. Empty means all keys.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// What is allowed; 0 means no limit.
+    #[prost(message, optional, tag = "3")]
+    pub allowed: ::core::option::Option<Amounts>,
+}
+impl ::prost::Name for Limit {
+    const NAME: &'static str = "Limit";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Limit".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Limit".into()
+    }
+}
+/// A limit with its use, as the member sees it.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitUse {
+    /// The limit.
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<Limit>,
+    /// Rates are those of the last second. Keys and bytes are counted only if one of them is limited.
+    #[prost(message, optional, tag = "2")]
+    pub used: ::core::option::Option<Amounts>,
+    /// Calls that the member has refused because of this limit since its start.
+    #[prost(int64, tag = "3")]
+    pub refused: i64,
+}
+impl ::prost::Name for LimitUse {
+    const NAME: &'static str = "LimitUse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.LimitUse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.LimitUse".into()
+    }
+}
+/// All limits, as members store them.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredLimits {
+    /// The log entry at which all members have agreed on them; 0 while they have not.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Prefixes in their order, then users.
+    #[prost(message, repeated, tag = "2")]
+    pub limits: ::prost::alloc::vec::Vec<Limit>,
+}
+impl ::prost::Name for StoredLimits {
+    const NAME: &'static str = "StoredLimits";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.StoredLimits".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.StoredLimits".into()
+    }
+}
+/// Asks for the limits.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitsRequest {}
+impl ::prost::Name for LimitsRequest {
+    const NAME: &'static str = "LimitsRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.LimitsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.LimitsRequest".into()
+    }
+}
+/// The limits that the caller may see: all for an administrator, else their own and those of prefixes that they may read.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LimitsResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// Prefixes in their order, then users.
+    #[prost(message, repeated, tag = "2")]
+    pub limits: ::prost::alloc::vec::Vec<LimitUse>,
+}
+impl ::prost::Name for LimitsResponse {
+    const NAME: &'static str = "LimitsResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.LimitsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.LimitsResponse".into()
+    }
+}
+/// Sets a limit.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitRequest {
+    /// An amount of -1 stays as it is. A limit whose amounts are all 0 is removed.
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<Limit>,
+}
+impl ::prost::Name for SetLimitRequest {
+    const NAME: &'static str = "SetLimitRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.SetLimitRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.SetLimitRequest".into()
+    }
+}
+/// A limit was set.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// As it is now.
+    #[prost(message, optional, tag = "2")]
+    pub limit: ::core::option::Option<Limit>,
+    /// Whether the user or prefix had a limit before.
+    #[prost(bool, tag = "3")]
+    pub existed: bool,
+}
+impl ::prost::Name for SetLimitResponse {
+    const NAME: &'static str = "SetLimitResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.SetLimitResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.SetLimitResponse".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -821,6 +1085,27 @@ pub mod inspection_client {
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Kinds"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the limits of users and prefixes, with their use.
+        pub async fn limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LimitsRequest>,
+        ) -> std::result::Result<tonic::Response<super::LimitsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Limits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Limits"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated client implementations.
@@ -982,6 +1267,31 @@ pub mod operations_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("retcdpb.Operations", "JoinToken"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets, changes or removes the limit of a user or a prefix.
+        pub async fn set_limit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Operations/SetLimit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Operations", "SetLimit"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -127,6 +127,27 @@ describe('a cluster of three', () => {
     await page.getByRole('region', { name: 'Value' }).getByText('20').waitFor();
   });
 
+  test('a deleted key is found by its name, with who deleted it and when', async () => {
+    await cluster.put('gone/key', 'value');
+    await cluster.call('kv/deleterange', { key: btoa('gone/key') });
+    const page = await openCluster(cluster, DESK, 1);
+    await go(page, 'Keys');
+    await page.getByRole('searchbox').fill('gone/key');
+    await page.getByRole('searchbox').press('Enter');
+    await visible(page, /This key was deleted at revision \d+, on .*\d{4}.*, by address 127\.0\.0\.1/);
+    await page.getByRole('tab', { name: 'History' }).click();
+    const time = await row(page, /deleted.*address 127\.0\.0\.1/).locator('time').getAttribute('datetime');
+    expect(Math.abs(Date.now() - Date.parse(time ?? ''))).toBeLessThan(300_000);
+  });
+
+  test('limits are shown with their use', async () => {
+    await cluster.call('operations/set-limit', { limit: { prefix: btoa('builds/'), allowed: { keys: 4 } } });
+    await cluster.put('builds/1', 'value');
+    const page = await openCluster(cluster);
+    await go(page, 'Access');
+    await row(page, /prefix builds\/.*1 of 4 keys/).waitFor();
+  });
+
   test('changes are watched, filtered and held', async () => {
     const page = await openCluster(cluster);
     await page.goto(`${cluster.members[0]?.url}/console/#/watch?prefix=live/`);

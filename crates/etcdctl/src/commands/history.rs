@@ -4,19 +4,21 @@ mod restore;
 
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
-use retcd_api::retcdpb::{HistoryRequest, HistoryResponse};
+use retcd_api::retcdpb::stamp::Kind;
+use retcd_api::retcdpb::{HistoryRequest, HistoryResponse, Stamp};
 use retcd_client::{Code, Error, Inspection};
+use retcd_go_format::time::DateTime;
 
-use crate::print::size;
+use crate::print::{printable, size};
 use crate::session::Session;
 use crate::{decode, diff, failure};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <key>",
-    short: "Shows the versions of a key, and what changed",
-    long: "Shows the versions of a key that are not compacted, the newest first, and what changed in each: JSON field by \
-           field, other text line by line.\n\n\
+    short: "Shows the versions of a key: when, by whom, and what changed",
+    long: "Shows the versions of a key that are not compacted, the newest first, also after its deletion: when and by whom each \
+           was written, and what changed: JSON field by field, other text line by line.\n\n\
            Members of etcd do not tell this; `etcdctl watch --rev` shows the changes there.\n\n\
            --restore writes the value that the key had at a revision again, byte for byte. For the revision of a deletion \
            that is the value before it. The key gets no lease. Nothing is written if another client changes the key at the \
@@ -62,6 +64,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let is_cut = history.versions.len() > limit;
     let cut = if is_cut { history.versions.pop() } else { None };
     history.more |= is_cut;
+    let oldest = history.versions.last().map_or(0, revision_of);
+    history.stamps.retain(|stamp| stamp.revision >= oldest);
     session.printer.print_history(&history, || shown(&history, cut.as_ref(), flags.bool("values")))
 }
 
@@ -72,7 +76,9 @@ fn shown(history: &HistoryResponse, cut: Option<&Event>, shows_values: bool) -> 
         .versions
         .iter()
         .zip(before)
-        .map(|(event, before)| describe(event, before, shows_values))
+        .map(|(event, before)| {
+            describe(event, &stamp_text(&history.stamps, revision_of(event)), before, shows_values)
+        })
         .collect();
     if history.versions.is_empty() {
         text.push_str("no version of this key is stored\n");
@@ -93,12 +99,12 @@ async fn read(
         request.limit = i64::try_from(count - all.versions.len()).unwrap_or(i64::MAX);
         let page = inspection.history(request.clone()).await?;
         all.versions.extend(page.versions);
-        all = HistoryResponse { versions: all.versions, ..page };
+        all.stamps.extend(page.stamps);
+        all = HistoryResponse { versions: all.versions, stamps: all.stamps, ..page };
         if !all.more || all.versions.len() >= count {
             return Ok(all);
         }
-        request.before_revision =
-            all.versions.last().and_then(|event| event.kv.as_ref()).map_or(0, |kv| kv.mod_revision);
+        request.before_revision = all.versions.last().map_or(0, revision_of);
     }
 }
 
@@ -113,16 +119,44 @@ fn explained(error: &Error) -> Failure {
     }
 }
 
+fn revision_of(event: &Event) -> i64 {
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+/// When and by whom a revision was written, as the end of its line. `stamps`: the newest first.
+fn stamp_text(stamps: &[Stamp], revision: i64) -> String {
+    let Ok(at) = stamps.binary_search_by(|stamp| revision.cmp(&stamp.revision)) else {
+        return String::new();
+    };
+    let (stamp, name) = (&stamps[at], printable(stamps[at].name.as_bytes()));
+    let when = match stamp.time_ms {
+        0 => String::new(),
+        time => format!(
+            " at {}.{:03}Z",
+            DateTime::from_unix(time.div_euclid(1000)),
+            time.rem_euclid(1000)
+        ),
+    };
+    let who = match stamp.kind() {
+        Kind::Unknown => String::new(),
+        Kind::User => format!(" by user {name}"),
+        Kind::Certificate => format!(" by certificate {name}"),
+        Kind::Address => format!(" from {name}"),
+        Kind::LeaseExpiry => " when its lease expired".to_owned(),
+    };
+    format!(" {when}{who}")
+}
+
 /// One version: a line about it, and what changed.
-fn describe(event: &Event, before: Option<&Event>, shows_values: bool) -> String {
+fn describe(event: &Event, stamp: &str, before: Option<&Event>, shows_values: bool) -> String {
     let empty = KeyValue::default();
     let kv = event.kv.as_ref().unwrap_or(&empty);
     if event.r#type() == EventType::Delete {
-        return format!("{}  deleted\n", kv.mod_revision);
+        return format!("{}  deleted{stamp}\n", kv.mod_revision);
     }
     let bytes = size(i64::try_from(kv.value.len()).unwrap_or(i64::MAX));
     let lease = if kv.lease == 0 { String::new() } else { format!(", lease {:x}", kv.lease) };
-    let mut text = format!("{}  version {}, {bytes}{lease}\n", kv.mod_revision, kv.version);
+    let mut text = format!("{}  version {}, {bytes}{lease}{stamp}\n", kv.mod_revision, kv.version);
     let old =
         before.filter(|event| event.r#type() == EventType::Put).and_then(|event| event.kv.as_ref());
     let lines = match old {

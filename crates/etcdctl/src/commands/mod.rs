@@ -17,6 +17,7 @@ mod endpoint;
 mod get;
 mod history;
 mod lease;
+mod limit;
 mod lock;
 mod make_mirror;
 mod member;
@@ -79,6 +80,7 @@ pub(crate) static ROOT: Command = Command {
         options::COMMAND,
         HELP,
         history::COMMAND,
+        limit::COMMAND,
         top::COMMAND,
         tree::COMMAND,
         retcd_command_line::completion::COMPLETE,

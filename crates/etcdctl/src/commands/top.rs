@@ -33,7 +33,8 @@ pub(super) const COMMAND: Command = Command {
     long: "Shows members, rates and prefixes, live.\n\n\
            The upper half has one line per endpoint: role, version, size of the database and the part in use, applied \
            index and how far it is behind, puts, reads and transactions per second, slow requests per second, mean time \
-           of a sync to disk, watchers and memory. Rates and memory are read from the endpoints' /metrics.\n\n\
+           of a sync to disk, watchers and memory. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
+           their use at one member.\n\n\
            The lower half has the prefixes with the most changes, and the largest ones. Members of etcd do not tell them, so \
            there all changes are watched and all keys are read, page by page; --no-keys does without.\n\n\
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after the \
@@ -51,6 +52,8 @@ pub(super) const COMMAND: Command = Command {
 
 /// The shortest interval: a faster one would only load the members.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// A frame waits no longer for the limits.
+const LIMITS_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = &invocation.flags;
@@ -70,12 +73,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     session.block_on(async {
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.stream_client(), separator.into_bytes(), depth));
-        show(&mut members, keys.as_ref(), pause, frames).await
+        show(&mut members, &session.client().inspection(), keys.as_ref(), pause, frames).await
     })
 }
 
 async fn show(
     members: &mut Members,
+    inspection: &retcd_client::Inspection,
     keys: Option<&Keys>,
     pause: Duration,
     frames: Option<u64>,
@@ -94,12 +98,14 @@ async fn show(
                 Input::Refresh => ticks.reset(),
             },
         }
-        tokio::select! {
-            () = members.poll() => {}
+        // Members of etcd have none.
+        let limits = tokio::time::timeout(LIMITS_TIMEOUT, inspection.limits());
+        let limits = tokio::select! {
+            ((), limits) = async { tokio::join!(members.poll(), limits) } => limits.ok().and_then(Result::ok).unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
-        }
+        };
         let prefixes = keys.map(Keys::take);
-        screen.show(&view::frame(members, prefixes.as_ref(), screen.size()))?;
+        screen.show(&view::frame(members, &limits.limits, prefixes.as_ref(), screen.size()))?;
         shown += 1;
         if frames == Some(shown) {
             return Ok(());

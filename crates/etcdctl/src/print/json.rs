@@ -10,7 +10,7 @@ use retcd_api::etcdserverpb::{
     RangeResponse, ResponseHeader, TxnResponse, WatchResponse, response_op::Response,
 };
 use retcd_api::mvccpb::{Event, KeyValue};
-use retcd_api::retcdpb::HistoryResponse;
+use retcd_api::retcdpb::{Amounts, HistoryResponse, LimitUse, LimitsResponse, Stamp};
 
 use super::{EndpointStatus, FromEndpoint, Health, Kinds, Output, Reply};
 use retcd_go_format::duration;
@@ -166,6 +166,52 @@ pub(super) fn history(reply: &HistoryResponse) -> String {
         fields.json("versions", array(reply.versions.iter().map(event)));
         fields.true_only("more", reply.more);
         fields.number_unless_zero("compact_revision", reply.compact_revision);
+        if !reply.stamps.is_empty() {
+            fields.json("stamps", array(reply.stamps.iter().map(stamp)));
+        }
+    })
+}
+
+fn stamp(stamp: &Stamp) -> String {
+    object(|fields| {
+        fields.json("revision", stamp.revision);
+        fields.number_unless_zero("time_ms", stamp.time_ms);
+        fields.string("kind", stamp.kind().as_str_name());
+        fields.string_unless_empty("name", &stamp.name);
+    })
+}
+
+pub(super) fn limits(reply: &LimitsResponse) -> String {
+    let amounts = |amounts: Option<Amounts>| {
+        let Amounts { writes, reads, throughput, watches, keys, bytes } =
+            amounts.unwrap_or_default();
+        let named = [
+            ("writes", writes),
+            ("reads", reads),
+            ("throughput", throughput),
+            ("watches", watches),
+            ("keys", keys),
+            ("bytes", bytes),
+        ];
+        object(|fields| {
+            for (name, amount) in named {
+                fields.number_unless_zero(name, amount);
+            }
+        })
+    };
+    let limit = |report: &LimitUse| {
+        let limit = report.limit.clone().unwrap_or_default();
+        object(|fields| {
+            fields.string_unless_empty("user", &limit.user);
+            fields.bytes_unless_empty("prefix", &limit.prefix);
+            fields.json("allowed", amounts(limit.allowed));
+            fields.json("used", amounts(report.used));
+            fields.json("refused", report.refused);
+        })
+    };
+    object(|fields| {
+        header(fields, reply.header.as_ref());
+        fields.json("limits", array(reply.limits.iter().map(limit)));
     })
 }
 

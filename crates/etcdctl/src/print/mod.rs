@@ -5,6 +5,7 @@
 
 mod fields;
 mod json;
+pub(crate) mod limits;
 mod protobuf;
 mod simple;
 mod table;
@@ -21,7 +22,7 @@ use retcd_api::etcdserverpb::{
     PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
-use retcd_api::retcdpb::{HistoryResponse, KindsResponse};
+use retcd_api::retcdpb::{HistoryResponse, KindsResponse, LimitsResponse};
 
 use crate::input;
 use retcd_command_line::{Exit, Failure};
@@ -202,6 +203,21 @@ impl Printer {
             Format::Protobuf => write_out(&reply.encode_to_vec()),
             Format::Fields => Err(unsupported("fields")),
             Format::Table => Err(unsupported("table")),
+        }
+    }
+
+    pub(crate) fn print_limits(self, reply: &LimitsResponse) -> Result<(), Failure> {
+        let rows = || limits::rows(&reply.limits);
+        match self.format {
+            Format::Simple { .. } => write_out(
+                rows().iter().map(|row| row.join(", ") + "\n").collect::<String>().as_bytes(),
+            ),
+            Format::Table => {
+                write_out(retcd_command_line::table::draw(&limits::HEADER, &rows()).as_bytes())
+            }
+            Format::Json => write_out((json::limits(reply) + "\n").as_bytes()),
+            Format::Protobuf => write_out(&reply.encode_to_vec()),
+            Format::Fields => Err(unsupported("fields")),
         }
     }
 

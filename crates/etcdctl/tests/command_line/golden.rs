@@ -247,6 +247,10 @@ fn describe(outcome: &Outcome) -> String {
 /// Masks the values that differ from run to run.
 fn mask_line(line: &str) -> String {
     let mut line = line.to_owned();
+    // The time of a version.
+    if let Some((start, end)) = line.find("  at 2").zip(line.find("Z ")) {
+        line.replace_range(start..=end, "  at TIME");
+    }
     // JSON and fields name their values.
     let named = [
         ("\"raft_term\":", "TERM"),
@@ -259,6 +263,7 @@ fn mask_line(line: &str) -> String {
         ("\"size\":", "BYTES"),
         ("cluster version 3.", "Y"),
         ("\"ts\":", "TIME"),
+        ("\"time_ms\":", "TIME"),
         ("\"took\":", "TIME"),
         ("\"ttl\":", "TTL"),
         ("\"RaftTerm\" : ", "TERM"),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use retcd_backup::restore::{self, Moment, Restored};
+use retcd_backup::restore::{self, Moment, Restored, Work};
 use retcd_backup::{History, Store};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_go_format::{duration, time};
@@ -13,7 +13,7 @@ use super::restore::{
 };
 use crate::file::WorkDir;
 use crate::growth::Growth;
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
@@ -58,16 +58,24 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             })?)
         }
     };
+    let disk_keys = keys::read(invocation)?;
     let to = layout(invocation)?;
     let work = WorkDir::make(to.data_dir())?;
     let growth = Growth::of("read the backup", work.path(), 0);
     let restored = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
-        restore::restore(&store, keys.as_ref(), cluster, &moment, work.path()).await
+        restore::restore(
+            &store,
+            keys.as_ref(),
+            cluster,
+            &moment,
+            Work { dir: work.path(), keys: &disk_keys },
+        )
+        .await
     })?;
     drop(growth);
     let Restored { backend, revision, time_ms, newest_revision } = restored;
-    let made = make(invocation, &to, &*backend, revision, newest_revision)?;
+    let made = make(invocation, &to, &*backend, revision, newest_revision, &disk_keys)?;
     drop((backend, work));
     log::info(
         "restored a backup",

@@ -9,7 +9,7 @@ use retcd_storage::data_dir::{Layout, is_bbolt};
 
 use crate::file::{lock_dir, lock_to_write, require_exists};
 use crate::growth::Growth;
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     short: "Defragments the storage of a member that is down",
@@ -36,7 +36,7 @@ fn defragment(dir: &Path, invocation: &Invocation) -> Result<(), Failure> {
         let done = rewrite(&path, None).map_err(|error| Failure::error(&error))?;
         (done.before_bytes, done.after_bytes)
     } else {
-        let backend = LmdbBackend::open(&path, Options::default());
+        let backend = LmdbBackend::open(&path, Options::with_keys(&keys::read(invocation)?));
         let done = backend.and_then(|backend| backend.defragment());
         let done = done.map_err(|error| Failure::error(&error))?;
         (done.before_bytes, done.after_bytes)

@@ -5,12 +5,13 @@ use std::path::Path;
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::{Version, export};
 use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::KeyId;
 
 use super::migrate::parse_version;
 use super::restore::is_missing_or_empty;
 use crate::file::{lock_dir, require_exists};
 use crate::growth::Growth;
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     short: "Makes a data directory that etcd starts on, out of one of ours",
@@ -38,13 +39,20 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let message = format!("output-dir {output_dir:?} not empty or could not be read");
         return Err(Failure::error(&message));
     }
+    let keys = keys::read(invocation)?;
     let from = lock_dir(&from, invocation)?;
     let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
     let growth = Growth::of("export", &to.snap_dir(), size);
-    export(&from, &to, target).map_err(|error| Failure::error(&error))?;
+    export(&from, &to, target, &keys).map_err(|error| Failure::error(&error))?;
     drop(growth);
     let data_dir = from.layout().data_dir().display().to_string();
     log::info("exported", &[("data-dir", &data_dir), ("output-dir", output_dir)]);
+    if keys.current() != KeyId::NONE {
+        log::warn(
+            "the export is not encrypted, since etcd could not read it",
+            &[("output-dir", output_dir)],
+        );
+    }
     Ok(())
 }

@@ -5,6 +5,7 @@ use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_state_machine::{Config, ReadError, Rejection, StateMachine};
 
 use crate::file::{LockedDatabase, path_of, require_exists};
+use crate::keys;
 use crate::print::{Column, Format, Value};
 
 pub(super) const COMMAND: Command = Command {
@@ -20,7 +21,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let format = Format::of(invocation)?;
     let path = path_of(file);
     require_exists(&path)?;
-    let stored = LockedDatabase::open(&path, invocation)?;
+    let stored = LockedDatabase::open(&path, invocation, &keys::read(invocation)?)?;
     let machine = StateMachine::open(stored.backend.clone(), Config::default());
     let machine = machine.map_err(|error| Failure::error(&error))?;
     let hash =

@@ -10,11 +10,12 @@ use retcd_state_machine::backend::{Backend, Batch, Change};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
 use retcd_storage::data_dir::{Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
 use crate::file::{lock_dir, lock_to_write, require_exists};
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     short: "Changes the storage version of a data directory, for another version of etcd",
@@ -35,7 +36,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let _lock = lock_dir(&layout, invocation)?;
     let is_etcds = is_bbolt(&path).map_err(|error| Failure::error(&error))?;
     let _lock = is_etcds.then(|| lock_to_write(&path, invocation)).transpose()?;
-    let backend = open_stored(&path).map_err(|error| Failure::error(&error))?;
+    let keys = keys::read(invocation)?;
+    let backend = open_stored(&path, &keys).map_err(|error| Failure::error(&error))?;
     let backend = &*backend.ok_or_else(|| Failure::error(&"invalid database"))?;
     let current = stored_version(backend)?;
     if current == target {
@@ -43,7 +45,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         log::info("storage version up-to-date", &[("storage-version", &version)]);
         return Ok(());
     }
-    let minimum = minimum_version(&layout, backend)
+    let minimum = minimum_version(&layout, backend, &keys)
         .inspect_err(|_| log::error("Failed to finalize config", &[]))?;
     match check(current, target, minimum) {
         Ok(()) => {
@@ -104,7 +106,11 @@ fn stored_version(backend: &dyn Backend) -> Result<Version, Failure> {
 }
 
 /// The oldest version of etcd that can read all log entries after the last snapshot; `None` if every version can.
-fn minimum_version(layout: &Layout, backend: &dyn Backend) -> Result<Option<Version>, Failure> {
+fn minimum_version(
+    layout: &Layout,
+    backend: &dyn Backend,
+    keys: &Keys,
+) -> Result<Option<Version>, Failure> {
     let applied = backend.get(Bucket::Meta, meta::CONSISTENT_INDEX);
     let applied = applied.and_then(|stored| stored.map_or(Ok(0), |stored| parse_number(&stored)));
     let applied = applied.map_err(|error| Failure::error(&error))?;
@@ -112,7 +118,7 @@ fn minimum_version(layout: &Layout, backend: &dyn Backend) -> Result<Option<Vers
     let dir = layout.wal_dir();
     let valid = wal::valid_snapshots(&RealFs, &dir, applied).map_err(failed)?;
     let from = valid.last().cloned().unwrap_or_default();
-    let log = wal::read(&RealFs, &dir, &from).map_err(failed)?;
+    let log = wal::read(&RealFs, &dir, &from, keys).map_err(failed)?;
     let mut minimum = None;
     for entry in log.entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal) {
         let request = decode_request(&entry.data).map_err(|error| {

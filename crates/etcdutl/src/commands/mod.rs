@@ -13,6 +13,8 @@ mod version;
 
 use retcd_command_line::{Action, Command, EXTRA, Flag, completion};
 
+use crate::keys;
+
 /// The command `etcdutl` with all its subcommands.
 pub(crate) static ROOT: Command = Command {
     short: "An administrative command line tool for etcd's files.",
@@ -29,6 +31,8 @@ pub(crate) static ROOT: Command = Command {
         )
         .short('w')
         .one_of(&["fields", "json", "protobuf", "simple", "table"]),
+        keys::KEY_FILE,
+        keys::KEY_COMMAND,
     ],
     subcommands: &[
         defrag::COMMAND,

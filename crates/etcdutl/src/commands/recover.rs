@@ -12,7 +12,7 @@ use super::restore::{
 };
 use crate::file::{WorkDir, lock_dir, path_of, require_exists};
 use crate::growth::Growth;
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<old data directory>[:<its log directory>]... --data-dir {output dir} [options]",
@@ -34,13 +34,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("recover needs the data directories that are left"));
     }
     let to = layout(invocation)?;
+    let keys = keys::read(invocation)?;
     let mut left = Vec::new();
     for argument in &invocation.args {
         let from = old_layout(&path_of(argument));
         require_exists(from.data_dir())?;
         let lock = lock_dir(&from, invocation)?;
+        // What lacks only its key must not count as lost.
+        keys::check(&from, &keys)?;
         let name = from.data_dir().display().to_string();
-        left.push(Left { name, remains: Remains::read(&from), _lock: lock });
+        left.push(Left { name, remains: Remains::read(&from, &keys), _lock: lock });
     }
     let names: Vec<String> = left.iter().map(|left| left.name.clone()).collect();
     let remains: Vec<Remains> = left.into_iter().map(|left| left.remains).collect();
@@ -56,13 +59,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     };
     let work = WorkDir::make(to.data_dir())?;
     let growth = Growth::of("recover", work.path(), 0);
-    let recovered = recover(&way, &remains, &work.path().join("db"));
+    let recovered = recover(&way, &remains, &work.path().join("db"), &keys);
     let recovered = recovered.map_err(|error| Failure::error(&error))?;
     drop(growth);
     let from = way.from.map(|from| names[from].as_str());
     write_out(conclude(from, &way, &recovered).as_bytes())?;
     let Recovered { backend, revision, .. } = recovered;
-    let made = make(invocation, &to, &*backend, revision, revision)?;
+    let made = make(invocation, &to, &*backend, revision, revision, &keys)?;
     log::info(
         "recovered a cluster",
         &[

@@ -9,10 +9,11 @@ use retcd_net::{InitialCluster, UrlList};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::{cluster_id, first_members};
 use retcd_storage::data_dir::{Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
 
 use crate::file::{LockedDatabase, WorkDir, path_of};
 use crate::growth::Growth;
-use crate::log;
+use crate::{keys, log};
 
 pub(super) const DATA_DIR: Flag =
     Flag::text("data-dir", "", "the directory to make (default: NAME.etcd)");
@@ -75,6 +76,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let token = flags.text(TOKEN.name);
     let new_cluster = new_cluster(invocation, token)?;
+    let keys = keys::read(invocation)?;
     let to = layout(invocation)?;
     let path = path_of(file);
     let (wal_dir, snap_dir) = (to.wal_dir(), to.snap_dir());
@@ -88,10 +90,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     log::info("restoring snapshot", &fields);
     check_hash(&path, flags.bool("skip-hash-check"))?;
-    let snapshot = LockedDatabase::open(&path, invocation)?;
+    let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
     let growth = Growth::of("restore", &snap_dir, size.in_use_bytes);
-    restore(&*snapshot.backend, &to, &new_cluster, bump).map_err(|error| Failure::error(&error))?;
+    restore(&*snapshot.backend, &to, &new_cluster, bump, &keys)
+        .map_err(|error| Failure::error(&error))?;
     drop(growth);
     for member in &new_cluster.members {
         log::info(
@@ -136,6 +139,7 @@ pub(super) fn make(
     state: &dyn Backend,
     revision: i64,
     newest_revision: i64,
+    keys: &Keys,
 ) -> Result<Made, Failure> {
     // Members that were made from different states must not find together.
     let token = format!("{}@{revision}", invocation.flags.text(TOKEN.name));
@@ -146,7 +150,7 @@ pub(super) fn make(
     };
     let size = state.size().map_err(|error| Failure::error(&error))?;
     let _growth = Growth::of("restore", &to.snap_dir(), size.in_use_bytes);
-    restore(state, to, &new_cluster, bump).map_err(|error| Failure::error(&error))?;
+    restore(state, to, &new_cluster, bump, keys).map_err(|error| Failure::error(&error))?;
     let revision = revision.saturating_add_unsigned(bump.unwrap_or_default());
     Ok(Made { revision, members: new_cluster.members.len() })
 }

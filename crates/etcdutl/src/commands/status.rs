@@ -12,6 +12,7 @@ use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::data_dir::is_bbolt;
 
 use crate::file::{LockedDatabase, lock, path_of, require_exists};
+use crate::keys;
 use crate::print::{Column, Format, Value};
 
 pub(super) const COMMAND: Command = Command {
@@ -32,7 +33,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let _lock = lock(&path, invocation)?;
         summary_of_bbolt(&path)?
     } else {
-        summary_of_lmdb(&*LockedDatabase::open(&path, invocation)?.backend)?
+        summary_of_lmdb(
+            &*LockedDatabase::open(&path, invocation, &keys::read(invocation)?)?.backend,
+        )?
     };
     let Summary { crc, revision, live_keys, version } = summary;
     let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);

@@ -1,5 +1,6 @@
 //! Metadata of a call: credentials, required leader, compression, client version, deadline.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,32 @@ pub struct Metadata {
     pub is_gzip: bool,
     /// How long the client waits for the end of the call.
     pub timeout: Option<Duration>,
+    pub origin: Option<Arc<Origin>>,
+}
+
+/// The other end of a connection. No header field can change it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Origin {
+    /// IP address and port.
+    pub address: String,
+    /// The IP address alone.
+    pub host: String,
+    /// The common name of the verified client certificate; empty without one.
+    pub certificate: String,
+}
+
+impl Origin {
+    /// `remote`: `None` for a Unix socket.
+    pub fn new(remote: Option<SocketAddr>, common_name: Option<&str>) -> Self {
+        let remote =
+            remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
+        let unix = || "unix".to_owned();
+        Origin {
+            address: remote.map_or_else(unix, |remote| remote.to_string()),
+            host: remote.map_or_else(unix, |remote| remote.ip().to_string()),
+            certificate: common_name.unwrap_or_default().to_owned(),
+        }
+    }
 }
 
 /// How a client authenticates.

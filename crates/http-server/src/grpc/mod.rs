@@ -11,4 +11,4 @@ mod metadata;
 
 pub use body::{Body, MessageStream, add_status};
 pub use framing::{FRAME_PREFIX_BYTES, MessageReader, frame_prefix, push_message};
-pub use metadata::{Credentials, Metadata};
+pub use metadata::{Credentials, Metadata, Origin};

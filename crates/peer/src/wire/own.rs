@@ -86,6 +86,9 @@ pub struct Open {
     /// The receiver is an arbiter: it wants no file, but the few rows that are not about keys.
     #[prost(bool, tag = "3")]
     pub without_keys: bool,
+    /// All of the file must be encrypted with this key; 0 for none.
+    #[prost(fixed32, tag = "4")]
+    pub key_id: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -101,6 +104,9 @@ pub struct Opened {
     /// For an arbiter, in the place of the file.
     #[prost(message, repeated, tag = "4")]
     pub rows: Vec<Row>,
+    /// The key that the file has. A release without keys sends none, and takes no notice of that of the receiver.
+    #[prost(fixed32, tag = "5")]
+    pub key_id: u32,
 }
 
 /// An entry of a database.

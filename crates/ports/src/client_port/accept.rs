@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use retcd_config::UrlKind;
+use retcd_http_server::grpc::Origin;
 use retcd_net::Url;
 use retcd_net::listener::{Listener, Socket, Stream};
 use tokio::runtime::Handle;
@@ -81,8 +82,9 @@ impl<B: Backend> Connections<B> {
             let stream = stop.run_until_cancelled(accepted).await??;
             let settings = if matches!(stream, Stream::Tls(_)) { encrypted } else { plain };
             let names = if settings.uses_common_names { stream.peer_names() } else { None };
-            let common_name = names.map(|names| names.common_name.into());
-            let client = Client { remote, common_name };
+            let common_name: Option<Arc<str>> = names.map(|names| names.common_name.into());
+            let origin = Some(Arc::new(Origin::new(remote, common_name.as_deref())));
+            let client = Client { remote, common_name, origin };
             connection::begin(stream, Context { backend, settings, client }, stop).await
         }
     }

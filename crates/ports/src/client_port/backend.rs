@@ -66,6 +66,7 @@ pub trait Backend: Send + Sync + 'static {
         self: &Arc<Self>,
         upgrade: retcd_gateway::Upgrade,
         io: impl AsyncRead + AsyncWrite + Unpin + Send,
+        client: &Client,
         settings: &Settings,
     ) -> impl Future<Output = ()> + Send;
 }

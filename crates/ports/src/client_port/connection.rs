@@ -66,7 +66,7 @@ async fn serve_http1<IO, B: Backend>(
     let upgraded = http1::serve(io, head, service, &stop).await;
     let (Some((io, head)), Some(upgrade)) = (upgraded, upgrade.into_inner()) else { return };
     let io = Rewound { head, io };
-    Box::pin(backend.websocket(upgrade, io, &settings)).await;
+    Box::pin(backend.websocket(upgrade, io, &client, &settings)).await;
 }
 
 /// Reads the first bytes, until they differ from the HTTP/2 preface or are all of it.

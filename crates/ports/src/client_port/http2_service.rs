@@ -76,10 +76,11 @@ impl<B: Backend> Service for ClientService<B> {
         }
         let path = String::from_utf8_lossy(path);
         let Some(rpc) = Rpc::from_path(&path) else { return failed(rpc::unknown_method(&path)) };
-        let metadata = match Metadata::new(fields.iter(), client.common_name.clone()) {
+        let mut metadata = match Metadata::new(fields.iter(), client.common_name.clone()) {
             Ok(metadata) => metadata,
             Err(error) => return failed(error),
         };
+        metadata.origin.clone_from(&client.origin);
         // A trace does without fields that nobody could have.
         let fields =
             settings.tracer.as_ref().map(|_| header_map(fields).unwrap_or_default().into());

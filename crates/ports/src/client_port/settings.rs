@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use retcd_config::Config;
+use retcd_http_server::grpc::Origin;
 use retcd_telemetry::traces::Tracer;
 
 use crate::listeners::Scope;
@@ -50,4 +51,6 @@ pub struct Client {
     /// The common name of the verified client certificate, with `--client-cert-auth`; empty when the certificate has
     /// none.
     pub common_name: Option<Arc<str>>,
+    /// Both as texts, for the calls.
+    pub origin: Option<Arc<Origin>>,
 }

@@ -106,6 +106,7 @@ impl Backend for Proxy {
         self: &Arc<Self>,
         _: retcd_gateway::Upgrade,
         _: impl AsyncRead + AsyncWrite + Unpin + Send,
+        _: &Client,
         _: &Settings,
     ) {
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use prost::Message;
 use retcd_api::error::RpcError;
@@ -19,6 +20,7 @@ use retcd_peer::Network;
 use retcd_replica::{Command, Proposal, Replica, Waiter};
 use retcd_state_machine::auth::Identity;
 use retcd_state_machine::cluster::Member;
+use retcd_state_machine::stamps::Author;
 use retcd_state_machine::{Reader, watch};
 use retcd_telemetry::metrics::{Metrics, timeline};
 use tokio::sync::Notify;
@@ -28,7 +30,7 @@ use super::environment::ServerEnvironment;
 use super::inline_commit;
 use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::{Proposals, Pushed};
-use super::request::{Request, encode_request};
+use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use crate::damage;
 use crate::storage_thread::{Exporter, StorageHandle};
 
@@ -252,8 +254,45 @@ impl NodeHandle {
         caller: Option<&Identity>,
     ) -> Result<Pending, RpcError> {
         let id = self.new_request_id();
-        let data = encode_request(request, message, id, caller);
-        if data.len() > self.shared.limits.request_bytes_max {
+        self.push(request, id, encode_request(request, message, id, caller, None))
+    }
+
+    /// The same for a change of keys or leases: the log gets its time and author, too.
+    pub(crate) fn propose_by(
+        &self,
+        author: Author<'_>,
+        request: Request,
+        message: &[u8],
+        caller: Option<&Identity>,
+    ) -> Result<Pending, RpcError> {
+        let id = self.new_request_id();
+        self.push(
+            request,
+            id,
+            encode_request(request, message, id, caller, Some(Stamp::now(author))),
+        )
+    }
+
+    /// The same for new limits. Members that know none see a request for the alarms, which changes nothing.
+    pub(crate) fn propose_limits(
+        &self,
+        limits: &pb::LimitsSetRequest,
+    ) -> Result<Pending, RpcError> {
+        let id = self.new_request_id();
+        let (alarms, len) = encode_request(Request::Alarm, &[], id, None, None);
+        let mut data = alarms.to_vec();
+        prost::encoding::message::encode(LIMITS_FIELD, limits, &mut data);
+        self.push(Request::Alarm, id, (data.into(), len))
+    }
+
+    /// `counted_bytes`: what `--max-request-bytes` is compared with.
+    fn push(
+        &self,
+        request: Request,
+        id: u64,
+        (data, counted_bytes): (Bytes, usize),
+    ) -> Result<Pending, RpcError> {
+        if counted_bytes > self.shared.limits.request_bytes_max {
             return Err(RpcError::RequestTooLarge);
         }
         let (pending, waiter) = self.new_waiter();
@@ -285,7 +324,17 @@ impl NodeHandle {
         message: &impl Message,
         caller: Option<&Identity>,
     ) -> Result<(), RpcError> {
-        self.propose_without_waiter(request, message, caller, None)
+        self.propose_without_waiter(request, message, caller, None, None)
+    }
+
+    /// The same for a transaction that a call leaves behind.
+    pub(crate) fn propose_unattended_by(
+        &self,
+        author: Author<'_>,
+        request: &pb::TxnRequest,
+        caller: Option<&Identity>,
+    ) -> Result<(), RpcError> {
+        self.propose_without_waiter(Request::Txn, request, caller, Some(Stamp::now(author)), None)
     }
 
     /// Sends a request that follows from the own clock of the leader of `term`. It is dropped if this member leads no more.
@@ -298,7 +347,8 @@ impl NodeHandle {
     ) -> Result<(), RpcError> {
         // With authentication enabled, a request without a user would be refused.
         let caller = self.shared.reader.own_identity();
-        self.propose_without_waiter(request, message, caller.as_ref(), Some(term))
+        let stamp = (request == Request::LeaseRevoke).then(|| Stamp::now(Author::LEASE_EXPIRY));
+        self.propose_without_waiter(request, message, caller.as_ref(), stamp, Some(term))
     }
 
     fn propose_without_waiter(
@@ -306,10 +356,11 @@ impl NodeHandle {
         request: Request,
         message: &impl Message,
         caller: Option<&Identity>,
+        stamp: Option<Stamp<'_>>,
         leaders_term: Option<u64>,
     ) -> Result<(), RpcError> {
         let id = self.new_request_id();
-        let data = encode_request(request, &message.encode_to_vec(), id, caller);
+        let (data, _) = encode_request(request, &message.encode_to_vec(), id, caller, stamp);
         let proposal = Proposal { id, data, waiter: None, leaders_term };
         self.shared.proposals.push(proposal, self.is_urgent(request), false).map(drop)
     }

@@ -1,8 +1,12 @@
 //! Encoding of requests for the log: etcd's `InternalRaftRequest`.
 
+use std::time::SystemTime;
+
 use bytes::Bytes;
 use prost::encoding::{encode_varint, encoded_len_varint};
+use retcd_api::retcdpb::stamp::Kind;
 use retcd_state_machine::auth::Identity;
+use retcd_state_machine::stamps::Author;
 
 /// A request that goes through the log: its field of `InternalRaftRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,13 +45,58 @@ pub(crate) enum Request {
 /// The number of `InternalRaftRequest.header`.
 const HEADER_FIELD: u32 = 100;
 
-/// An `InternalRaftRequest` around an encoded request.
+/// The number of `InternalRaftRequest.limits_set`.
+pub(super) const LIMITS_FIELD: u32 = 7001;
+/// The tags of `RequestHeader.time_ms` and `RequestHeader.author`.
+const TIME_TAG: u64 = 7001 << 3;
+const AUTHOR_TAG: u64 = 7002 << 3 | 2;
+
+/// When and by whom a change is proposed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp<'a> {
+    time_ms: u64,
+    author: Author<'a>,
+}
+
+impl<'a> Stamp<'a> {
+    pub(super) fn now(author: Author<'a>) -> Self {
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author }
+    }
+
+    /// The bytes of the field `author`. The header has the name of a user anyway.
+    fn author_len(&self) -> Option<usize> {
+        (!matches!(self.author.kind, Kind::User | Kind::Unknown))
+            .then(|| 1 + self.author.name.len())
+    }
+
+    fn encoded_len(&self) -> usize {
+        let field = |len| encoded_len_varint(AUTHOR_TAG) + encoded_len_varint(len as u64) + len;
+        encoded_len_varint(TIME_TAG)
+            + encoded_len_varint(self.time_ms)
+            + self.author_len().map_or(0, field)
+    }
+
+    fn encode(&self, data: &mut Vec<u8>) {
+        encode_varint(TIME_TAG, data);
+        encode_varint(self.time_ms, data);
+        if let Some(len) = self.author_len() {
+            encode_varint(AUTHOR_TAG, data);
+            encode_varint(len as u64, data);
+            data.push(self.author.kind as u8);
+            data.extend_from_slice(self.author.name);
+        }
+    }
+}
+
+/// An `InternalRaftRequest` around an encoded request. Also returns its length without the stamp, which is that in etcd's log.
 pub(super) fn encode_request(
     request: Request,
     message: &[u8],
     id: u64,
     caller: Option<&Identity>,
-) -> Bytes {
+    stamp: Option<Stamp<'_>>,
+) -> (Bytes, usize) {
     const LEN_DELIMITED: u32 = 2;
     const ID: u8 = 1 << 3;
     const USERNAME: u8 = 2 << 3 | 2;
@@ -58,13 +107,17 @@ pub(super) fn encode_request(
         let user_len = encoded_len_varint(user.len() as u64) + user.len();
         1 + user_len + 1 + encoded_len_varint(*revision)
     });
-    let header_len = 1 + encoded_len_varint(id) + caller_len;
-    let len = encoded_len_varint(tag)
-        + encoded_len_varint(message.len() as u64)
-        + message.len()
-        + encoded_len_varint(header_tag)
-        + encoded_len_varint(header_len as u64)
-        + header_len;
+    let plain_header_len = 1 + encoded_len_varint(id) + caller_len;
+    let header_len = plain_header_len + stamp.as_ref().map_or(0, Stamp::encoded_len);
+    let len_with = |header_len: usize| {
+        encoded_len_varint(tag)
+            + encoded_len_varint(message.len() as u64)
+            + message.len()
+            + encoded_len_varint(header_tag)
+            + encoded_len_varint(header_len as u64)
+            + header_len
+    };
+    let len = len_with(header_len);
     let mut data = Vec::with_capacity(len);
     encode_varint(tag, &mut data);
     encode_varint(message.len() as u64, &mut data);
@@ -80,8 +133,11 @@ pub(super) fn encode_request(
         data.push(AUTH_REVISION);
         encode_varint(*revision, &mut data);
     }
+    if let Some(stamp) = stamp {
+        stamp.encode(&mut data);
+    }
     debug_assert_eq!(data.len(), len);
-    data.into()
+    (data.into(), len_with(plain_header_len))
 }
 
 #[cfg(test)]
@@ -95,7 +151,7 @@ mod tests {
     fn a_request_is_wrapped_as_etcd_wraps_it() {
         let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let wrap = |caller| {
-            let data = encode_request(Request::Put, &put.encode_to_vec(), 300, caller);
+            let (data, _) = encode_request(Request::Put, &put.encode_to_vec(), 300, caller, None);
             pb::InternalRaftRequest::decode(data).unwrap()
         };
         let decoded = wrap(None);
@@ -103,15 +159,31 @@ mod tests {
         let header = pb::RequestHeader { id: 300, ..Default::default() };
         assert_eq!(decoded.header.as_ref(), Some(&header));
         let caller = Identity { user: "u".repeat(200), revision: 1 << 40 };
-        let header =
-            pb::RequestHeader { id: 300, username: caller.user.clone(), auth_revision: 1 << 40 };
+        let header = pb::RequestHeader {
+            id: 300,
+            username: caller.user.clone(),
+            auth_revision: 1 << 40,
+            ..Default::default()
+        };
         assert_eq!(wrap(Some(&caller)).header.as_ref(), Some(&header));
+    }
+
+    #[test]
+    fn a_stamp_is_in_the_header_and_does_not_count_for_the_size() {
+        let stamp = Stamp {
+            time_ms: 1 << 41,
+            author: Author { kind: Kind::Certificate, name: &[b'n'; 200] },
+        };
+        let (data, counted) = encode_request(Request::Put, &[], 1, None, Some(stamp));
+        assert_eq!(counted, encode_request(Request::Put, &[], 1, None, None).0.len());
+        let header = pb::InternalRaftRequest::decode(data).unwrap().header.unwrap();
+        assert_eq!((header.time_ms, header.author[0], header.author.len()), (1 << 41, 2, 201));
     }
 
     #[test]
     fn every_request_kind_is_a_field_of_the_log_entry() {
         let empty = |request| {
-            pb::InternalRaftRequest::decode(encode_request(request, &[], 1, None)).unwrap()
+            pb::InternalRaftRequest::decode(encode_request(request, &[], 1, None, None).0).unwrap()
         };
         assert!(empty(Request::DeleteRange).delete_range.is_some());
         assert!(empty(Request::Txn).txn.is_some());

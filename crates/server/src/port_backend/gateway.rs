@@ -10,6 +10,7 @@ use retcd_api::error::RpcError;
 use retcd_gateway::{Answers, Message, Requests};
 use retcd_http_server::grpc::{Body, MessageReader, MessageStream, Metadata};
 use retcd_http_server::memory_budget::Use;
+use retcd_ports::client_port::Client;
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::rpc::{Rpc, unknown_method};
 use retcd_telemetry::traces::Tracer;
@@ -23,6 +24,7 @@ use retcd_ports::calls::{
 /// The gRPC services, for the calls of one gateway request.
 pub(crate) struct InProcessServices<'a> {
     pub(crate) services: &'a Arc<Services>,
+    pub(crate) client: &'a Client,
     pub(crate) tracer: Option<&'a Arc<Tracer>>,
 }
 
@@ -44,7 +46,8 @@ impl InProcessServices<'_> {
         let rpc = Rpc::from_path(method).ok_or_else(|| unknown_method(method))?;
         let traced = self.tracer.and_then(|tracer| tracer.begin(rpc.path(), headers));
         // The common name of the client certificate is ignored: see `refuse_common_name`.
-        let metadata = Metadata::of_headers(headers)?;
+        let mut metadata = Metadata::of_headers(headers)?;
+        metadata.origin.clone_from(&self.client.origin);
         let call = Call::begin(metrics, rpc, &metadata, traced);
         Ok(StartedCall { rpc, metadata, call })
     }

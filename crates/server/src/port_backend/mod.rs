@@ -83,9 +83,10 @@ impl Backend for Services {
         self: &Arc<Self>,
         upgrade: retcd_gateway::Upgrade,
         io: impl AsyncRead + AsyncWrite + Unpin + Send,
+        client: &Client,
         settings: &Settings,
     ) {
-        routes::websocket(upgrade, io, self, settings).await;
+        routes::websocket(upgrade, io, client, self, settings).await;
     }
 }
 

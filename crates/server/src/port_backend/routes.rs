@@ -49,7 +49,7 @@ where
         // A CORS preflight request. Every path allows the same.
         Response::new(Body::Empty)
     } else if config.enable_grpc_gateway && retcd_gateway::serves(request.uri().path()) {
-        gateway(request, settings, services, upgrade).await
+        gateway(request, client, settings, services, upgrade).await
     } else {
         admin_endpoint(&request, settings, services).await
     };
@@ -89,6 +89,7 @@ fn refuse_common_name<B>(
 
 async fn gateway<B>(
     request: Request<B>,
+    client: &Client,
     settings: &Settings,
     services: &Arc<Services>,
     upgrade: &UpgradeSlot,
@@ -114,7 +115,7 @@ where
         }
     };
     let request = request.map(|body| ReceivedBody { body, account: account.clone(), received: 0 });
-    let in_process = InProcessServices { services, tracer: settings.tracer.as_ref() };
+    let in_process = InProcessServices { services, client, tracer: settings.tracer.as_ref() };
     let response = retcd_gateway::handle(request, &in_process, limits(settings)).await;
     if let Some(error) = account.and_then(|account| account.refusal()) {
         return received_body::refuse(&error).map(Body::Plain);
@@ -130,10 +131,11 @@ where
 pub(crate) async fn websocket(
     upgrade: retcd_gateway::Upgrade,
     io: impl AsyncRead + AsyncWrite + Unpin,
+    client: &Client,
     services: &Arc<Services>,
     settings: &Settings,
 ) {
-    let in_process = InProcessServices { services, tracer: settings.tracer.as_ref() };
+    let in_process = InProcessServices { services, client, tracer: settings.tracer.as_ref() };
     upgrade.serve(io, &in_process, limits(settings)).await;
 }
 

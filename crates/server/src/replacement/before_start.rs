@@ -15,6 +15,7 @@ use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
@@ -43,6 +44,7 @@ pub(crate) fn prepare(
         config,
         data_dir,
         dialer: access.dialer,
+        keys: access.keys,
         damage,
         others: Vec::new(),
         warned: None,
@@ -67,6 +69,7 @@ struct Replacement<'a> {
     config: &'a Config,
     data_dir: &'a DataDir,
     dialer: &'a Dialer,
+    keys: &'a Keys,
     damage: Option<String>,
     /// The URLs of each other member.
     others: Vec<Vec<Url>>,
@@ -198,7 +201,7 @@ impl Replacement<'_> {
         if History::load(layout.data_dir()).is_too_often() {
             return Err(self.refused(Refusal::TooOften));
         }
-        let remains = Remains::read(layout);
+        let remains = Remains::read(layout, self.keys);
         let own = remains.ids();
         let others = others(self.config, &remains, own.as_ref().map(|own| own.node_id));
         if others.is_empty() {

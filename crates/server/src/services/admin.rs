@@ -7,6 +7,7 @@ use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
 use retcd_telemetry::metrics::{Metrics, Sources};
 
 use super::Services;
+use crate::access_log::AccessLog;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
@@ -87,6 +88,11 @@ impl Sources for Services {
         metrics.server_has_leader.set_bool(status.leader.is_some());
         metrics.server_is_leader.set_bool(self.node.is_leader());
         metrics.server_is_learner.set_bool(status.is_learner);
+        self.encryption.sample(metrics);
+        super::limits::sample(self, metrics);
+        metrics
+            .access_log_dropped_total
+            .copy_from(self.access_log.as_ref().map_or(0, AccessLog::dropped));
         metrics.member_kind.clear();
         metrics.member_kind.with([self.node.kind().name()]).set(1.0);
         metrics.observer_source.clear();

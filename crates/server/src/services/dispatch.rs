@@ -12,8 +12,9 @@ use retcd_telemetry::rpc::Rpc;
 
 use super::{
     Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
-    lock, maintenance, slow_calls, snapshot, watch,
+    limits, lock, maintenance, slow_calls, snapshot, watch,
 };
+use crate::access_log::{self, Entry};
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
 pub(crate) async fn execute(
@@ -24,8 +25,12 @@ pub(crate) async fn execute(
     remote: Option<SocketAddr>,
 ) -> Result<Answer, RpcError> {
     let request = message.clone();
+    let entry = Entry::begin(services, call.rpc, metadata, &request, call.started());
     let outcome = execute_traced(services, call, metadata, message).await;
     let took = call.answered();
+    if let Some(entry) = entry {
+        entry.end(outcome.as_ref().map(Some), took);
+    }
     if took > services.config.warning_unary_request_duration {
         slow_calls::warn(call.rpc, took, remote, &request, &outcome);
     }
@@ -82,6 +87,8 @@ async fn unary(
         Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
         Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
         Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
+        Rpc::Limits => Box::pin(limits::list(services, metadata)).await,
+        Rpc::SetLimit => Box::pin(limits::set(services, metadata, message)).await,
         Rpc::MemberRemove => Box::pin(cluster::member_remove(services, metadata, message)).await,
         Rpc::MemberUpdate => Box::pin(cluster::member_update(services, metadata, message)).await,
         Rpc::MemberList => Box::pin(cluster::member_list(services, metadata, message)).await,
@@ -148,6 +155,7 @@ pub(crate) fn server_stream(
     message: Bytes,
 ) -> Result<Body, RpcError> {
     guard::check_learner_stream(services, rpc)?;
+    let request = message.clone();
     let body = match rpc {
         Rpc::RangeStream => {
             Ok(Body::Stream(Box::new(kv::RangeStream::open(services, metadata, message)?)))
@@ -161,7 +169,8 @@ pub(crate) fn server_stream(
         }
         _ => Err(not_available(rpc)),
     }?;
-    Ok(guard::RequireLeader::wrap(body, services, metadata))
+    let body = guard::RequireLeader::wrap(body, services, metadata);
+    Ok(access_log::wrap(body, services, rpc, metadata, request))
 }
 
 pub(crate) fn bidi_stream(

@@ -94,9 +94,10 @@ pub(super) async fn resign(
 ) -> Result<Answer, RpcError> {
     let request: ResignRequest = decode(message)?;
     let leader = request.leader.ok_or(RpcError::LeaderFieldMissing)?;
-    let removal = encoded(&removal(&leader.key, leader.rev));
-    let removed = kv::txn(services, metadata, removal).await;
-    removed.map(|answer| Answer { body: Bytes::new(), ..answer }).map_err(without_code)
+    let removal = removal(&leader.key, leader.rev);
+    let checked = retcd_state_machine::check::txn(&removal, services.config.max_txn_ops);
+    checked.map_err(|rejection| without_code(RpcError::from(&rejection)))?;
+    kv::release(services, metadata, crate::node::Request::Txn, &removal).await.map_err(without_code)
 }
 
 pub(super) async fn leader(

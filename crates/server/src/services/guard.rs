@@ -8,8 +8,10 @@ use bytes::Bytes;
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata};
+use retcd_api::retcdpb::stamp::Kind;
+use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata, Origin};
 use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::stamps::Author;
 use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::Tokens;
 use sha2::{Digest, Sha256};
@@ -28,7 +30,7 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses unary calls on a learner, except status, load, rules, kinds and serializable ranges; and most on an arbiter.
+/// Refuses unary calls on a learner, except status, load, rules, kinds, limits and serializable ranges; and most on an arbiter.
 pub(super) fn check_learner(
     services: &Services,
     rpc: Rpc,
@@ -39,7 +41,7 @@ pub(super) fn check_learner(
         return Ok(());
     }
     let is_served = match rpc {
-        Rpc::Status | Rpc::Members | Rpc::Load | Rpc::Rules | Rpc::Kinds => true,
+        Rpc::Status | Rpc::Members | Rpc::Load | Rpc::Rules | Rpc::Kinds | Rpc::Limits => true,
         Rpc::Range => {
             pb::RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
         }
@@ -162,6 +164,28 @@ pub(super) async fn authenticate(
     }
     // Boxed, to keep the future of calls small while authentication is off.
     Box::pin(async { authenticate_with(services, &metadata.credentials()).await }).await
+}
+
+/// Who makes a call, for stamps and limits.
+pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity>) -> Author<'a> {
+    let (kind, name) = match (caller, origin) {
+        (Some(caller), _) => (Kind::User, &caller.user),
+        (None, Some(origin)) if origin.certificate.is_empty() => (Kind::Address, &origin.host),
+        (None, Some(origin)) => (Kind::Certificate, &origin.certificate),
+        (None, None) => return Author::UNKNOWN,
+    };
+    Author { kind, name: name.as_bytes() }
+}
+
+/// The user of a token, as far as this member knows it now.
+pub(crate) fn known_user(services: &Services, metadata: &Metadata) -> Option<String> {
+    let token = services.reader.auth_is_enabled().then(|| metadata.token())??;
+    let found = match &services.tokens {
+        Tokens::None => None,
+        Tokens::Simple => services.reader.token_user(&token, services.node.now()),
+        Tokens::Signed(signer) => signer.verify(&token, SystemTime::now()),
+    };
+    found.map(|identity| identity.user)
 }
 
 /// Checks that the user of a call may do `action`, by this member's current state. Returns the user, for

@@ -13,7 +13,7 @@ use retcd_net::{Dialer, Url};
 use retcd_peer::client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
@@ -139,6 +139,18 @@ pub(super) async fn own_state(services: &Services) -> pb::MemberState {
         .collect();
     let status = Some(maintenance::own_status(services).await);
     pb::MemberState { member: None, status, error: String::new(), round_trips }
+}
+
+/// The last entry that all other voters have applied; 0 if one does not answer.
+pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
+    let is_other_voter =
+        |member: &Member| !member.is_learner && member.id != services.node.member_id();
+    let mut applied = u64::MAX;
+    for member in services.reader.members().into_iter().filter(is_other_voter) {
+        let state = ask(services.node.network().dialer().clone(), member.peer_urls).await;
+        applied = applied.min(state.status.map_or(0, |status| status.raft_applied_index));
+    }
+    applied.min(services.reader.applied_index())
 }
 
 /// The state of another member, as it tells it.

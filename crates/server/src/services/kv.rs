@@ -12,16 +12,17 @@ use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
-use retcd_http_server::grpc::{
-    Credentials, FRAME_PREFIX_BYTES, MessageStream, Metadata, frame_prefix,
-};
+use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, MessageStream, Metadata, frame_prefix};
 use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::limits::Call;
 use retcd_state_machine::mvcc::{self, Chunk};
 use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, check};
 
+use super::limits::{self, Demand, ReadMeters};
 use super::{Answer, HeaderKind, Services, decode, guard};
 use crate::node::Request;
+use crate::node::mailbox::Pending;
 
 pub(super) async fn put(
     services: &Services,
@@ -31,9 +32,52 @@ pub(super) async fn put(
     let request: pb::PutRequest = decode(message.clone())?;
     guard::check_quota(services, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
+    let pending =
+        propose(services, metadata, Action::Put(&request), Request::Put, &message).await?;
     drop(request);
+    pending.await.map(Answer::from)
+}
+
+/// Proposes a write of keys, if the limits allow it.
+async fn propose(
+    services: &Services,
+    metadata: &Metadata,
+    action: Action<'_>,
+    request: Request,
+    message: &[u8],
+) -> Result<Pending, RpcError> {
     let caller = guard::authenticate(services, metadata).await?;
-    services.node.propose(Request::Put, &message, caller.as_ref())?.await.map(Answer::from)
+    let demand =
+        Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
+    limits::admit(services, demand).await?;
+    services.node.propose_by(demand.author, request, message, caller.as_ref())
+}
+
+/// Gives up a lock or a leadership. No limit refuses that, since others wait for it.
+pub(super) async fn release(
+    services: &Services,
+    metadata: &Metadata,
+    request: Request,
+    message: &impl Message,
+) -> Result<Answer, RpcError> {
+    let caller = guard::authenticate(services, metadata).await?;
+    let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
+    let response =
+        services.node.propose_by(author, request, &encoded(message), caller.as_ref())?.await?;
+    Ok(Answer::at(response.revision, Bytes::new()))
+}
+
+/// Checks that a read is permitted, and within the limits. Returns its user, and what counts its answer.
+async fn admit_read(
+    services: &Services,
+    metadata: &Metadata,
+    action: Action<'_>,
+) -> Result<(Option<Identity>, ReadMeters), RpcError> {
+    let caller = guard::authorize(services, metadata, action).await?;
+    let demand = Demand::new(metadata, caller.as_ref(), Some(action), Call::Read);
+    limits::admit(services, demand).await?;
+    let meters = ReadMeters::of(services, &demand);
+    Ok((caller, meters))
 }
 
 pub(super) async fn delete_range(
@@ -43,9 +87,11 @@ pub(super) async fn delete_range(
 ) -> Result<Answer, RpcError> {
     let request: pb::DeleteRangeRequest = decode(message.clone())?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
+    let pending =
+        propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &message)
+            .await?;
     drop(request);
-    let caller = guard::authenticate(services, metadata).await?;
-    services.node.propose(Request::DeleteRange, &message, caller.as_ref())?.await.map(Answer::from)
+    pending.await.map(Answer::from)
 }
 
 pub(super) async fn range(
@@ -58,12 +104,13 @@ pub(super) async fn range(
     if !request.serializable {
         services.node.read_barrier().await?;
     }
-    let caller = guard::authorize(services, metadata, read_action(&request)).await?;
+    let (caller, meters) = admit_read(services, metadata, read_action(&request)).await?;
     let started = Instant::now();
     let is_long = services.reader.is_long_range(&request);
     let key = (!request.serializable && request.range_end.is_empty()).then(|| request.key.clone());
     let read = move |reader: &Reader, limits| reader.answer_range(&request, limits);
     let answer = services.large_answers.read(&services.reader, is_long, read).await;
+    meters.add(services, answer.as_ref().map_or(0, Answer::body_bytes));
     services.node.metrics().range_took(answer.is_ok(), started.elapsed());
     guard::check_auth_revision(services, caller.as_ref())?;
     // A key that does not exist may be the prefix of a watch, and read only for the revision.
@@ -93,16 +140,18 @@ pub(super) async fn txn(
         if !check::is_serializable(&request) {
             services.node.read_barrier().await?;
         }
-        let caller = guard::authorize(services, metadata, Action::Txn(&request)).await?;
+        let (caller, meters) = admit_read(services, metadata, Action::Txn(&request)).await?;
         let is_long = services.reader.is_long_txn(&request);
         let read = move |reader: &Reader, limits| reader.answer_txn(&request, limits);
         let answer = services.large_answers.read(&services.reader, is_long, read).await;
+        meters.add(services, answer.as_ref().map_or(0, Answer::body_bytes));
         guard::check_auth_revision(services, caller.as_ref())?;
         return answer;
     }
+    let pending =
+        propose(services, metadata, Action::Txn(&request), Request::Txn, &message).await?;
     drop(request);
-    let caller = guard::authenticate(services, metadata).await?;
-    services.node.propose(Request::Txn, &message, caller.as_ref())?.await.map(Answer::from)
+    pending.await.map(Answer::from)
 }
 
 pub(super) async fn compact(
@@ -133,23 +182,23 @@ pub(super) struct RangeStream {
 enum State {
     /// Waits for the read barrier, if the request is linearizable, and for authorization.
     Waiting(pb::RangeRequest, Authorization),
-    Reading(mvcc::RangeStream, Option<Identity>),
+    Reading(mvcc::RangeStream, Admitted),
     Done,
 }
 
-type Authorization =
-    std::pin::Pin<Box<dyn Future<Output = Result<Option<Identity>, RpcError>> + Send>>;
+type Admitted = (Option<Identity>, ReadMeters);
+type Authorization = std::pin::Pin<Box<dyn Future<Output = Result<Admitted, RpcError>> + Send>>;
 
 /// Waits until the stream may read. Returns its user.
 async fn authorize_stream(
     services: Arc<Services>,
-    credentials: Credentials,
+    metadata: Metadata,
     request: pb::RangeRequest,
-) -> Result<Option<Identity>, RpcError> {
+) -> Result<Admitted, RpcError> {
     if !request.serializable {
         services.node.read_barrier().await?;
     }
-    guard::authorize_with(&services, &credentials, read_action(&request)).await
+    admit_read(&services, &metadata, read_action(&request)).await
 }
 
 impl RangeStream {
@@ -160,8 +209,7 @@ impl RangeStream {
     ) -> Result<Self, RpcError> {
         let request: pb::RangeRequest = decode(message)?;
         check::range_stream(&request).map_err(|rejection| RpcError::from(&rejection))?;
-        let authorization =
-            authorize_stream(services.clone(), metadata.credentials(), request.clone());
+        let authorization = authorize_stream(services.clone(), metadata.clone(), request.clone());
         let state = State::Waiting(request, Box::pin(authorization));
         Ok(RangeStream { services: services.clone(), state })
     }
@@ -212,7 +260,7 @@ impl MessageStream for RangeStream {
                         }
                     }
                 }
-                State::Reading(stream, caller) => {
+                State::Reading(stream, (caller, meters)) => {
                     let next = match stream.next() {
                         None => {
                             let caller = caller.take();
@@ -220,7 +268,10 @@ impl MessageStream for RangeStream {
                                 .err()
                                 .map(Err)
                         }
-                        Some(Ok(chunk)) => Some(Ok(self.frame(chunk))),
+                        Some(Ok(chunk)) => {
+                            meters.add(&self.services, chunk.response.body.len() as u64);
+                            Some(Ok(self.frame(chunk)))
+                        }
                         Some(Err(error)) => Some(Err(self.services.node.read_error(error))),
                     };
                     return Poll::Ready(next);

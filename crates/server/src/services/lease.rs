@@ -19,9 +19,11 @@ use retcd_ports::calls::Requests;
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::check;
 use retcd_state_machine::lease::{KeepAliveError, MAX_TTL_SECS};
+use retcd_state_machine::limits::Call;
 use tokio::sync::SemaphorePermit;
 
 use super::kv::encoded;
+use super::limits::{self, Demand};
 use super::{Answer, HeaderKind, Services, decode, guard};
 use crate::node::mailbox::Pending;
 use crate::node::{NodeHandle, Request};
@@ -37,13 +39,19 @@ pub(super) async fn grant(
         return Err(RpcError::LeaseTtlTooLarge);
     }
     let caller = guard::require_authenticated(services, metadata).await?;
+    let demand = Demand::new(metadata, caller.as_ref(), None, Call::Write(0));
+    limits::admit(services, demand).await?;
     let is_id_generated = request.id == 0;
     loop {
         if is_id_generated {
             request.id = services.node.new_lease_id();
         }
-        let pending =
-            services.node.propose(Request::LeaseGrant, &encoded(&request), caller.as_ref())?;
+        let pending = services.node.propose_by(
+            demand.author,
+            Request::LeaseGrant,
+            &encoded(&request),
+            caller.as_ref(),
+        )?;
         let outcome = pending.await;
         match outcome {
             // The generated id is taken: try another one.
@@ -60,7 +68,12 @@ pub(super) async fn revoke(
 ) -> Result<Answer, RpcError> {
     decode::<pb::LeaseRevokeRequest>(message.clone())?;
     let caller = guard::require_authenticated(services, metadata).await?;
-    services.node.propose(Request::LeaseRevoke, &message, caller.as_ref())?.await.map(Answer::from)
+    let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
+    services
+        .node
+        .propose_by(author, Request::LeaseRevoke, &message, caller.as_ref())?
+        .await
+        .map(Answer::from)
 }
 
 pub(super) async fn time_to_live(

@@ -1,15 +1,16 @@
 //! The lock service: the first key of a [lock queue](retcd_lock_queue) holds the lock.
 
 use bytes::Bytes;
-use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use retcd_http_server::grpc::Metadata;
 use retcd_lock_queue::Held;
+use retcd_state_machine::check;
 
 use super::lock_queue::{lease_or_new, without_code};
 use super::{Answer, HeaderKind, Services, decode, kv, lock_queue};
+use crate::node::Request;
 
 pub(super) async fn lock(
     services: &Services,
@@ -41,6 +42,6 @@ pub(super) async fn unlock(
 ) -> Result<Answer, RpcError> {
     let request: UnlockRequest = decode(message)?;
     let delete = pb::DeleteRangeRequest { key: request.key, ..Default::default() };
-    let deleted = kv::delete_range(services, metadata, delete.encode_to_vec().into()).await;
-    deleted.map(|answer| Answer { body: Bytes::new(), ..answer }).map_err(without_code)
+    check::delete_range(&delete).map_err(|rejection| without_code(RpcError::from(&rejection)))?;
+    kv::release(services, metadata, Request::DeleteRange, &delete).await.map_err(without_code)
 }

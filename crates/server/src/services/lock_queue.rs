@@ -10,9 +10,11 @@ use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::Metadata;
 use retcd_lock_queue::{Held, LockQueue, Member, own_message};
 use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::limits::{Call, Exceeded};
 use retcd_state_machine::{Response, check};
 
 use super::kv::encoded;
+use super::limits::{self, Demand};
 use super::watch::Subscription;
 use super::{Services, guard, lease};
 use crate::node::Request;
@@ -22,9 +24,10 @@ use crate::node::mailbox::Pending;
 const SESSION_TTL_SECS: i64 = 60;
 
 /// The error of a lock or election call: with the status `Unknown`, as in etcd, where these services are clients of
-/// their own server and lose the status codes of its errors.
+/// their own server and lose the status codes of its errors. The refusal by a limit keeps its code.
 pub(super) fn without_code(error: RpcError) -> RpcError {
     match error {
+        limited if limited.message().starts_with(Exceeded::BEGINNING) => limited,
         RpcError::Other(_, text) => RpcError::Other(Code::Unknown, text),
         known => RpcError::other(Code::Unknown, known.message().to_owned()),
     }
@@ -71,14 +74,23 @@ impl Member for LocalMember<'_> {
     ) -> Result<(Pending, Option<Identity>), RpcError> {
         guard::check_quota(self.services, check::charge::txn(request)).await?;
         let caller = guard::authenticate(self.services, self.metadata).await?;
-        let pending =
-            self.services.node.propose(Request::Txn, &encoded(request), caller.as_ref())?;
+        let message = encoded(request);
+        let call = Call::Write(message.len() as u64);
+        let demand = Demand::new(self.metadata, caller.as_ref(), Some(Action::Txn(request)), call);
+        limits::admit(self.services, demand).await?;
+        let pending = self.services.node.propose_by(
+            demand.author,
+            Request::Txn,
+            &message,
+            caller.as_ref(),
+        )?;
         Ok((pending, caller))
     }
 
     /// If the member is stopping or overloaded, the request is lost.
     fn propose_unattended(&self, request: &pb::TxnRequest, caller: Option<&Identity>) {
-        let _ = self.services.node.propose_unattended(Request::Txn, request, caller);
+        let author = guard::author(self.metadata.origin.as_deref(), caller);
+        let _ = self.services.node.propose_unattended_by(author, request, caller);
     }
 
     fn follow_up(
@@ -89,12 +101,13 @@ impl Member for LocalMember<'_> {
     ) {
         // Without a runtime, the thread and the member are stopping.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let node = self.services.node.clone();
+        let (node, origin) = (self.services.node.clone(), self.metadata.origin.clone());
         // Ends by itself: a pending call is answered within the request timeout.
         runtime.spawn(async move {
             let Ok(response) = pending.await else { return };
             if let Some(request) = next(&response) {
-                let _ = node.propose_unattended(Request::Txn, &request, caller.as_ref());
+                let author = guard::author(origin.as_deref(), caller.as_ref());
+                let _ = node.propose_unattended_by(author, &request, caller.as_ref());
             }
         });
     }

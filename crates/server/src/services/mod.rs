@@ -18,6 +18,7 @@ pub(crate) mod inspection;
 mod kv;
 mod large_answers;
 mod lease;
+pub(crate) mod limits;
 mod lock;
 mod lock_queue;
 mod maintenance;
@@ -25,6 +26,7 @@ pub(crate) mod peer_requests;
 mod slow_calls;
 mod snapshot;
 pub(crate) mod watch;
+mod watch_counts;
 
 use std::sync::Arc;
 
@@ -35,6 +37,7 @@ use retcd_state_machine::cluster::Kind;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::answer::{Answer, decode};
+pub(crate) use self::guard::known_user;
 pub(crate) use self::header::HeaderKind;
 use retcd_config::Config;
 use retcd_peer::KeptConnections;
@@ -45,7 +48,9 @@ use self::admission::JoinTokens;
 use self::header::{Headers, Leadership};
 use self::health::Health;
 use self::large_answers::LargeAnswers;
+use crate::access_log::AccessLog;
 use crate::backup;
+use crate::encryption::Encryption;
 use crate::load::Load;
 use crate::node::NodeHandle;
 use crate::replacement;
@@ -57,6 +62,8 @@ pub(crate) struct Services {
     pub(crate) reader: Reader,
     pub(crate) headers: Headers,
     pub(crate) tokens: Tokens,
+    pub(crate) encryption: Arc<Encryption>,
+    pub(crate) access_log: Option<AccessLog>,
     password_hasher: PasswordHasher,
     health: Health,
     large_answers: LargeAnswers,
@@ -76,6 +83,8 @@ impl Services {
         reader: Reader,
         tokens: Tokens,
         backup: Option<backup::BackupStatus>,
+        encryption: Arc<Encryption>,
+        access_log: Option<AccessLog>,
     ) -> Self {
         let headers = Headers::new(node.cluster_id(), node.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
@@ -87,6 +96,8 @@ impl Services {
             reader,
             headers,
             tokens,
+            encryption,
+            access_log,
             password_hasher,
             health: Health::default(),
             large_answers,

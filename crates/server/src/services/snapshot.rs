@@ -11,6 +11,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
+use retcd_conversion::Recipient;
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_peer::Chunks;
 use retcd_state_machine::auth::Action;
@@ -43,7 +44,12 @@ impl Snapshot {
         let (services, credentials) = (services.clone(), metadata.credentials());
         let opening = async move {
             guard::authorize_with(&services, &credentials, Action::Administer).await?;
-            let export = services.node.exporter().for_client().await?;
+            let export = services.node.exporter().for_client(Recipient::Client).await?;
+            if services.encryption.is_on() {
+                tracing::warn!(
+                    "a snapshot is sent to a client; unlike the data directory it is not encrypted"
+                );
+            }
             let header = services.header_message(services.reader.revision());
             Ok(Sending::start(header, export))
         };

@@ -19,13 +19,15 @@ use retcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use retcd_http_server::grpc::{Credentials, MessageReader, MessageStream, Metadata};
 use retcd_http_server::memory_budget::Use;
 use retcd_ports::calls::Requests;
-use retcd_state_machine::auth::Action;
+use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::backend::{Encoded, Failure};
 use retcd_state_machine::mvcc::Record;
 use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId, Topic};
 use tokio::sync::Notify;
 
+use super::watch_counts::{WatchCounts, first_key};
 use super::{Services, decode, guard};
+use crate::access_log;
 use crate::node::NodeHandle;
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
@@ -34,6 +36,8 @@ const STREAM_BUFFER_BYTES: usize = 1 << 20;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Records that the hub reads in one slice, between other work of the thread.
 const CATCH_UP_BUDGET: usize = 1000;
+/// How often a hub with streams looks for new limits, in which it has to count its watches.
+const LIMITS_POLL: Duration = Duration::from_secs(1);
 
 thread_local! {
     static HUB: RefCell<Option<LocalHub>> = const { RefCell::new(None) };
@@ -43,6 +47,7 @@ thread_local! {
 pub(crate) struct LocalHub {
     hub: Hub,
     store: Store,
+    counts: WatchCounts,
     /// The connections to wake when their stream has output.
     wakers: BTreeMap<StreamId, Waker>,
     /// Wakes [`run_hub`] when a stream has to catch up.
@@ -111,6 +116,7 @@ impl LocalHub {
         let hub = LocalHub {
             hub,
             store,
+            counts: WatchCounts::default(),
             wakers: BTreeMap::new(),
             work: Arc::new(Notify::new()),
             runtime,
@@ -143,6 +149,7 @@ impl LocalHub {
     }
 
     fn close_stream(&mut self, id: StreamId) {
+        self.counts.close(&self.hub, id);
         self.hub.close_stream(id);
         self.wakers.remove(&id);
         self.streams -= 1;
@@ -162,6 +169,26 @@ impl LocalHub {
         // Advancing the hub may have produced output for other streams.
         self.wake_ready();
         self.publish_counters();
+    }
+
+    /// Creates a watcher of a client, if the limits allow it.
+    fn create(
+        &mut self,
+        id: StreamId,
+        create: &WatchCreateRequest,
+        author: &[u8],
+    ) -> Result<(), RpcError> {
+        self.counts.update(&self.store.reader, &self.hub);
+        self.counts.admit(&self.hub, id, author, first_key(create))?;
+        let before = self.hub.watcher_count(id);
+        self.request(
+            id,
+            WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) },
+        );
+        if self.hub.watcher_count(id) == before {
+            self.counts.take_back(author, first_key(create));
+        }
+        Ok(())
     }
 
     /// Refuses a create request, with this error as the reason.
@@ -264,7 +291,9 @@ pub(crate) async fn run_hub() {
     let work = LocalHub::with(|local| local.work.clone());
     loop {
         let next_progress = LocalHub::with(|local| {
-            local.hub.next_progress().map(|due| due.saturating_sub(local.store.node.now()))
+            local.counts.update(&local.store.reader, &local.hub);
+            let due = local.hub.next_progress();
+            due.map(|due| due.saturating_sub(local.store.node.now()).min(LIMITS_POLL))
         });
         tokio::select! {
             () = work.notified() => {}
@@ -353,7 +382,7 @@ impl Subscription {
 /// One watch stream of a client.
 pub(super) struct Stream {
     services: Arc<Services>,
-    credentials: Credentials,
+    metadata: Metadata,
     in_hub: HubStream,
     requests: Requests,
     /// The create request that is being authorized.
@@ -363,27 +392,28 @@ pub(super) struct Stream {
 }
 
 struct Authorization {
-    request: WatchRequest,
-    result: Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>,
+    create: WatchCreateRequest,
+    result: Pin<Box<dyn Future<Output = Authorized> + Send>>,
 }
+
+/// The user, if there is one.
+type Authorized = Result<Option<Identity>, RpcError>;
 
 /// Checks that the client may read the watched range. This is checked once, when the watcher is created.
 async fn authorize_watch(
     services: Arc<Services>,
     credentials: Credentials,
     create: WatchCreateRequest,
-) -> Result<(), RpcError> {
-    // As in a range, an empty key stands for the first possible one.
-    let key = if create.key.is_empty() { &b"\0"[..] } else { &create.key };
-    let action = Action::Read { key, range_end: &create.range_end };
-    guard::authorize_with(&services, &credentials, action).await.map(drop)
+) -> Authorized {
+    let action = Action::Read { key: first_key(&create), range_end: &create.range_end };
+    guard::authorize_with(&services, &credentials, action).await
 }
 
 impl Stream {
     pub(super) fn open(services: &Arc<Services>, metadata: &Metadata, requests: Requests) -> Self {
         Stream {
             services: services.clone(),
-            credentials: metadata.credentials(),
+            metadata: metadata.clone(),
             in_hub: HubStream::open(),
             requests,
             authorization: None,
@@ -393,16 +423,33 @@ impl Stream {
 
     /// Executes a request, or starts the authorization that it needs first.
     fn receive(&mut self, local: &mut LocalHub, request: WatchRequest) {
-        if self.services.reader.auth_is_enabled()
-            && let Some(RequestUnion::CreateRequest(create)) = &request.request_union
+        match request.request_union {
             // A negative start revision is refused without authorization.
-            && create.start_revision >= 0
-        {
-            let (services, credentials) = (self.services.clone(), self.credentials.clone());
-            let result = Box::pin(authorize_watch(services, credentials, create.clone()));
-            self.authorization = Some(Authorization { request, result });
-        } else {
-            local.request(self.in_hub.0, request);
+            Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
+                if !self.services.reader.auth_is_enabled() {
+                    return self.create(local, &create, Ok(None));
+                }
+                let (services, credentials) = (self.services.clone(), self.metadata.credentials());
+                let result = Box::pin(authorize_watch(services, credentials, create.clone()));
+                self.authorization = Some(Authorization { create, result });
+            }
+            request_union => {
+                if let Some(RequestUnion::CancelRequest(cancel)) = &request_union {
+                    local.counts.cancel(&local.hub, self.in_hub.0, cancel.watch_id);
+                }
+                local.request(self.in_hub.0, WatchRequest { request_union });
+            }
+        }
+    }
+
+    fn create(&self, local: &mut LocalHub, create: &WatchCreateRequest, caller: Authorized) {
+        let created = caller.and_then(|caller| {
+            let author = guard::author(self.metadata.origin.as_deref(), caller.as_ref());
+            local.create(self.in_hub.0, create, author.name)
+        });
+        access_log::note_watch(&self.services, &self.metadata, create, created.as_ref().err());
+        if let Err(error) = created {
+            local.refuse(self.in_hub.0, &error);
         }
     }
 
@@ -410,10 +457,8 @@ impl Stream {
     fn poll_authorization(&mut self, local: &mut LocalHub, context: &mut Context<'_>) -> Poll<()> {
         if let Some(authorization) = &mut self.authorization {
             let outcome = ready!(authorization.result.as_mut().poll(context));
-            let request = self.authorization.take().map(|authorization| authorization.request);
-            match outcome {
-                Ok(()) => local.request(self.in_hub.0, request.unwrap_or_default()),
-                Err(error) => local.refuse(self.in_hub.0, &error),
+            if let Some(Authorization { create, .. }) = self.authorization.take() {
+                self.create(local, &create, outcome);
             }
         }
         Poll::Ready(())

@@ -72,19 +72,19 @@ impl Exporter {
         self.export(permit, memory, Recipient::Member).await
     }
 
-    /// Exports the present state, or a little later one, for a client.
+    /// Exports the present state, or a little later one, for a client or the backup.
     ///
     /// A client that reads slowly keeps the pages of its state in use for as long as it takes: see [`Pinned`].
     ///
     /// # Errors
     /// As [`for_member`](Self::for_member), and when there are too many exports to clients, or too little memory.
-    pub(crate) async fn for_client(&self) -> Result<Export, RpcError> {
+    pub(crate) async fn for_client(&self, recipient: Recipient) -> Result<Export, RpcError> {
         let permits = self.storage.exports().to_clients.clone();
         let permit = permits.try_acquire_owned().map_err(|_| {
             RpcError::other(Code::ResourceExhausted, "too many snapshots are being taken")
         })?;
         let memory = self.storage.memory().reserve(Use::Snapshots, EXPORT_BYTES)?;
-        self.export(permit, memory, Recipient::Client).await
+        self.export(permit, memory, recipient).await
     }
 
     async fn export(

@@ -1,15 +1,16 @@
 //! [`Importer`]: receives a database from another member: converts one in etcd's form, and checks one in ours.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use retcd_conversion::BboltFile;
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_peer::wire::own::Row;
 use retcd_peer::{BoxFuture, Chunks, Download, IncomingSnapshot, SnapshotReceiver, chunks};
 use retcd_storage::backend::{Format, LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::{KeyId, Keys, ScratchFile};
 use retcd_telemetry::metrics::Metrics;
 
 use super::error::Error;
@@ -57,7 +58,12 @@ impl Importer {
 
     /// The newest format of a file that this member takes as it is.
     pub(crate) fn format_max(&self) -> Format {
-        if self.received.options.compresses { Format::Compressed } else { Format::Sums }
+        if self.received.options.compresses { Format::Protected } else { Format::Sums }
+    }
+
+    /// The key of such a file.
+    pub(crate) fn key_id(&self) -> KeyId {
+        self.received.options.keys.current()
     }
 
     /// Begins to save the file with this id and length, for the snapshot at `index`, or goes on with it.
@@ -112,8 +118,8 @@ impl Importer {
         self.received.check_room(bytes.unwrap_or_default().saturating_mul(2))?;
         // Never synced, and removed when this returns: only the converted database is kept.
         let temporary = self.received.temporary("snap.db");
-        let file = save(&temporary, chunks)?;
-        let sync_took = self.received.convert(file, &metadata)?;
+        let file = save(&temporary, chunks, &self.received.options.keys)?;
+        let sync_took = self.received.convert(&BboltFile::of(file)?, &metadata)?;
         self.note_saved(started, sync_took);
         Ok(())
     }
@@ -148,10 +154,10 @@ async fn paused<T>(result: Result<T, Error>) -> io::Result<T> {
     result.map_err(io::Error::from)
 }
 
-fn save(temporary: &Temporary, mut chunks: Chunks) -> Result<File, Error> {
-    let mut file = temporary.create()?;
+fn save(temporary: &Temporary, mut chunks: Chunks, keys: &Keys) -> Result<ScratchFile, Error> {
+    let mut file = ScratchFile::new(temporary.create()?, keys);
     while let Some(piece) = chunks.blocking_next().map_err(Error::BreaksOff)? {
-        file.write_all(&piece).map_err(Error::io("write", temporary.path()))?;
+        file.append(&piece).map_err(Error::io("write", temporary.path()))?;
     }
     Ok(file)
 }

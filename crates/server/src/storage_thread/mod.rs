@@ -53,6 +53,7 @@ mod exports;
 mod handle;
 mod importer;
 mod received;
+mod rekeying;
 mod storage_loop;
 #[cfg(test)]
 mod tests;

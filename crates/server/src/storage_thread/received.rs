@@ -18,6 +18,7 @@ use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::{self, Bucket, meta};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, is_lmdb};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs, start_writeback};
 
 use super::error::Error;
@@ -48,18 +49,18 @@ pub(crate) fn recover(
     snapshot: &walpb::Snapshot,
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
-    retcd_conversion::adopt(layout, options, &|index| initial.logged_conf_state(index))?;
+    retcd_conversion::adopt(layout, &options, &|index| initial.logged_conf_state(index))?;
     Ok(open_database(&Received::new(layout, options), snapshot)?)
 }
 
 /// The last entry in the database of a member that starts. 0 if that is not known, as for one of etcd: any error will be
 /// found again by [`recover`].
-pub(crate) fn applied_index(layout: &Layout) -> u64 {
+pub(crate) fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
     let path = layout.backend_path();
     if !is_lmdb(&path).unwrap_or(false) {
         return 0;
     }
-    retcd_conversion::applied_index_of(&path).unwrap_or(0)
+    retcd_conversion::applied_index_of(&path, keys).unwrap_or(0)
 }
 
 /// The received databases in `member/snap`.
@@ -117,13 +118,12 @@ impl Received {
     /// Returns how long the sync at the end took.
     pub(super) fn convert(
         &self,
-        file: File,
+        database: &BboltFile,
         snapshot: &SnapshotMetadata,
     ) -> Result<Duration, Error> {
-        let database = BboltFile::of(file)?;
         let temporary = self.temporary("snap.lmdb");
-        let mut loader = Loader::create(temporary.path(), self.options)?;
-        let found = retcd_conversion::load(&database, &mut loader)?;
+        let mut loader = Loader::create(temporary.path(), &self.options)?;
+        let found = retcd_conversion::load(database, &mut loader)?;
         if found.index < snapshot.index {
             return Err(Error::Old { found: found.index, announced: snapshot.index });
         }
@@ -146,7 +146,7 @@ impl Received {
     /// Makes a database of rows, durable under its name when this returns. Buckets that this release does not know are left out.
     pub(super) fn load(&self, rows: &[Row], index: u64) -> Result<(), Error> {
         let temporary = self.temporary("snap.lmdb");
-        let mut loader = Loader::create(temporary.path(), self.options)?;
+        let mut loader = Loader::create(temporary.path(), &self.options)?;
         for bucket in Bucket::ALL {
             for row in rows.iter().filter(|row| row.bucket == bucket.name()) {
                 loader.put(bucket, &row.key, &row.value)?;
@@ -158,7 +158,7 @@ impl Received {
 
     pub(super) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
         let path = self.converted_path(index);
-        Ok(LmdbBackend::open_as(&path, &self.backend_path, self.options)?)
+        Ok(LmdbBackend::open_as(&path, &self.backend_path, self.options.clone())?)
     }
 
     /// Removes received databases of snapshots up to `index`.
@@ -183,7 +183,7 @@ impl Databases for Received {
     type Error = Error;
 
     fn open_own(&self) -> Result<(LmdbBackend, u64), Error> {
-        let own = LmdbBackend::open(&self.backend_path, self.options)?;
+        let own = LmdbBackend::open(&self.backend_path, self.options.clone())?;
         let applied = retcd_conversion::applied_index(&own.pin()?)?;
         Ok((own, applied))
     }
@@ -201,9 +201,9 @@ impl Databases for Received {
         );
         let bbolt_path = self.dir.join(format!("{index:016x}{BBOLT_SUFFIX}"));
         if !self.converted_path(index).exists() && bbolt_path.exists() {
-            let file = File::open(&bbolt_path).map_err(Error::io("open", &bbolt_path))?;
+            let file = BboltFile::open(&bbolt_path)?;
             let walpb::Snapshot { index, term, conf_state } = snapshot.clone();
-            self.convert(file, &SnapshotMetadata { conf_state, index, term })?;
+            self.convert(&file, &SnapshotMetadata { conf_state, index, term })?;
         }
         if !self.converted_path(index).exists() {
             return Err(Error::Missing { applied, snapshot: index });

@@ -24,8 +24,10 @@ use super::error::Error;
 use super::exporter::snapshot_of;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
+use super::rekeying::{Need, Rekeying};
 use crate::arbiter;
 use crate::disk_room::DiskRoom;
+use crate::encryption::Encryption;
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -82,6 +84,7 @@ pub(crate) struct Inputs {
     pub(crate) settings: Settings,
     pub(crate) importer: Importer,
     pub(crate) data_dir: DataDir,
+    pub(crate) encryption: Arc<Encryption>,
 }
 
 /// The state of the storage thread.
@@ -97,6 +100,7 @@ pub(crate) struct StorageLoop {
     /// No Raft snapshot before this, since the last one had no room.
     snapshot_due: Instant,
     defragmentation: Option<Defragmentation>,
+    rekeying: Rekeying,
     is_warming: bool,
     trimmed: Instant,
     compaction_due: Instant,
@@ -128,6 +132,7 @@ impl StorageLoop {
             settings,
             importer,
             data_dir,
+            encryption,
         } = inputs;
         let writer =
             DatabaseWriter::new(reader.clone(), snapshots.clone(), snapshot_index, log_bytes);
@@ -151,6 +156,7 @@ impl StorageLoop {
             last_flush: Instant::now(),
             snapshot_due: Instant::now(),
             defragmentation: None,
+            rekeying: Rekeying::new(encryption),
             is_warming: true,
             trimmed: Instant::now(),
             compaction_due: Instant::now(),
@@ -227,6 +233,7 @@ impl StorageLoop {
             return Duration::ZERO;
         }
         let flush = self.settings.flush_interval.saturating_sub(self.last_flush.elapsed());
+        let flush = self.rekeying.until_due().map_or(flush, |due| due.min(flush));
         if self.is_warming {
             return flush.min(WARMING_PAUSE);
         }
@@ -269,6 +276,7 @@ impl StorageLoop {
             );
             self.defragmentation = Some(Defragmentation::start(&self.database.backend)?);
         }
+        self.rekey()?;
         self.defragment_step()?;
         self.purge()?;
         if self.trimmed.elapsed() >= TRIM_INTERVAL {
@@ -470,6 +478,25 @@ impl StorageLoop {
         }
         if (is_short || has_new_segment) && Instant::now() >= self.snapshot_due {
             self.snapshot()?;
+        }
+        Ok(())
+    }
+
+    fn rekey(&mut self) -> Result<(), Failure> {
+        if self.defragmentation.is_some() {
+            return Ok(());
+        }
+        match self.rekeying.step(&self.database.backend, &self.snapshots, self.data_dir.layout())? {
+            Need::Snapshot(index)
+                if self.writer.snapshot_index() < index && self.reader.applied_index() >= index =>
+            {
+                self.flush()?;
+                self.snapshot()?;
+            }
+            Need::Defragmentation => {
+                self.defragmentation = Some(Defragmentation::start(&self.database.backend)?);
+            }
+            Need::Snapshot(_) | Need::Nothing => {}
         }
         Ok(())
     }

@@ -120,7 +120,8 @@ fn the_snapshot_message_agrees_with_the_database() {
 fn the_log_is_kept_for_members_but_not_for_clients() {
     let member = Fixture::start(&full_batch(4000));
     let exports = member.storage.exports();
-    let for_client = member.run(member.exporter().for_client()).unwrap();
+    let for_client =
+        member.run(member.exporter().for_client(retcd_conversion::Recipient::Client)).unwrap();
     assert_eq!(exports.lowest_index(), None);
     drop(for_client);
     let export = member.export();
@@ -137,7 +138,7 @@ fn the_log_is_kept_for_members_but_not_for_clients() {
 #[test]
 fn exports_to_clients_are_limited_and_counted() {
     let member = Fixture::start(&full_batch(4000));
-    let open = || member.run(member.exporter().for_client());
+    let open = || member.run(member.exporter().for_client(retcd_conversion::Recipient::Client));
     let served: Vec<_> = (0..16).map(|_| open().unwrap()).collect();
     let refused = open().err().expect("one too many");
     assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -153,7 +154,10 @@ fn exports_to_clients_are_limited_and_counted() {
 #[test]
 fn nothing_is_exported_before_there_is_a_state() {
     let member = Fixture::start(&Batch::default());
-    let error = member.run(member.exporter().for_client()).err().expect("nothing is exported");
+    let error = member
+        .run(member.exporter().for_client(retcd_conversion::Recipient::Client))
+        .err()
+        .expect("nothing is exported");
     assert!(error.message().contains("nothing to export"), "{error}");
 }
 
@@ -444,7 +448,10 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
         assert!(member.storage.memory().held(Use::Unwritten) > 1 << 20);
         let refused = member.run(member.storage.defragment()).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-        assert!(member.run(member.exporter().for_client()).is_ok(), "an older state");
+        assert!(
+            member.run(member.exporter().for_client(retcd_conversion::Recipient::Client)).is_ok(),
+            "an older state"
+        );
 
         std::fs::remove_file(filler).unwrap();
         member.run(member.storage.hash()).unwrap().unwrap();
@@ -597,6 +604,7 @@ impl Fixture {
                 purges_each_segment: false,
                 snapshots_max: 0,
             },
+            encryption: Arc::default(),
             data_dir,
         };
         let storage_loop = StorageLoop::new(inputs, requests, |_| {});

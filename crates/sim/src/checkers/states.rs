@@ -1,10 +1,12 @@
 //! Checks that members that have applied the same entries have the same state and the same history.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use prost::Message as _;
 use retcd_api::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
 use retcd_api::mvccpb::KeyValue;
+use retcd_api::retcdpb::{HistoryRequest, Stamp};
 use retcd_checkers::history::Version;
 use retcd_checkers::{Event, Timeline};
 use retcd_state_machine::cluster::Member;
@@ -14,6 +16,7 @@ use retcd_state_machine::watch::{History, HistoryError};
 use retcd_state_machine::{Applied, ReadError, Reader, Rejection};
 
 use super::Violations;
+use crate::workload::KEYS;
 
 /// Entries between two hashes of all keys; everything else is compared after each batch.
 const HASH_INTERVAL: u64 = 4;
@@ -43,6 +46,10 @@ struct State {
     removed: Vec<u64>,
     alarms: Vec<AlarmMember>,
     rules_level: u32,
+    /// Their version, and the keys and bytes below each prefix.
+    limits: (u64, Vec<(i64, i64)>),
+    /// Of the newest versions of one key.
+    stamps: Option<Vec<Stamp>>,
 }
 
 impl State {
@@ -62,8 +69,21 @@ impl State {
             removed: reader.removed_members(),
             alarms: reader.alarms(),
             rules_level: reader.rules_level(),
+            limits: limits(reader),
+            stamps: hash.map(|_| stamps(reader)),
         }
     }
+}
+
+fn limits(reader: &Reader) -> (u64, Vec<(i64, i64)>) {
+    let table = reader.limits();
+    let used = table.all().iter().filter_map(|limit| limit.report(Duration::ZERO).used);
+    (table.version(), used.map(|used| (used.keys, used.bytes)).collect())
+}
+
+fn stamps(reader: &Reader) -> Vec<Stamp> {
+    let request = HistoryRequest { key: KEYS[0].into(), limit: 4, ..HistoryRequest::default() };
+    reader.history(&request).expect("memory does not fail").stamps
 }
 
 fn leases(reader: &Reader) -> Vec<(i64, i64, i64, Vec<Vec<u8>>)> {

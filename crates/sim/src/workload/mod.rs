@@ -25,7 +25,7 @@ pub(crate) type Members = BTreeMap<u64, Member>;
 
 const CLIENTS: usize = 5;
 const WATCHERS: usize = 4;
-const KEYS: [&str; 4] = ["k/0", "k/1", "k/2", "k/3"];
+pub(crate) const KEYS: [&str; 4] = ["k/0", "k/1", "k/2", "k/3"];
 
 /// Leases are renewed by the leader, to which the member `own` forwards the call.
 fn renew(

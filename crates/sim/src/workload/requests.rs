@@ -89,6 +89,19 @@ fn users_request(rng: &mut Rng) -> pb::InternalRaftRequest {
     request
 }
 
+/// Limits under which some versions of a key fit, and others do not; or none.
+fn limits_request(based_on: u64, rng: &mut Rng) -> pb::LimitsSetRequest {
+    use prost::Message;
+    use retcd_api::retcdpb::{Amounts, Limit, StoredLimits};
+
+    let key = KEYS[rng.index(KEYS.len())];
+    let allowed = Some(Amounts { bytes: 10 + rng.below(12).cast_signed(), ..Amounts::default() });
+    let limit =
+        (!rng.one_in(4)).then(|| Limit { user: String::new(), prefix: key.into(), allowed });
+    let limits = StoredLimits { version: 0, limits: limit.into_iter().collect() };
+    pb::LimitsSetRequest { based_on, limits: limits.encode_to_vec().into() }
+}
+
 /// Seconds to live: from one to five.
 fn ttl(lease: i64) -> i64 {
     1 + lease % 5
@@ -127,6 +140,10 @@ pub(super) fn submit(
             let success = keys.iter().map(|key| step(Request::RequestPut(put(key, value, 0))));
             let success = success.collect();
             request.txn = Some(pb::TxnRequest { success, ..Default::default() });
+        }
+        Action::Users(_) if environment.plan.protects && environment.rng.one_in(2) => {
+            request.limits_set =
+                Some(limits_request(process.reader.limits().version(), &mut environment.rng));
         }
         Action::Users(change) => request.clone_from(change),
         Action::Op(Op::PutThenDelete { key, value }) => {

@@ -254,8 +254,8 @@ impl World {
         match step {
             Step::Save(next) => machine.plan = Some(*next),
             Step::StartEmpty => {
-                let seed = self.environment.plan.seed;
-                let mut member = Member::new(plan.new, seed, &InitialState::default());
+                let mut member =
+                    Member::new(plan.new, &self.environment.plan, &InitialState::default());
                 member.flags = machine.flags;
                 machine.member = Some(plan.new);
                 self.members.insert(plan.new, member);

@@ -241,8 +241,7 @@ impl World {
                 }
                 machine.member = plan.new;
                 machine.files = Files::Whole(plan.new);
-                let seed = environment.plan.seed;
-                let member = Member::new(plan.new, seed, &InitialState::default());
+                let member = Member::new(plan.new, &environment.plan, &InitialState::default());
                 self.members.insert(plan.new, member);
             }
             Step::Save(next) => {

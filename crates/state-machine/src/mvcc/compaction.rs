@@ -28,6 +28,7 @@ use super::{KeyValue, RecordKey, Revision};
 use crate::backend::{Backend, Batch, Failure};
 use crate::flush::meta_change;
 use crate::schema::meta;
+use crate::stamps;
 use crate::store::{Shared, Store};
 
 /// Index entries that are changed under one lock, while readers and the writer wait.
@@ -158,6 +159,7 @@ impl Shared {
             Next::Tombstones => progress.drop_tombstones(records),
         };
         let mut batch = Batch { dropped, ..Batch::default() };
+        stamps::follow_compaction(&*backend, &mut batch)?;
         if let Some(next) = next {
             progress.next = next;
         } else {

@@ -261,7 +261,7 @@ pub(crate) fn all_buckets(backend: &dyn Backend) -> Result<u32, Failure> {
         backend.scan(bucket, &[], &mut |key, value| {
             let is_local = bucket == Bucket::Meta
                 && ([meta::CONSISTENT_INDEX, meta::TERM, meta::STORAGE_VERSION].contains(&key)
-                    || meta::OWN.contains(&key));
+                    || meta::is_own(key));
             if !is_local {
                 crc = crc32c::crc32c_append(crc, key);
                 crc = crc32c::crc32c_append(crc, value);

@@ -16,7 +16,9 @@ use super::range::Query;
 use super::scan::{Item, Projection, Scan, ScanError, View, decode};
 use super::write::{Writer, into_failure};
 use crate::backend::Failure;
+use crate::limits::{Exceeded, capacity};
 use crate::rejection::Rejection;
+use crate::store::Store;
 
 /// Bytes of records that a compare over a range looks at in one step.
 const COMPARED_BYTES: usize = 256 << 10;
@@ -166,10 +168,10 @@ fn check_range(requested: i64, current: i64, compacted: i64) -> Result<(), Rejec
 }
 
 /// Checks the operations of the taken branches, those of nested transactions included.
-fn for_each_op(
-    txn: &pb::TxnRequest,
+fn for_each_op<'t>(
+    txn: &'t pb::TxnRequest,
     path: &mut impl Iterator<Item = bool>,
-    check: &mut impl FnMut(&Request) -> Result<(), Rejection>,
+    check: &mut impl FnMut(&'t Request) -> Result<(), Rejection>,
 ) -> Result<(), Rejection> {
     for op in branch(txn, path.next().unwrap_or_default()) {
         match &op.request {
@@ -204,6 +206,24 @@ pub(crate) fn check_put(writer: &Writer<'_>, put: &pb::PutRequest) -> Result<(),
     Ok(())
 }
 
+/// Checks that the operations of the taken branches fit below their prefixes, all together.
+pub(crate) fn check_capacity(
+    store: &Store,
+    txn: &pb::TxnRequest,
+    path: &Path,
+) -> Result<(), Exceeded> {
+    let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+    let _ = for_each_op(txn, &mut path.iter().copied(), &mut |op| {
+        match op {
+            Request::RequestPut(put) => puts.push(put),
+            Request::RequestDeleteRange(delete) => deletes.push(delete),
+            Request::RequestRange(_) | Request::RequestTxn(_) => {}
+        }
+        Ok(())
+    });
+    capacity::check(store, &puts, &deletes)
+}
+
 /// Executes a transaction. The response body is built when a client waits for it (`is_awaited`).
 pub(crate) fn apply(
     writer: &mut Writer<'_>,
@@ -214,6 +234,11 @@ pub(crate) fn apply(
     let checked = for_each_op(txn, &mut path.iter().copied(), &mut |op| check(writer, op));
     if let Err(rejection) = checked {
         return Ok(Err(rejection));
+    }
+    if writer.store().enforces_capacity()
+        && let Err(exceeded) = check_capacity(writer.store(), txn, &path)
+    {
+        return Ok(Err(Rejection::OverLimit(exceeded.into())));
     }
     let mut body = Vec::new();
     run(writer, txn, &mut path.iter().copied(), is_awaited.then_some(&mut body))?;

@@ -13,6 +13,7 @@ use super::scan::{Projection, Scan, ScanError, View, bounds};
 use super::{Record, Revision};
 use crate::backend::{Backend, Encoded, Failure};
 use crate::lease::Lessor;
+use crate::limits::capacity;
 use crate::machine::Response;
 use crate::rejection::Rejection;
 use crate::store::Store;
@@ -114,7 +115,8 @@ impl<'a> Writer<'a> {
             value,
             lease,
         };
-        let Store { index, scratch, cached_bytes, sizes, .. } = &mut *self.store;
+        let Store { index, scratch, cached_bytes, sizes, limits, .. } = &mut *self.store;
+        let mut replaced = 0;
         let (version, encoded, old_lease) = index.upsert(key, |slot| match slot {
             Slot::Occupied(entry) => {
                 if entry.is_live() {
@@ -124,7 +126,7 @@ impl<'a> Writer<'a> {
                 let encoded = kv.to_encoded(scratch);
                 let version = Version::new(revision, false, encoded.len());
                 let old_lease = entry.lease();
-                sizes.live_bytes -= entry.newest.put_bytes();
+                replaced = entry.newest.put_bytes();
                 *cached_bytes -= entry.cached_bytes();
                 entry.supersede(version);
                 entry.create = kv.create_revision;
@@ -144,7 +146,8 @@ impl<'a> Writer<'a> {
             }
         });
         *cached_bytes += encoded.len();
-        sizes.live_bytes += version.put_bytes();
+        sizes.live_bytes = sizes.live_bytes - replaced + version.put_bytes();
+        capacity::count(limits, key, replaced, version.put_bytes());
         self.store.tally.puts += 1;
         self.store.tally.put_bytes += (key.len() + value.len()) as u64;
         self.record(version, encoded);
@@ -205,6 +208,7 @@ impl<'a> Writer<'a> {
         let Some(old_lease) = old_lease else { return false };
         self.store.cached_bytes -= freed;
         self.store.sizes.live_bytes -= dead;
+        capacity::count(&self.store.limits, key, dead, 0);
         self.store.tally.deletes += 1;
         let tombstone = KeyValue { key, ..KeyValue::default() }.to_encoded(&mut self.store.scratch);
         self.record(version, tombstone);

@@ -13,7 +13,7 @@ use retcd_api::mvccpb::{self, event::EventType};
 use retcd_api::prefix_end;
 use retcd_api::retcdpb::{
     Child, ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, Lock, LocksRequest,
-    LocksResponse, NameUsage, Usage, UsageRequest, UsageResponse,
+    LocksResponse, NameUsage, Stamp, Usage, UsageRequest, UsageResponse,
 };
 
 use super::{Pinned, ReadError, Reader};
@@ -21,6 +21,7 @@ use crate::backend::Failure;
 use crate::mvcc::Revision;
 use crate::mvcc::index::{Entry, Version};
 use crate::mvcc::scan::ScanError;
+use crate::stamps;
 use crate::store::{SLICE, Store};
 
 const NAMES_MAX: usize = 10_000;
@@ -201,11 +202,13 @@ impl Reader {
                 }
                 Ok(mvccpb::Event { r#type: EventType::Put.into(), kv: Some(kv), prev_kv: None })
             };
+            let stamps = view.stamps(&versions)?;
             let versions = versions.iter().map(&mut event).collect::<Result<_, ScanError>>()?;
             Ok(HistoryResponse {
                 header: None,
                 versions,
                 more,
+                stamps,
                 compact_revision: view.compacted.max(0),
             })
         })
@@ -213,6 +216,23 @@ impl Reader {
 }
 
 impl Pinned {
+    /// The stamps of the revisions of these versions.
+    fn stamps(&self, versions: &[Version]) -> Result<Vec<Stamp>, Failure> {
+        let mut found = Vec::new();
+        for revision in
+            versions.chunk_by(|one, next| one.main == next.main).map(|same| same[0].main)
+        {
+            // In this order: a stamp leaves the memory after it is on the disk.
+            let store = self.shared.store.read();
+            let (unflushed, backend) = (store.stamps.get(revision).cloned(), store.backend.clone());
+            drop(store);
+            let stamp =
+                if unflushed.is_some() { unflushed } else { stamps::read(&*backend, revision)? };
+            found.extend(stamp.as_ref().map(Stamp::from));
+        }
+        Ok(found)
+    }
+
     /// The wanted versions of a key, the newest first, and whether there are more.
     fn versions(&self, request: &HistoryRequest) -> (Vec<Version>, bool) {
         let store = self.shared.store.read();

@@ -53,7 +53,8 @@ impl Member {
         let id = self.log.len() as u64 + 1;
         let (username, auth_revision) =
             self.caller.clone().map(|caller| (caller.user, caller.revision)).unwrap_or_default();
-        request.header = Some(pb::RequestHeader { id, username, auth_revision });
+        request.header =
+            Some(pb::RequestHeader { id, username, auth_revision, ..Default::default() });
         let applied = self.commit(EntryType::EntryNormal, request.encode_to_vec());
         assert_eq!(applied.request_id, id);
         self.exceeds_quota = applied.exceeds_quota;
@@ -96,7 +97,7 @@ impl Member {
     /// Writes what is pending, in pieces of about `max_bytes`, but at most `pieces` of them.
     pub(crate) fn flush(&mut self, max_bytes: usize, pieces: usize) {
         for _ in 0..pieces {
-            let Some(flush) = self.reader().take_flush(max_bytes) else { return };
+            let Some(flush) = self.reader().take_flush(max_bytes).unwrap() else { return };
             self.backend.commit(&flush.batch).unwrap();
             self.reader().flushed(flush).unwrap();
         }

@@ -14,9 +14,10 @@ use std::path::Path;
 use parking_lot::Mutex;
 use retcd_state_machine::schema::Bucket;
 
-use super::format::{FILE_DATABASE, FORMAT_KEY, Format, MAY_COMPRESS_KEY};
+use super::format::{self, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY, MAY_COMPRESS_KEY};
 use super::sums::{self, KeySum, Start};
 use super::{Error, files};
+use crate::encryption::KeyId;
 
 const META_PAGES: u64 = 2;
 const PAGE_BYTES: std::ops::RangeInclusive<usize> = 512..=65536;
@@ -50,25 +51,32 @@ const PAGES_BEHIND_END_MAX: u64 = 1 << 20;
 /// Bytes read at once where pages follow each other.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Checks a file, and returns its format. `reads_all`: large values, too.
+/// What is needed to read a file.
+#[derive(Debug, Clone)]
+pub(super) struct Needs {
+    pub(super) format: Format,
+    pub(super) key_ids: Vec<KeyId>,
+}
+
+/// Checks a file, which needs no key. `reads_all`: large values, too.
 ///
 /// # Errors
 /// [`Error::Damaged`]; [`Error::Foreign`], [`Error::UnknownFormat`]; I/O.
-pub(super) fn check(path: &Path, reads_all: bool) -> Result<Format, Error> {
-    let run = || -> Result<Format, Fault> {
+pub(super) fn check(path: &Path, reads_all: bool) -> Result<Needs, Error> {
+    let run = || -> Result<Needs, Fault> {
         let file = File::open(path)?;
         let stamp = Stamp::of(&file.metadata()?);
         let mut last = LAST.lock();
-        if let Some((checked, format)) = *last
-            && checked == stamp
+        if let Some((checked, needs)) = &*last
+            && *checked == stamp
             && !reads_all
         {
-            return Ok(format);
+            return Ok(needs.clone());
         }
         let (mut pages, meta) = Pages::open(file, stamp.bytes)?;
-        let format = walk_all(&mut pages, &meta, path, reads_all)?;
-        *last = Some((stamp, format));
-        Ok(format)
+        let needs = walk_all(&mut pages, &meta, path, reads_all)?;
+        *last = Some((stamp, needs.clone()));
+        Ok(needs)
     };
     run().map_err(|fault| match fault {
         Fault::Io(source) => files::io_error("read", path, source),
@@ -78,7 +86,7 @@ pub(super) fn check(path: &Path, reads_all: bool) -> Result<Format, Error> {
 }
 
 /// The last file that was found whole: a member opens its database several times at a start.
-static LAST: Mutex<Option<(Stamp, Format)>> = Mutex::new(None);
+static LAST: Mutex<Option<(Stamp, Needs)>> = Mutex::new(None);
 
 /// Tells whether a file is the same, and was not written since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +128,7 @@ fn damaged<T>(reason: impl Into<String>) -> Result<T, Fault> {
     Err(Fault::Damaged(reason.into()))
 }
 
-fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Result<Format, Fault> {
+fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Result<Needs, Fault> {
     let mut trees: Vec<(String, Tree)> = Vec::new();
     pages.walk_tree(&meta.main, Order::Bytes, &mut |name, value| match value {
         Value::Tree(tree) => {
@@ -138,7 +146,7 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
         return Err(Error::Foreign { path: path.to_path_buf() }.into());
     };
     let own = trees.swap_remove(own).1;
-    let (format, sum) = read_format(pages, &own, path)?;
+    let (needs, sum) = read_format(pages, &own, path)?;
 
     let mut found = KeySum::default();
     let file = pages.file.try_clone()?;
@@ -170,15 +178,15 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
         return damaged("entries are missing, or there are too many");
     }
     pages.check_free(&meta.free)?;
-    Ok(format)
+    Ok(needs)
 }
 
-/// Checks the entries by which the file describes itself. Returns its format, and its sum over all keys.
+/// Checks the entries by which the file describes itself. Returns what it needs, and its sum over all keys.
 fn read_format(
     pages: &mut Pages,
     tree: &Tree,
     path: &Path,
-) -> Result<(Format, Option<KeySum>), Fault> {
+) -> Result<(Needs, Option<KeySum>), Fault> {
     let (file, page_bytes) = (pages.file.try_clone()?, pages.page_bytes);
     let mut entries = BTreeMap::new();
     pages.walk_tree(tree, Order::Bytes, &mut |key, value| {
@@ -205,21 +213,24 @@ fn read_format(
         let foreign = Error::Foreign { path: path.to_path_buf() };
         return Err(name.map_or(foreign, |name| Error::unknown_format(path, name)).into());
     };
-    let Some(sum_key) = format.sum_key() else { return Ok((format, None)) };
+    let key_ids =
+        entries.get(KEY_IDS_KEY).and_then(|stored| sums::open(FILE_DATABASE, KEY_IDS_KEY, stored));
+    let needs = Needs { format, key_ids: format::key_ids(key_ids) };
+    let Some(sum_key) = format.sum_key() else { return Ok((needs, None)) };
     let Some(stored) = entries.get(sum_key) else {
         return damaged("the sum over all keys is missing");
     };
     let Some(sum) = sums::open(FILE_DATABASE, sum_key, stored).and_then(KeySum::of_bytes) else {
         return damaged("the sum over all keys is damaged");
     };
-    // All others are dictionaries, whose names count for their checksums.
-    let is_dictionary = |key: &[u8]| ![FORMAT_KEY, MAY_COMPRESS_KEY, sum_key].contains(&key);
-    for (key, stored) in entries.iter().filter(|(key, _)| is_dictionary(key)) {
-        if sums::open(FILE_DATABASE, key, stored).is_none() {
+    // All others have checksums, for which their names count.
+    let has_checksum = |key: &[u8]| ![FORMAT_KEY, MAY_COMPRESS_KEY, sum_key].contains(&key);
+    for (key, stored) in entries.iter().filter(|(key, _)| has_checksum(key)) {
+        if Start::of(FILE_DATABASE).with_key(key).open(stored).is_none() {
             return Err(sums::damaged(path, FILE_DATABASE, key).into());
         }
     }
-    Ok((format, Some(sum)))
+    Ok((needs, Some(sum)))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

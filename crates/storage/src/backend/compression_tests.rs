@@ -16,9 +16,9 @@ use super::tests::{Entries, all, key, open, options};
 use super::{Error, Format, LmdbBackend, Loader, Options};
 
 /// So many objects are more than a database that is left alone.
-const MANY: i64 = 2500;
+pub(super) const MANY: i64 = 2500;
 
-type Records = Vec<(RecordKey, Encoded)>;
+pub(super) type Records = Vec<(RecordKey, Encoded)>;
 
 fn hash(seed: impl std::fmt::Debug) -> [u8; 32] {
     Sha256::digest(format!("{seed:?}")).into()
@@ -45,18 +45,18 @@ fn record(main: i64, value: &[u8]) -> (RecordKey, Encoded) {
     (key(main), kv.to_encoded(&mut Vec::new()))
 }
 
-fn objects(kind: &str, mains: Range<i64>) -> Records {
+pub(super) fn objects(kind: &str, mains: Range<i64>) -> Records {
     let template = String::from_utf8(object(kind, -7_777_777)).unwrap();
     mains
         .map(|main| record(main, template.replace("-7777777", &main.to_string()).as_bytes()))
         .collect()
 }
 
-fn write(backend: &LmdbBackend, records: &Records) {
+pub(super) fn write(backend: &LmdbBackend, records: &Records) {
     backend.commit(&Batch { records: records.clone(), ..Batch::default() }).unwrap();
 }
 
-fn entries(records: &[(RecordKey, Encoded)]) -> Entries {
+pub(super) fn entries(records: &[(RecordKey, Encoded)]) -> Entries {
     records.iter().map(|(key, record)| (key.as_bytes().to_vec(), record.to_vec())).collect()
 }
 
@@ -190,7 +190,7 @@ fn a_loaded_database_is_compressed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let records = objects("pod", 2..3 * MANY);
-    let mut loader = Loader::create(&path, options()).unwrap();
+    let mut loader = Loader::create(&path, &options()).unwrap();
     for (key, record) in &records {
         loader.put(Bucket::Key, key.as_bytes(), record).unwrap();
     }

@@ -10,6 +10,8 @@
 //!
 //! The copy has the newest dictionary only. Records that were compressed with another one, or not at all, are compressed with it.
 //!
+//! All entries of the copy get the key that was current when it began.
+//!
 //! A file of one step is copied by LMDB itself. That leaves no free page, where several commits leave some: they would count
 //! against a small quota.
 
@@ -20,13 +22,14 @@ use std::sync::Arc;
 use heed::CompactionOption;
 use retcd_state_machine::backend::Batch;
 use retcd_state_machine::mvcc::RecordKey;
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::schema::{Bucket, meta};
 
 use super::compressed::Compressed;
-use super::env::Env;
+use super::env::{Buffers, Decryption, Env};
+use super::read::View;
 use super::sums::Content;
 use super::write::Writer;
-use super::{Error, dictionaries, files};
+use super::{Error, dictionaries, files, key};
 
 /// Bytes that one step copies, unless a single record is larger: a commit waits for a step.
 pub(super) const STEP_BYTES: usize = 8 << 20;
@@ -83,9 +86,9 @@ impl Copy {
         let mut bytes = 0;
         let mut has_more = false;
         let mut reached = None;
-        let mut buffer = Vec::new();
+        let (mut buffer, mut decryption) = (Buffers::default(), Decryption::default());
         let kept = env.dictionaries.newest();
-        let is_kept = |stored| {
+        let is_kept = |stored: &[u8]| {
             let found =
                 from.dictionaries.of(&Compressed::decode(stored)?, |used| Some(used.clone()))?;
             Some(Arc::ptr_eq(&found, kept.as_ref()?))
@@ -97,15 +100,14 @@ impl Copy {
                 break;
             }
             let (key, stored) = entry.map_err(failed)?;
-            let content = match from.content(path, Bucket::Key, key, stored)? {
+            let content = match from.content(path, Bucket::Key, key, stored, &mut decryption)? {
                 Content::Compressed(record) if is_kept(record) != Some(true) => {
                     Content::Plain(from.value(path, Bucket::Key, key, stored, &mut buffer)?)
                 }
                 content => content,
             };
             writer.append(Bucket::Key, key, content).map_err(failed)?;
-            let (Content::Plain(value) | Content::Compressed(value)) = content;
-            bytes += key.len() + value.len();
+            bytes += key.len() + content.bytes().len();
             reached = Some(key);
         }
         writer.commit().map_err(failed)?;
@@ -147,6 +149,15 @@ pub(super) fn remove(path: &Path) {
 fn copy_bucket(from: &Env, to: &Env, bucket: Bucket, path: &Path) -> Result<(), Error> {
     let failed = |source| files::database_error("defragment", path, to.explain(source));
     let read = from.read_txn().map_err(failed)?;
+    if key::has_names(bucket) {
+        let mut writer = Writer::begin(to).map_err(failed)?;
+        for (name, value) in (View { env: from, txn: &read, path }).rows(bucket)? {
+            writer.change(path, bucket, &name, Some(&value))?;
+        }
+        return writer.commit().map_err(failed);
+    }
+    let limits = key::stored(Bucket::Meta, meta::LIMITS)?;
+    let mut decryption = Decryption::default();
     let mut entries = from.bucket(bucket).iter(&read).map_err(failed)?.peekable();
     while entries.peek().is_some() {
         let mut writer = Writer::begin(to).map_err(failed)?;
@@ -155,7 +166,9 @@ fn copy_bucket(from: &Env, to: &Env, bucket: Bucket, path: &Path) -> Result<(), 
             && let Some(entry) = entries.next()
         {
             let (key, stored) = entry.map_err(failed)?;
-            writer.append(bucket, key, from.content(path, bucket, key, stored)?).map_err(failed)?;
+            let content = from.content(path, bucket, key, stored, &mut decryption)?;
+            writer.append(bucket, key, content).map_err(failed)?;
+            writer.description.has_limits |= bucket == Bucket::Meta && key == limits;
             bytes += key.len() + stored.len();
         }
         writer.commit().map_err(failed)?;

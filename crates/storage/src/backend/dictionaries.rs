@@ -13,7 +13,8 @@ use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
 use super::compressed::{Compressed, Compressor, Dictionary, promising_value};
-use super::env::Env;
+use super::env::{Buffers, Env};
+use super::write::Writer;
 use super::{Error, files};
 
 /// A smaller database is not compressed: there is little to save, and older releases can read it.
@@ -60,6 +61,10 @@ impl Dictionaries {
 
     pub(super) fn count(&self) -> usize {
         self.all.read().len()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Dictionary>> {
+        self.all.read().clone()
     }
 
     pub(super) fn newest(&self) -> Option<Arc<Dictionary>> {
@@ -141,8 +146,12 @@ fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error>
     if env.dictionaries.all.read().iter().any(|other| other.id == dictionary.id) {
         return Ok(());
     }
-    env.store_dictionary(env.dictionaries.count(), &dictionary.bytes)
-        .map_err(|source| files::database_error("write", path, env.explain(source)))?;
+    let store = || {
+        let mut writer = Writer::begin(env)?;
+        writer.put_dictionary(env.dictionaries.count(), &dictionary.bytes)?;
+        writer.commit()
+    };
+    store().map_err(|source| files::database_error("write", path, env.explain(source)))?;
     env.dictionaries.all.write().push(dictionary);
     let mut writing = env.dictionaries.writing.lock();
     writing.compressor = None;
@@ -180,7 +189,7 @@ impl Samples {
     fn add_newest(&mut self, env: &Env, path: &Path) -> Result<(), Error> {
         let failed = |source| files::database_error("read", path, source);
         let txn = env.read_txn().map_err(failed)?;
-        let (mut buffer, mut searched) = (Vec::new(), 0);
+        let (mut buffer, mut searched) = (Buffers::default(), 0);
         for entry in env.bucket(Bucket::Key).rev_iter(&txn).map_err(failed)?.step_by(SEARCH_STEP) {
             if self.is_full() || searched > SEARCH_BYTES_MAX {
                 break;

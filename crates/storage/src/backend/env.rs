@@ -9,19 +9,25 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use heed::types::Bytes;
 use heed::{CommitOrAbort, Database, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
+use parking_lot::{Mutex, RwLock};
 use retcd_state_machine::backend::Size;
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::schema::{Bucket, meta};
 
 use super::compressed::{Compressed, Dictionary};
 use super::dictionaries::Dictionaries;
-use super::format::{DICTIONARY_PREFIX, FILE_DATABASE, FORMAT_KEY, Format, MAY_COMPRESS_KEY};
+use super::format::{
+    self, DICTIONARY_PREFIX, Description, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY,
+    MAY_COMPRESS_KEY,
+};
 use super::reserve::Reserve;
-use super::sums::{self, Content, KeySum, Start};
-use super::{Error, Options, files};
+use super::sums::{self, Checked, Content, KeySum, Start};
+use super::{Error, Options, files, key};
+use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
 use crate::fs::{is_shortage, no_room};
 use crate::sys;
 
@@ -47,6 +53,15 @@ pub(super) struct Env {
     buckets: Vec<BucketDatabase>,
     file: BucketDatabase,
     has_sums: bool,
+    /// As of the last commit.
+    pub(super) description: RwLock<Description>,
+    pub(super) keys: Keys,
+    /// Has the key for new entries. The writer holds it.
+    pub(super) sealer: Mutex<Option<Sealer>>,
+    /// Whether an entry that is not encrypted can be one of ours. Once true, it stays so.
+    pub(super) may_be_plain: AtomicBool,
+    /// Each pinned state has a clone.
+    pub(super) pins: Arc<()>,
     pub(super) dictionaries: Dictionaries,
     /// Whether new records are compressed.
     pub(super) compresses: bool,
@@ -55,26 +70,40 @@ pub(super) struct Env {
     pub(super) reserve: Reserve,
 }
 
+/// Memory for entries that are not stored as they were written. A read of many entries keeps it.
+#[derive(Default)]
+pub(super) struct Buffers {
+    pub(super) decryption: Decryption,
+    decompressed: Vec<u8>,
+}
+
+#[derive(Default)]
+pub(super) struct Decryption {
+    opener: Opener,
+    content: Vec<u8>,
+}
+
 impl Env {
     /// Creates an empty file of our format, durably. No file of that name exists.
-    pub(super) fn create(path: &Path, map_bytes: usize) -> Result<(), Error> {
-        let env = open(path, map_bytes, EnvFlags::empty())?;
-        create_databases(&env, true).map(drop).map_err(|source| error("create", path, source))
+    pub(super) fn create(path: &Path, options: &Options) -> Result<(), Error> {
+        let env = open(path, options.map_bytes, EnvFlags::empty())?;
+        let created = create_databases(&env, Some(options.keys.current()));
+        created.map(drop).map_err(|source| error("create", path, source))
     }
 
     /// Creates an empty file of our format, whose commits are durable but not its name.
-    pub(super) fn create_open(path: &Path, options: Options) -> Result<Self, Error> {
+    pub(super) fn create_open(path: &Path, options: &Options) -> Result<Self, Error> {
         Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, None)
     }
 
     /// Creates an empty file of our format, to be filled without syncs: the caller must sync it, and after a crash
     /// before that the file is unusable.
-    pub(super) fn create_unsynced(path: &Path, options: Options) -> Result<Self, Error> {
+    pub(super) fn create_unsynced(path: &Path, options: &Options) -> Result<Self, Error> {
         Env::new(open(path, options.map_bytes, EnvFlags::NO_SYNC)?, path, options, None)
     }
 
     /// Opens an existing file of a known format. No other process uses it, since the data dir is locked.
-    pub(super) fn open(path: &Path, options: Options, format: Format) -> Result<Self, Error> {
+    pub(super) fn open(path: &Path, options: &Options, format: Format) -> Result<Self, Error> {
         Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, Some(format))
     }
 
@@ -82,76 +111,151 @@ impl Env {
     fn new(
         env: heed::Env<WithoutTls>,
         path: &Path,
-        options: Options,
+        options: &Options,
         format: Option<Format>,
     ) -> Result<Self, Error> {
         let failed = |source| error(if format.is_some() { "open" } else { "create" }, path, source);
-        let (file, buckets) = create_databases(&env, format.is_none()).map_err(failed)?;
+        let first_key = format.is_none().then(|| options.keys.current());
+        let (file, buckets) = create_databases(&env, first_key).map_err(failed)?;
         let txn = env.read_txn().map_err(failed)?;
         let may_compress = file.get(&txn, MAY_COMPRESS_KEY).map_err(failed)?.is_some();
-        let mut dictionaries = Vec::new();
-        for entry in file.prefix_iter(&txn, DICTIONARY_PREFIX).map_err(failed)? {
-            let (key, stored) = entry.map_err(failed)?;
-            let bytes = sums::open(FILE_DATABASE, key, stored);
-            let dictionary = bytes.and_then(|bytes| Dictionary::new(bytes.to_vec()));
-            dictionaries
-                .push(Arc::new(dictionary.ok_or_else(|| sums::damaged(path, FILE_DATABASE, key))?));
-        }
+        let key_ids = file.get(&txn, KEY_IDS_KEY).map_err(failed)?;
+        let key_ids =
+            format::key_ids(key_ids.and_then(|ids| sums::open(FILE_DATABASE, KEY_IDS_KEY, ids)));
+        let limits =
+            buckets[Bucket::Meta as usize].get(&txn, &key::stored(Bucket::Meta, meta::LIMITS)?);
+        // An older release may have received them from another member.
+        let has_limits = limits.map_err(failed)?.is_some() && format == Some(Format::Protected);
         drop(txn);
-        if (format == Some(Format::Compressed)) == dictionaries.is_empty() {
-            let reason = "its dictionaries do not fit its format".to_owned();
-            return Err(Error::Damaged { path: path.to_path_buf(), reason });
-        }
+        let sealer = Sealer::new(&options.keys, key_ids[0]);
+        let sealer =
+            sealer.map_err(|missing| Error::MissingKey { path: path.to_owned(), missing })?;
+        let has_sums = format != Some(Format::Plain);
         let inner_file = env.try_clone_inner_file().map_err(failed)?;
-        Ok(Env {
+        let mut env = Env {
             buckets,
             file,
-            has_sums: format != Some(Format::Plain),
-            dictionaries: Dictionaries::new(dictionaries),
+            has_sums,
+            may_be_plain: AtomicBool::new(key_ids.contains(&KeyId::NONE)),
+            description: RwLock::new(Description {
+                has_sums,
+                has_dictionaries: false,
+                has_limits,
+                key_ids,
+            }),
+            keys: options.keys.clone(),
+            sealer: Mutex::new(sealer),
+            pins: Arc::default(),
+            dictionaries: Dictionaries::new(Vec::new()),
             compresses: options.compresses && may_compress,
             map: find_map(path),
             reserve: Reserve::new(inner_file, env.info().map_size as u64),
             inner: env,
-        })
+        };
+        env.dictionaries = Dictionaries::new(env.read_dictionaries(path)?);
+        env.description.get_mut().has_dictionaries = env.dictionaries.count() > 0;
+        if format.is_some_and(|format| format != env.format()) {
+            let reason = "its dictionaries do not fit its format".to_owned();
+            return Err(Error::Damaged { path: path.to_path_buf(), reason });
+        }
+        Ok(env)
+    }
+
+    fn read_dictionaries(&self, path: &Path) -> Result<Vec<Arc<Dictionary>>, Error> {
+        let failed = |source| error("open", path, source);
+        let txn = self.inner.read_txn().map_err(failed)?;
+        let (mut dictionaries, mut decryption) = (Vec::new(), Decryption::default());
+        for entry in self.file.prefix_iter(&txn, DICTIONARY_PREFIX).map_err(failed)? {
+            let (key, stored) = entry.map_err(failed)?;
+            let content = self.content_in(path, FILE_DATABASE, key, stored, &mut decryption)?;
+            let dictionary = Dictionary::new(content.bytes().to_vec());
+            dictionaries
+                .push(Arc::new(dictionary.ok_or_else(|| sums::damaged(path, FILE_DATABASE, key))?));
+        }
+        Ok(dictionaries)
     }
 
     pub(super) fn format(&self) -> Format {
-        match self.dictionaries.count() {
-            0 if self.has_sums => Format::Sums,
-            0 => Format::Plain,
-            _ => Format::Compressed,
-        }
+        self.description.read().format()
+    }
+
+    /// See [`Description::key_ids`].
+    pub(super) fn key_ids(&self) -> Vec<KeyId> {
+        self.description.read().key_ids.clone()
     }
 
     pub(super) fn bucket(&self, bucket: Bucket) -> BucketDatabase {
         self.buckets[bucket as usize]
     }
 
-    /// What is stored of an entry, without its checksum.
+    /// An entry without its checksum.
+    pub(super) fn checked<'a>(
+        &self,
+        path: &Path,
+        bucket: &str,
+        key: &[u8],
+        stored: &'a [u8],
+    ) -> Result<Checked<'a>, Error> {
+        if !self.has_sums {
+            return Ok(Checked { content: Content::Plain(stored), is_encrypted: false });
+        }
+        Start::of(bucket).with_key(key).open(stored).ok_or_else(|| sums::damaged(path, bucket, key))
+    }
+
+    /// What is stored of an entry, decrypted.
     pub(super) fn content<'a>(
         &self,
         path: &Path,
         bucket: Bucket,
         key: &[u8],
         stored: &'a [u8],
+        decryption: &'a mut Decryption,
     ) -> Result<Content<'a>, Error> {
-        if !self.has_sums {
-            return Ok(Content::Plain(stored));
-        }
-        let content = Start::of(bucket.name()).with_key(key).open(stored);
-        content.ok_or_else(|| sums::damaged(path, bucket.name(), key))
+        self.content_in(path, bucket.name(), key, stored, decryption)
     }
 
-    /// The value of an entry as it was written. A compressed one is put into `buffer`.
+    fn content_in<'a>(
+        &self,
+        path: &Path,
+        bucket: &str,
+        key: &[u8],
+        stored: &'a [u8],
+        decryption: &'a mut Decryption,
+    ) -> Result<Content<'a>, Error> {
+        let Checked { content, is_encrypted } = self.checked(path, bucket, key, stored)?;
+        let Decryption { opener, content: out } = decryption;
+        let opened = if is_encrypted {
+            sums::with_place(bucket, key, content, |place| {
+                opener.open(&self.keys, place, content.bytes(), out)
+            })
+        } else if self.may_be_plain.load(Ordering::Acquire) {
+            return Ok(content);
+        } else {
+            Err(OpenError::Altered)
+        };
+        match opened {
+            Ok(()) => Ok(content.with(out)),
+            Err(OpenError::MissingKey(missing)) => {
+                Err(Error::MissingKey { path: path.to_owned(), missing })
+            }
+            Err(OpenError::Altered) => {
+                let reason = format!("entry {} in bucket {bucket} was altered", key.escape_ascii());
+                Err(Error::Damaged { path: path.to_owned(), reason })
+            }
+        }
+    }
+
+    /// The value of an entry as it was written.
     pub(super) fn value<'a>(
         &self,
         path: &Path,
         bucket: Bucket,
         key: &[u8],
         stored: &'a [u8],
-        buffer: &'a mut Vec<u8>,
+        buffers: &'a mut Buffers,
     ) -> Result<&'a [u8], Error> {
-        match self.content(path, bucket, key, stored)? {
+        let Buffers { decryption, decompressed: buffer } = buffers;
+        match self.content(path, bucket, key, stored, decryption)? {
             Content::Plain(value) => Ok(value),
             Content::Compressed(bytes) => {
                 let record = Compressed::decode(bytes);
@@ -173,22 +277,32 @@ impl Env {
         Ok(Some(sum.and_then(KeySum::of_bytes).unwrap_or_default()))
     }
 
-    pub(super) fn put_key_sum(&self, txn: &mut RwTxn<'_>, sum: KeySum) -> heed::Result<()> {
-        put_key_sum(self.file, txn, self.format(), sum)
+    /// Writes the sum over all keys, and the description if it differs from that of the last commit.
+    pub(super) fn describe(
+        &self,
+        txn: &mut RwTxn<'_>,
+        description: &Description,
+        sum: KeySum,
+    ) -> heed::Result<()> {
+        if *description != *self.description.read() {
+            for key in self.format().sum_key().into_iter().chain([KEY_IDS_KEY]) {
+                self.file.delete(txn, key)?;
+            }
+            put_description(self.file, txn, description)?;
+        }
+        put_key_sum(self.file, txn, description.format(), sum)
     }
 
-    /// Commits a dictionary with this number. The first one changes the format.
-    pub(super) fn store_dictionary(&self, number: usize, bytes: &[u8]) -> heed::Result<()> {
-        let mut txn = self.inner.write_txn()?;
-        let sum = self.key_sum(&txn)?.unwrap_or_default();
-        if let Some(key) = self.format().sum_key() {
-            self.file.delete(&mut txn, key)?;
-        }
-        put_key_sum(self.file, &mut txn, Format::Compressed, sum)?;
-        self.file.put(&mut txn, FORMAT_KEY, Format::Compressed.name().as_bytes())?;
+    /// Puts the dictionary with this number. It has parts of values, so it is encrypted as they are.
+    pub(super) fn put_dictionary(
+        &self,
+        txn: &mut RwTxn<'_>,
+        number: usize,
+        bytes: &[u8],
+        sealer: Option<&mut Sealer>,
+    ) -> heed::Result<()> {
         let number = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
-        put_sealed(self.file, &mut txn, &[DICTIONARY_PREFIX, &number].concat(), bytes)?;
-        txn.commit()
+        put_sealed(self.file, txn, &[DICTIONARY_PREFIX, &number].concat(), bytes, sealer)
     }
 
     /// Begins a read. Without a free slot it waits for another read to end: all are short, but for a few.
@@ -317,7 +431,17 @@ fn put_key_sum(
     format: Format,
     sum: KeySum,
 ) -> heed::Result<()> {
-    format.sum_key().map_or(Ok(()), |key| put_sealed(file, txn, key, &sum.to_bytes()))
+    format.sum_key().map_or(Ok(()), |key| put_sealed(file, txn, key, &sum.to_bytes(), None))
+}
+
+fn put_description(
+    file: Database<'_, Bytes, Bytes>,
+    txn: &mut RwTxn<'_>,
+    description: &Description,
+) -> heed::Result<()> {
+    file.put(txn, FORMAT_KEY, description.format().name().as_bytes())?;
+    let key_ids = description.stored_key_ids();
+    key_ids.map_or(Ok(()), |ids| put_sealed(file, txn, KEY_IDS_KEY, &ids, None))
 }
 
 /// Puts an entry of [`FILE_DATABASE`] with its checksum.
@@ -326,24 +450,32 @@ fn put_sealed(
     txn: &mut RwTxn<'_>,
     key: &[u8],
     value: &[u8],
+    sealer: Option<&mut Sealer>,
 ) -> heed::Result<()> {
     let mut stored = Vec::new();
-    sums::seal(FILE_DATABASE, key, Content::Plain(value), &mut stored);
+    sums::seal(FILE_DATABASE, key, Content::Plain(value), sealer, &mut stored);
     file.put(txn, key, &stored)
 }
 
 /// Creates all LMDB databases in one transaction with the format version, so that a file with any page has a version.
+/// `first_key`: that of a new file.
 fn create_databases(
     env: &heed::Env<WithoutTls>,
-    is_new: bool,
+    first_key: Option<KeyId>,
 ) -> heed::Result<(BucketDatabase, Vec<BucketDatabase>)> {
     let txn = env.write_txn()?;
     let databases = env.create_databases_and_commit(txn, |opener, txn| {
         let file = opener.create_database::<Bytes, Bytes>(txn, Some(FILE_DATABASE))?;
-        if is_new {
-            file.put(txn, FORMAT_KEY, Format::Sums.name().as_bytes())?;
+        if let Some(id) = first_key {
+            let description = Description {
+                has_sums: true,
+                has_dictionaries: false,
+                has_limits: false,
+                key_ids: vec![id],
+            };
+            put_description(file, txn, &description)?;
             file.put(txn, MAY_COMPRESS_KEY, &[])?;
-            put_key_sum(file, txn, Format::Sums, KeySum::default())?;
+            put_key_sum(file, txn, description.format(), KeySum::default())?;
         }
         let mut buckets = [None; Bucket::ALL.len()];
         for bucket in Bucket::ALL {

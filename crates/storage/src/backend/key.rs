@@ -5,7 +5,10 @@
 //! ```text
 //! up to 478 bytes     'k' key                                          value
 //! longer              'k' first 478 bytes, SHA-256 of the whole key    length of the key (4 bytes, LE), key, value
+//! a hidden name       'h' its pseudonym                                the same
 //! ```
+//!
+//! In an encrypted file the names of users and roles are hidden. They form one group.
 //!
 //! The `k` makes the empty key valid. Stored keys have the order of the original ones, except for long keys with the
 //! same first 478 bytes. No other key is between two of those, so a scan collects such a group and sorts it.
@@ -14,13 +17,25 @@ use retcd_state_machine::schema::Bucket;
 use sha2::{Digest, Sha256};
 
 use super::Error;
+use crate::encryption::Sealer;
 
 const MARK: u8 = b'k';
+const HIDDEN: u8 = b'h';
 const HASH_BYTES: usize = 32;
 /// Longer keys are cut here and hashed.
 pub(super) const PLAIN_BYTES_MAX: usize = 511 - 1 - HASH_BYTES;
 /// The part of a stored key that is equal within a group of long keys.
 const GROUP_BYTES: usize = 1 + PLAIN_BYTES_MAX;
+
+/// Whether the keys of a bucket are names that people have chosen.
+pub(super) fn has_names(bucket: Bucket) -> bool {
+    matches!(bucket, Bucket::AuthUsers | Bucket::AuthRoles)
+}
+
+/// The LMDB key for a name in an encrypted file.
+pub(super) fn hidden(sealer: &Sealer, name: &[u8]) -> Vec<u8> {
+    [&[HIDDEN][..], &sealer.pseudonym(name)].concat()
+}
 
 /// The LMDB key for a key of any bucket.
 pub(super) fn stored(bucket: Bucket, key: &[u8]) -> Result<Vec<u8>, Error> {
@@ -79,6 +94,7 @@ pub(super) enum Stored<'a> {
 
 pub(super) fn read_stored(stored: &[u8]) -> Stored<'_> {
     match stored.get(..GROUP_BYTES) {
+        _ if stored.first() == Some(&HIDDEN) => Stored::Long(&[HIDDEN]),
         Some(group) if stored.len() > GROUP_BYTES => Stored::Long(group),
         _ => Stored::Plain(stored.get(1..).unwrap_or_default()),
     }

@@ -15,7 +15,9 @@ use super::dictionaries::DATABASE_BYTES_MIN;
 use super::env::Env;
 use super::files::{copy_path, database_error, inspect_error, io_error};
 use super::read::View;
+use super::rekey::{self, Rekeyed};
 use super::{Error, Format, Pinned, PinnedFile, check, files, write};
+use crate::encryption::{KeyId, Keys};
 use crate::{data_dir, sys};
 
 /// Address space of the memory map, which is the maximum size of the file, in bytes. Costs nothing until it is used.
@@ -29,18 +31,26 @@ const LARGE_RECORD_BYTES: u64 = 64 << 10;
 const RESIDENT_BYTES_MAX: usize = 256 << 20;
 
 /// How the file is opened.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Options {
     /// The size that the file may get until it is opened again, in bytes: a multiple of the page size. A file of half of
     /// it or more may double its size.
     pub map_bytes: usize,
     /// Whether values are compressed once the database is large. Those that are compressed are read in any case.
     pub compresses: bool,
+    /// A new file gets the current one, an existing file by [`LmdbBackend::use_current_key`].
+    pub keys: Keys,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { map_bytes: MAP_BYTES, compresses: true }
+        Options { map_bytes: MAP_BYTES, compresses: true, keys: Keys::default() }
+    }
+}
+
+impl Options {
+    pub fn with_keys(keys: &Keys) -> Self {
+        Options { keys: keys.clone(), ..Options::default() }
     }
 }
 
@@ -60,6 +70,8 @@ pub struct LmdbBackend {
     options: Options,
     /// Held during every change of the file; taken before `env`. It has the copy while the file is defragmented.
     writer: Mutex<Option<Copy>>,
+    /// Of the change of the key; taken after `writer`.
+    rekeying: Mutex<rekey::Progress>,
     /// Changes only when the file is replaced.
     env: RwLock<Arc<Env>>,
     /// As of the last commit.
@@ -72,16 +84,16 @@ impl LmdbBackend {
     /// Opens a database file, or creates it with mode 0600. Incomplete copies beside it are removed.
     ///
     /// # Errors
-    /// [`Error::IsBbolt`], [`Error::Foreign`], [`Error::UnknownFormat`]: the file is left as it is. I/O.
+    /// [`Error::IsBbolt`], [`Error::Foreign`], [`Error::UnknownFormat`], [`Error::MissingKey`]: the file is left as it is. I/O.
     pub fn open(path: &Path, options: Options) -> Result<Self, Error> {
         if data_dir::is_bbolt(path).map_err(|error| inspect_error(path, error))? {
             return Err(Error::IsBbolt { path: path.to_path_buf() });
         }
         files::remove_copies(path)?;
         if !path.metadata().is_ok_and(|metadata| metadata.len() > 0) {
-            create(path, options)?;
+            create(path, &options)?;
         }
-        let (env, size) = open_and_measure(path, options)?;
+        let (env, size) = open_and_measure(path, &options)?;
         Ok(LmdbBackend::new(path, options, env, size))
     }
 
@@ -98,6 +110,16 @@ impl LmdbBackend {
         check::check(path, true).map(drop)
     }
 
+    /// Checks that the keys of a file are there, without changing anything. Returns these keys: none for a file that is missing,
+    /// damaged or not ours.
+    ///
+    /// # Errors
+    /// [`Error::MissingKey`].
+    pub fn check_keys(path: &Path, keys: &Keys) -> Result<Vec<KeyId>, Error> {
+        let ids = check::check(path, false).map(|needs| needs.key_ids).unwrap_or_default();
+        require_keys(path, keys, &ids).map(|()| ids)
+    }
+
     /// Opens a complete, durable database file of our format and renames it to `path`, durably. An existing file is
     /// replaced; its space is released when its last reader ends.
     ///
@@ -110,7 +132,7 @@ impl LmdbBackend {
         if !from.exists() {
             return Err(io_error("open", from, std::io::ErrorKind::NotFound.into()));
         }
-        let (env, size) = open_and_measure(from, options)?;
+        let (env, size) = open_and_measure(from, &options)?;
         files::rename_database(from, path)?;
         files::sync_dir_of(path)?;
         Ok(LmdbBackend::new(path, options, env, size))
@@ -121,6 +143,7 @@ impl LmdbBackend {
             path: path.to_path_buf(),
             options,
             writer: Mutex::new(None),
+            rekeying: Mutex::default(),
             env: RwLock::new(Arc::new(env)),
             size: Mutex::new(size),
             is_failed: AtomicBool::new(false),
@@ -137,20 +160,66 @@ impl LmdbBackend {
     /// [`Error::is_shortage`]: nothing was written, and the batch may be committed later. After any other error the
     /// backend refuses further commits: the content of the disk is known only when it is opened again.
     pub fn write(&self, batch: &Batch) -> Result<(), Error> {
+        self.change(|env, copy| {
+            self.begin_rekeying(env)?;
+            write::batch(env, &self.path, batch)?;
+            *copy = copy.take().and_then(|mut copy| copy.follow(batch).then_some(copy));
+            Ok(())
+        })
+    }
+
+    /// Runs commits. `run` gets the copy while the file is defragmented.
+    fn change<T>(
+        &self,
+        run: impl FnOnce(&Env, &mut Option<Copy>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let mut copy = self.writer.lock();
         self.check()?;
         let env = self.env();
-        match write::batch(&env, &self.path, batch) {
-            Ok(()) => {
-                *self.size.lock() = env.size().map_err(|source| self.error("measure", source))?;
-                *copy = copy.take().and_then(|mut copy| copy.follow(batch).then_some(copy));
-                Ok(())
+        let result = run(&env, &mut copy);
+        let result = result
+            .inspect_err(|error| self.is_failed.store(!error.is_shortage(), Ordering::Relaxed))?;
+        *self.size.lock() = env.size().map_err(|source| self.error("measure", source))?;
+        Ok(result)
+    }
+
+    /// The keys that entries may have, [`KeyId::NONE`] too. New entries get the first one.
+    pub fn key_ids(&self) -> Vec<KeyId> {
+        self.env().key_ids()
+    }
+
+    /// Gives new entries the current key from now on, as the next commit would. Older releases refuse a file with a key.
+    ///
+    /// # Errors
+    /// As [`write`](Self::write).
+    pub fn use_current_key(&self) -> Result<(), Error> {
+        self.change(|env, _| self.begin_rekeying(env).map(drop))
+    }
+
+    /// Gives some megabytes of older entries the current key, in place.
+    ///
+    /// # Errors
+    /// As [`write`](Self::write).
+    pub fn rekey_step(&self) -> Result<Rekeyed, Error> {
+        self.change(|env, _| {
+            if !self.begin_rekeying(env)? {
+                return Ok(Rekeyed::NeedsDefragmentation);
             }
-            Err(error) => {
-                self.is_failed.store(!error.is_shortage(), Ordering::Relaxed);
-                Err(error)
-            }
+            rekey::step(env, &self.path, &mut self.rekeying.lock())
+        })
+    }
+
+    /// Returns whether the current key is the file's first one. Without checksums it cannot have any.
+    fn begin_rekeying(&self, env: &Env) -> Result<bool, Error> {
+        let current = self.options.keys.current();
+        if env.description.read().key_ids[0] == current {
+            return Ok(true);
         }
+        if env.format() == Format::Plain {
+            return Ok(false);
+        }
+        *self.rekeying.lock() = rekey::Progress::default();
+        rekey::begin(env, &self.path, current).map(|()| true)
     }
 
     pub fn format(&self) -> Format {
@@ -201,18 +270,18 @@ impl LmdbBackend {
             let path = self.path_of_copy()?;
             fail("defragOpenFileError", &path)?;
             hit("defragBeforeCopy");
-            let (options, format) = (with_room(&self.path, self.options), env.format());
+            let (options, format) = (with_room(&self.path, &self.options), env.format());
             let is_small = self.size.lock().in_use_bytes <= defragment::STEP_BYTES as u64;
             let keeps_format =
-                format == Format::Sums || format == Format::Compressed && env.compresses;
-            if is_small && keeps_format {
+                format != Format::Plain && (env.compresses || env.dictionaries.count() == 0);
+            if is_small && keeps_format && env.key_ids() == [options.keys.current()] {
                 let copied = defragment::copy_whole(&env, &path).map_err(failed);
-                let opened = copied.and_then(|()| Env::open(&path, options, format));
+                let opened = copied.and_then(|()| Env::open(&path, &options, format));
                 let new = opened.inspect_err(|_| defragment::remove(&path))?;
                 return self.finish_defragment(&path, new).map(Some);
             }
             let new =
-                Env::create_open(&path, options).inspect_err(|_| defragment::remove(&path))?;
+                Env::create_open(&path, &options).inspect_err(|_| defragment::remove(&path))?;
             Copy::new(path, new, &env, &self.path)?
         };
         if copy.step(&env, &self.path)? {
@@ -314,7 +383,9 @@ impl LmdbBackend {
         let records = self.count(Bucket::Key).unwrap_or(0) as u64;
         let in_use_bytes = self.size.lock().in_use_bytes;
         let env = self.env();
-        let is_sparse = records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
+        // What is encrypted has to be read as a whole.
+        let is_plain = env.key_ids() == [KeyId::NONE];
+        let is_sparse = is_plain && records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
         // It costs time if this fails, and nothing else.
         let set_read_ahead = |is_on| is_sparse.then(|| env.set_read_ahead(is_on));
         let _ = set_read_ahead(false);
@@ -405,18 +476,24 @@ impl Backend for LmdbBackend {
     }
 }
 
-fn open_and_measure(path: &Path, options: Options) -> Result<(Env, Size), Error> {
-    let format = check::check(path, false)?;
-    let env = Env::open(path, with_room(path, options), format)?;
+fn require_keys(path: &Path, keys: &Keys, ids: &[KeyId]) -> Result<(), Error> {
+    let required = ids.iter().try_for_each(|id| keys.require(*id));
+    required.map_err(|missing| Error::MissingKey { path: path.to_owned(), missing })
+}
+
+fn open_and_measure(path: &Path, options: &Options) -> Result<(Env, Size), Error> {
+    let needs = check::check(path, false)?;
+    require_keys(path, &options.keys, &needs.key_ids)?;
+    let env = Env::open(path, &with_room(path, options), needs.format)?;
     let size = env.size().map_err(|source| database_error("measure", path, source))?;
     Ok((env, size))
 }
 
 /// The options with a map in which the file has room to grow.
-fn with_room(path: &Path, options: Options) -> Options {
+fn with_room(path: &Path, options: &Options) -> Options {
     let file_bytes = path.metadata().map_or(0, |metadata| metadata.len());
     let doubled = usize::try_from((2 * file_bytes).next_multiple_of(MAP_UNIT)).unwrap_or(0);
-    Options { map_bytes: doubled.max(options.map_bytes), ..options }
+    Options { map_bytes: doubled.max(options.map_bytes), ..options.clone() }
 }
 
 /// Of the pages that a long scan reads, only the last ones stay resident.
@@ -435,9 +512,9 @@ impl Resident {
 }
 
 /// Creates the file with a temporary name first, so that a file with the final name is always complete.
-fn create(path: &Path, options: Options) -> Result<(), Error> {
+fn create(path: &Path, options: &Options) -> Result<(), Error> {
     let new = copy_path(path, "create");
-    Env::create(&new, options.map_bytes)?;
+    Env::create(&new, options)?;
     files::remove_lock_file(&new)?;
     files::rename_database(&new, path)?;
     files::sync_dir_of(path)

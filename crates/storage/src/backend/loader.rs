@@ -28,7 +28,7 @@ impl Loader {
     ///
     /// # Errors
     /// I/O.
-    pub fn create(path: &Path, options: Options) -> Result<Self, Error> {
+    pub fn create(path: &Path, options: &Options) -> Result<Self, Error> {
         files::remove_database(path)?;
         let env = Env::create_unsynced(path, options)?;
         let path = path.to_path_buf();

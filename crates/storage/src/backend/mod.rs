@@ -14,7 +14,8 @@
 //! Each entry has a checksum, which is compared whenever it is read, and a file is looked at as a whole before LMDB opens it
 //! (`check.rs`).
 //!
-//! In a large database the values of keys are compressed (`compressed.rs`, `dictionaries.rs`). Callers never see that.
+//! In a large database the values of keys are compressed (`compressed.rs`, `dictionaries.rs`). Callers never see that,
+//! nor that entries are encrypted (`rekey.rs`).
 //!
 //! An additional LMDB database (`retcd`) has the version of the file format (`format.rs`), so that newer and foreign files are
 //! refused. etcd's own database is a bbolt file, which is recognised and not changed (the crate `conversion` converts
@@ -38,12 +39,15 @@ mod loader;
 mod pinned;
 mod pinned_file;
 mod read;
+mod rekey;
 mod reserve;
 mod sums;
 mod write;
 
 #[cfg(test)]
 mod compression_tests;
+#[cfg(test)]
+mod encryption_tests;
 #[cfg(test)]
 mod tests;
 
@@ -52,12 +56,14 @@ pub use lmdb::{Defragmented, LmdbBackend, Options};
 pub use loader::Loader;
 pub use pinned::Pinned;
 pub use pinned_file::PinnedFile;
+pub use rekey::Rekeyed;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use retcd_state_machine::backend::Failure;
 
+use crate::encryption::MissingKey;
 use crate::fs::is_shortage;
 
 /// Why the database file cannot be used. Each stops the member, but for a [shortage](Error::is_shortage).
@@ -77,6 +83,9 @@ pub enum Error {
         path.display()
     )]
     UnknownFormat { path: PathBuf, found: String, known: &'static str },
+
+    #[error("backend: {} {missing}", path.display())]
+    MissingKey { path: PathBuf, missing: MissingKey },
 
     #[error("backend: {} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
@@ -103,7 +112,7 @@ pub enum Error {
 impl Error {
     fn unknown_format(path: &Path, found: &[u8]) -> Self {
         let found = String::from_utf8_lossy(found).into_owned();
-        Error::UnknownFormat { path: path.to_path_buf(), found, known: Format::Compressed.name() }
+        Error::UnknownFormat { path: path.to_path_buf(), found, known: Format::Protected.name() }
     }
 
     fn not_decompressed(path: &Path, key: &[u8]) -> Self {
@@ -142,6 +151,7 @@ impl Error {
             | Error::IsBbolt { .. }
             | Error::Foreign { .. }
             | Error::UnknownFormat { .. }
+            | Error::MissingKey { .. }
             | Error::Damaged { .. }
             | Error::Closed { .. }
             | Error::RecordKey { .. }

@@ -23,12 +23,13 @@ pub struct Pinned {
     txn: RoTxn<'static, WithoutTls>,
     env: Arc<Env>,
     path: PathBuf,
+    _counted: Arc<()>,
 }
 
 impl Pinned {
     pub(super) fn new(env: &Arc<Env>, path: PathBuf) -> heed::Result<Self> {
         let txn = env.inner.clone().static_read_txn()?;
-        Ok(Pinned { txn, env: Arc::clone(env), path })
+        Ok(Pinned { txn, env: Arc::clone(env), path, _counted: env.pins.clone() })
     }
 
     /// # Errors

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::env::{Env, META_PAGES};
 use super::{Error, Format, Pinned, files};
+use crate::encryption::KeyId;
 
 /// Its bytes are a database file with the [`Pinned`] state, at the same cost.
 #[derive(Debug)]
@@ -21,6 +22,7 @@ pub struct PinnedFile {
     meta_pages: Vec<u8>,
     bytes: u64,
     format: Format,
+    key_ids: Vec<KeyId>,
 }
 
 impl PinnedFile {
@@ -36,7 +38,15 @@ impl PinnedFile {
         // Free pages at the end may never have been written.
         let bytes = total_bytes.min(file.metadata().map_err(failed)?.len());
         let (state, path) = (Mutex::new(state), path.to_path_buf());
-        Ok(PinnedFile { state, file, path, meta_pages, bytes, format: env.format() })
+        Ok(PinnedFile {
+            state,
+            file,
+            path,
+            meta_pages,
+            bytes,
+            format: env.format(),
+            key_ids: env.key_ids(),
+        })
     }
 
     /// Reads from the state that the file has.
@@ -51,6 +61,11 @@ impl PinnedFile {
 
     pub fn format(&self) -> Format {
         self.format
+    }
+
+    /// The keys that its entries may have.
+    pub fn key_ids(&self) -> &[KeyId] {
+        &self.key_ids
     }
 
     /// Reads `len` bytes, or those up to the end.

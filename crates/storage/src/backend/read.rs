@@ -10,12 +10,15 @@ use retcd_state_machine::schema::Bucket;
 
 use super::Error;
 use super::compressed::Compressed;
-use super::env::Env;
+use super::env::{Buffers, Decryption, Env};
 use super::key::{self, Stored};
 use super::sums::Content;
 
 /// Key and value, as they are in the file.
 type StoredEntry<'a> = (&'a [u8], &'a [u8]);
+
+/// Key and value, as they were written.
+type Row = (Vec<u8>, Vec<u8>);
 
 /// The content of a database file in one transaction.
 #[derive(Clone, Copy)]
@@ -28,10 +31,18 @@ pub(super) struct View<'a> {
 
 impl View<'_> {
     pub(super) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+        if key::has_names(bucket) {
+            let mut found = None;
+            self.scan(bucket, key, &mut |name, value| {
+                found = (name == key).then(|| value.to_vec());
+                ControlFlow::Break(())
+            })?;
+            return Ok(found);
+        }
         let stored = key::stored(bucket, key)?;
         let value = self.env.bucket(bucket).get(self.txn, &stored);
         let value = value.map_err(|source| self.error(source))?;
-        let mut buffer = Vec::new();
+        let mut buffer = Buffers::default();
         match value.map(|value| self.value(bucket, &stored, value, &mut buffer)).transpose()? {
             Some(value) if bucket != Bucket::Key && key::is_long(key) => {
                 let (_, value) = key::split_long_value(value).ok_or_else(|| self.long_key())?;
@@ -43,9 +54,14 @@ impl View<'_> {
 
     /// Visits entries in key order, from `from` (included) until `visit` breaks or the bucket ends.
     pub(super) fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
-        let start = if bucket == Bucket::Key { from.to_vec() } else { key::seek_key(from) };
+        let start = match bucket {
+            Bucket::Key => from.to_vec(),
+            // Hidden names have no order.
+            _ if key::has_names(bucket) => Vec::new(),
+            _ => key::seek_key(from),
+        };
         let mut walk = Walk { from, group: Vec::new(), group_prefix: Vec::new() };
-        let mut buffer = Vec::new();
+        let mut buffer = Buffers::default();
         for entry in self.entries(bucket, &start)? {
             let (key, value) = entry?;
             let value = self.value(bucket, key, value, &mut buffer)?;
@@ -63,18 +79,31 @@ impl View<'_> {
         Ok(())
     }
 
+    /// All keys and values of a small bucket.
+    pub(super) fn rows(&self, bucket: Bucket) -> Result<Vec<Row>, Error> {
+        let mut rows = Vec::new();
+        self.scan(bucket, &[], &mut |key, value| {
+            rows.push((key.to_vec(), value.to_vec()));
+            ControlFlow::Continue(())
+        })?;
+        Ok(rows)
+    }
+
     /// Visits records in key order, without decompressing their values.
     pub(super) fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Error> {
+        let mut decryption = Decryption::default();
         for entry in self.entries(Bucket::Key, from)? {
             let (key, stored) = entry?;
-            let flow = match self.env.content(self.path, Bucket::Key, key, stored)? {
-                Content::Plain(record) => visit(key, record, record.len()),
-                Content::Compressed(bytes) => {
-                    let record = Compressed::decode(bytes);
-                    let record = record.ok_or_else(|| Error::not_decompressed(self.path, key))?;
-                    visit(key, record.head, record.record_len())
-                }
-            };
+            let flow =
+                match self.env.content(self.path, Bucket::Key, key, stored, &mut decryption)? {
+                    Content::Plain(record) => visit(key, record, record.len()),
+                    Content::Compressed(bytes) => {
+                        let record = Compressed::decode(bytes);
+                        let record =
+                            record.ok_or_else(|| Error::not_decompressed(self.path, key))?;
+                        visit(key, record.head, record.record_len())
+                    }
+                };
             if flow.is_break() {
                 break;
             }
@@ -83,7 +112,7 @@ impl View<'_> {
     }
 
     /// The stored keys and values of a bucket, from a stored key on.
-    fn entries(
+    pub(super) fn entries(
         &self,
         bucket: Bucket,
         start: &[u8],
@@ -102,7 +131,7 @@ impl View<'_> {
         visit: &mut dyn FnMut(usize, Option<&[u8]>),
     ) -> Result<(), Error> {
         let records = self.env.bucket(Bucket::Key);
-        let mut buffer = Vec::new();
+        let mut buffer = Buffers::default();
         for (position, key) in keys.iter().enumerate() {
             let key = key.as_bytes();
             let stored = records.get(self.txn, key).map_err(|source| self.error(source))?;
@@ -117,7 +146,7 @@ impl View<'_> {
         bucket: Bucket,
         key: &[u8],
         stored: &'a [u8],
-        buffer: &'a mut Vec<u8>,
+        buffer: &'a mut Buffers,
     ) -> Result<&'a [u8], Error> {
         self.env.value(self.path, bucket, key, stored, buffer)
     }

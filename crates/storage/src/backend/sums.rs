@@ -6,30 +6,89 @@
 use std::path::Path;
 
 use super::Error;
+use crate::encryption::Sealer;
 
 const BYTES: usize = 4;
 
-/// What is stored of an entry. The checksum of a compressed one is inverted, so the others are as in files without any.
+/// What is stored of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     Plain(&'a [u8]),
     Compressed(&'a [u8]),
 }
 
-/// Appends an entry's content with its checksum.
-pub(super) fn seal(bucket: &str, key: &[u8], content: Content<'_>, out: &mut Vec<u8>) {
-    let (Content::Plain(bytes) | Content::Compressed(bytes)) = content;
-    let sum = crc32c::crc32c_append(Start::of(bucket).with_key(key).0, bytes);
-    let sum = if matches!(content, Content::Plain(_)) { sum } else { !sum };
-    out.extend_from_slice(bytes);
+impl<'a> Content<'a> {
+    pub(super) fn bytes(self) -> &'a [u8] {
+        let (Content::Plain(bytes) | Content::Compressed(bytes)) = self;
+        bytes
+    }
+
+    /// Other bytes in the same form.
+    pub(super) fn with(self, bytes: &[u8]) -> Content<'_> {
+        match self {
+            Content::Plain(_) => Content::Plain(bytes),
+            Content::Compressed(_) => Content::Compressed(bytes),
+        }
+    }
+}
+
+/// An entry whose checksum fits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Checked<'a> {
+    /// An envelope, if it is encrypted.
+    pub(super) content: Content<'a>,
+    pub(super) is_encrypted: bool,
+}
+
+/// The bits of the checksum that are inverted for an entry of each form. So plain ones are as in files without other forms.
+const COMPRESSED: u32 = u32::MAX;
+const ENCRYPTED: u32 = 0x5555_5555;
+
+/// Appends an entry's content with its checksum, and encrypts it if there is a sealer.
+pub(super) fn seal(
+    bucket: &str,
+    key: &[u8],
+    content: Content<'_>,
+    sealer: Option<&mut Sealer>,
+    out: &mut Vec<u8>,
+) {
+    let start = out.len();
+    let mut form = if matches!(content, Content::Plain(_)) { 0 } else { COMPRESSED };
+    match sealer {
+        None => out.extend_from_slice(content.bytes()),
+        Some(sealer) => {
+            with_place(bucket, key, content, |place| sealer.seal(place, content.bytes(), out));
+            form ^= ENCRYPTED;
+        }
+    }
+    let sum = crc32c::crc32c_append(Start::of(bucket).with_key(key).0, &out[start..]) ^ form;
     out.extend_from_slice(&sum.to_le_bytes());
 }
 
-/// The value of an entry that is never compressed; `None` if its checksum does not fit.
+/// Calls `with` with what the envelope of an entry is bound to: its form, bucket and key.
+pub(super) fn with_place<T>(
+    bucket: &str,
+    key: &[u8],
+    content: Content<'_>,
+    with: impl FnOnce(&[u8]) -> T,
+) -> T {
+    let form = [u8::from(matches!(content, Content::Compressed(_)))];
+    let parts = [bucket.as_bytes(), &form, key];
+    let mut short = [0; 32];
+    let mut len = 0;
+    for part in parts {
+        let Some(room) = short.get_mut(len..len + part.len()) else { return with(&parts.concat()) };
+        room.copy_from_slice(part);
+        len += part.len();
+    }
+    with(&short[..len])
+}
+
+/// The value of an entry that is neither compressed nor encrypted; `None` if its checksum does not fit.
 pub(super) fn open<'a>(bucket: &str, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
     match Start::of(bucket).with_key(key).open(stored)? {
-        Content::Plain(value) => Some(value),
-        Content::Compressed(_) => None,
+        Checked { content: Content::Plain(value), is_encrypted: false } => Some(value),
+        _ => None,
     }
 }
 
@@ -47,13 +106,17 @@ impl Start {
     }
 
     /// The content of an entry without its checksum; `None` if that does not fit.
-    pub(super) fn open(self, stored: &[u8]) -> Option<Content<'_>> {
+    pub(super) fn open(self, stored: &[u8]) -> Option<Checked<'_>> {
         let (bytes, sum) = stored.split_last_chunk::<BYTES>()?;
-        match crc32c::crc32c_append(self.0, bytes) ^ u32::from_le_bytes(*sum) {
-            0 => Some(Content::Plain(bytes)),
-            u32::MAX => Some(Content::Compressed(bytes)),
-            _ => None,
-        }
+        let (content, is_encrypted) =
+            match crc32c::crc32c_append(self.0, bytes) ^ u32::from_le_bytes(*sum) {
+                0 => (Content::Plain(bytes), false),
+                COMPRESSED => (Content::Compressed(bytes), false),
+                ENCRYPTED => (Content::Plain(bytes), true),
+                form if form == COMPRESSED ^ ENCRYPTED => (Content::Compressed(bytes), true),
+                _ => return None,
+            };
+        Some(Checked { content, is_encrypted })
     }
 }
 
@@ -101,7 +164,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_or_another_place_shows() {
         let mut stored = Vec::new();
-        seal("key", b"a", Content::Plain(b"value"), &mut stored);
+        seal("key", b"a", Content::Plain(b"value"), None, &mut stored);
         assert_eq!(open("key", b"a", &stored), Some(&b"value"[..]));
         assert_eq!(open("key", b"b", &stored), None);
         assert_eq!(open("lease", b"a", &stored), None);

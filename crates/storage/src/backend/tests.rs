@@ -331,12 +331,12 @@ fn a_loaded_file_has_all_entries_and_exists_only_when_finished() {
         loader.put(Bucket::AuthUsers, &long, b"user").unwrap();
         loader.put(Bucket::Meta, b"term", b"t").unwrap();
     };
-    let mut dropped = Loader::create(&path, options()).unwrap();
+    let mut dropped = Loader::create(&path, &options()).unwrap();
     fill(&mut dropped);
     drop(dropped);
     assert_eq!(names(dir.path()), [""; 0]);
 
-    let mut loader = Loader::create(&path, options()).unwrap();
+    let mut loader = Loader::create(&path, &options()).unwrap();
     fill(&mut loader);
     assert!(matches!(loader.put(Bucket::Key, b"short", b""), Err(Error::RecordKey { len: 5 })));
     loader.finish().unwrap();
@@ -370,9 +370,9 @@ fn foreign_files_are_refused_and_not_changed() {
 fn a_file_of_another_format_version_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let newer = dir.path().join("newer");
-    write_lmdb(&newer, "retcd", b"format", b"4");
+    write_lmdb(&newer, "retcd", b"format", b"5");
     let text = LmdbBackend::open(&newer, options()).unwrap_err().to_string();
-    assert!(text.contains("has format 4, this program knows formats up to 3 only"), "{text}");
+    assert!(text.contains("has format 5, this program knows formats up to 4 only"), "{text}");
     let foreign = dir.path().join("foreign");
     write_lmdb(&foreign, "things", b"a", b"b");
     assert!(matches!(LmdbBackend::open(&foreign, options()), Err(Error::Foreign { .. })));
@@ -501,7 +501,7 @@ fn a_full_map_refuses_only_what_does_not_fit_and_grows_at_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let options = Options { map_bytes: 1 << 20, ..options() };
-    let backend = LmdbBackend::open(&path, options).unwrap();
+    let backend = LmdbBackend::open(&path, options.clone()).unwrap();
     backend.commit(&Batch { records: records(2..10), ..Batch::default() }).unwrap();
     let large = Batch { records: large_records(10..700), ..Batch::default() };
     backend.write(&large).unwrap();

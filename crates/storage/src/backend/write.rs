@@ -1,18 +1,21 @@
 //! Writes one batch in one LMDB transaction.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use heed::{PutFlags, RwTxn};
 use parking_lot::MutexGuard;
 use retcd_failpoints::hit;
 use retcd_state_machine::backend::{Batch, Change, Encoded};
 use retcd_state_machine::mvcc::RecordKey;
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::schema::{Bucket, meta};
 
 use super::dictionaries::{self, Writing};
 use super::env::Env;
+use super::format::Description;
 use super::sums::{self, Content, KeySum};
 use super::{Error, files, key};
+use crate::encryption::{KeyId, Sealer};
 
 /// Writes a batch atomically. It is durable on return, unless the file was opened without syncs.
 pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> {
@@ -29,15 +32,7 @@ pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> 
     }
     hit("commitBeforePreCommitHook");
     for Change { bucket, key, value } in &batch.changes {
-        let stored = key::stored(*bucket, key)?;
-        match value {
-            None => writer.delete(*bucket, &stored),
-            Some(value) if *bucket != Bucket::Key && key::is_long(key) => {
-                writer.put(*bucket, &stored, &key::long_value(key, value))
-            }
-            Some(value) => writer.put(*bucket, &stored, value),
-        }
-        .map_err(failed)?;
+        writer.change(path, *bucket, key, value.as_deref())?;
     }
     hit("commitAfterPreCommitHook");
     hit("beforeCommit");
@@ -46,7 +41,7 @@ pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> 
     Ok(())
 }
 
-/// A transaction that compresses records, gives entries their checksums, and keeps the sum over all keys.
+/// A transaction that compresses records, encrypts entries, gives them their checksums, and keeps the sum over all keys.
 pub(super) struct Writer<'a> {
     env: &'a Env,
     txn: RwTxn<'a>,
@@ -54,6 +49,9 @@ pub(super) struct Writer<'a> {
     sum: Option<KeySum>,
     /// `None` if nothing is to be compressed.
     compression: Option<MutexGuard<'a, Writing>>,
+    /// Becomes that of the file with the commit.
+    pub(super) description: Description,
+    sealer: MutexGuard<'a, Option<Sealer>>,
     compressed: Vec<u8>,
     /// A value with its checksum.
     sealed: Vec<u8>,
@@ -64,7 +62,64 @@ impl<'a> Writer<'a> {
         let txn = env.inner.write_txn()?;
         let sum = env.key_sum(&txn)?;
         let compression = env.compresses.then(|| env.dictionaries.writing());
-        Ok(Writer { env, txn, sum, compression, compressed: Vec::new(), sealed: Vec::new() })
+        let (description, sealer) = (env.description.read().clone(), env.sealer.lock());
+        let (compressed, sealed) = (Vec::new(), Vec::new());
+        let mut writer =
+            Writer { env, txn, sum, compression, description, sealer, compressed, sealed };
+        // A transaction that has changed the key may have failed.
+        writer.use_key(writer.description.key_ids[0]);
+        Ok(writer)
+    }
+
+    /// From now on entries get this key, which is one of the file's or the current one.
+    pub(super) fn use_key(&mut self, id: KeyId) {
+        if Sealer::id_of(self.sealer.as_ref()) != id {
+            *self.sealer =
+                Sealer::new(&self.env.keys, id).expect("the file was opened with its keys");
+        }
+        if self.description.key_ids[0] != id {
+            self.description.key_ids.retain(|other| *other != id);
+            self.description.key_ids.insert(0, id);
+            self.env.may_be_plain.fetch_or(id == KeyId::NONE, Ordering::Release);
+        }
+    }
+
+    /// Puts or deletes an entry by its key as callers know it. `path`: of the database, for errors.
+    pub(super) fn change(
+        &mut self,
+        path: &Path,
+        bucket: Bucket,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), Error> {
+        let (stored, is_long) = match self.sealer.as_ref().filter(|_| key::has_names(bucket)) {
+            Some(sealer) => (key::hidden(sealer, key), true),
+            None => (key::stored(bucket, key)?, bucket != Bucket::Key && key::is_long(key)),
+        };
+        if bucket == Bucket::Meta && key == meta::LIMITS {
+            self.description.has_limits = value.is_some();
+        }
+        let changed = match value {
+            None => self.delete(bucket, &stored),
+            Some(value) if is_long => self.put(bucket, &stored, &key::long_value(key, value)),
+            Some(value) => self.put(bucket, &stored, value),
+        };
+        changed.map_err(|source| files::database_error("write", path, self.env.explain(source)))
+    }
+
+    /// Writes an entry again that the file has.
+    pub(super) fn replace(
+        &mut self,
+        bucket: Bucket,
+        key: &[u8],
+        content: Content<'_>,
+    ) -> heed::Result<()> {
+        self.write(bucket, key, content, PutFlags::empty())
+    }
+
+    pub(super) fn put_dictionary(&mut self, number: usize, bytes: &[u8]) -> heed::Result<()> {
+        self.description.has_dictionaries = true;
+        self.env.put_dictionary(&mut self.txn, number, bytes, self.sealer.as_mut())
     }
 
     /// Puts records, which are sorted and normally above the existing ones: then they are appended, which fills pages
@@ -127,7 +182,7 @@ impl<'a> Writer<'a> {
             Content::Plain(value) if self.sum.is_none() => value,
             content => {
                 self.sealed.clear();
-                sums::seal(bucket.name(), key, content, &mut self.sealed);
+                sums::seal(bucket.name(), key, content, self.sealer.as_mut(), &mut self.sealed);
                 &self.sealed
             }
         };
@@ -145,8 +200,10 @@ impl<'a> Writer<'a> {
 
     pub(super) fn commit(mut self) -> heed::Result<()> {
         if let Some(sum) = self.sum {
-            self.env.put_key_sum(&mut self.txn, sum)?;
+            self.env.describe(&mut self.txn, &self.description, sum)?;
         }
-        self.txn.commit()
+        self.txn.commit()?;
+        *self.env.description.write() = self.description;
+        Ok(())
     }
 }

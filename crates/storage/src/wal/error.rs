@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::encryption::MissingKey;
 use crate::fs::is_shortage;
 
 /// The step that failed.
@@ -43,6 +44,9 @@ pub enum Error {
 
     #[error("wal: {} is damaged at offset {offset}: {reason}", file.display())]
     Damaged { file: PathBuf, offset: u64, reason: String },
+
+    #[error("wal: {} {missing}", file.display())]
+    MissingKey { file: PathBuf, missing: MissingKey },
 
     #[error("wal: {} is already in use by another process", file.display())]
     Locked { file: PathBuf },

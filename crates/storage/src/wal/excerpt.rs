@@ -11,6 +11,7 @@ use super::error::Error;
 use super::reader::Reader;
 use super::record::Kind;
 use super::segment;
+use crate::encryption::Keys;
 use crate::fs::Fs;
 
 /// Consecutive entries of a log.
@@ -29,6 +30,7 @@ pub struct Excerpt {
 pub fn excerpt(
     fs: &dyn Fs,
     dir: &Path,
+    keys: &Keys,
     after: u64,
     until: (u64, u64),
     bytes_max: usize,
@@ -44,7 +46,7 @@ pub fn excerpt(
         match item.kind {
             Kind::Entry => {
                 snapshot = None;
-                chain.add(item.entry()?);
+                chain.add(item.entry(keys)?);
             }
             Kind::Snapshot => {
                 let record = item.snapshot()?;
@@ -152,8 +154,12 @@ mod tests {
     impl Log {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
-            let options =
-                Options { segment_bytes: 4096, prepares_in_background: false, applied_index: 0 };
+            let options = Options {
+                segment_bytes: 4096,
+                prepares_in_background: false,
+                applied_index: 0,
+                keys: Keys::default(),
+            };
             Log { wal: Wal::create(Arc::new(RealFs), dir.path(), &[], options).unwrap(), dir }
         }
 
@@ -175,7 +181,8 @@ mod tests {
 
         /// Index and term of the entry before, and of each one that is returned.
         fn read(&self, after: u64, until: (u64, u64), bytes: usize) -> Option<Vec<(u64, u64)>> {
-            let read = excerpt(&RealFs, self.dir.path(), after, until, bytes).unwrap()?;
+            let read = excerpt(&RealFs, self.dir.path(), &Keys::default(), after, until, bytes)
+                .unwrap()?;
             let entries = read.entries.iter().map(|entry| (entry.index, entry.term));
             Some([read.before].into_iter().chain(entries).collect())
         }

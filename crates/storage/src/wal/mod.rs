@@ -31,9 +31,10 @@
 //!   and cut off. Any other damage is an error with file and offset.
 //! - The crc covers only `data`, so the structure around it must be exactly as the encoder would write it.
 //!
-//! The format is that of etcd's `server/storage/wal`.
+//! The format is that of etcd's `server/storage/wal`. With keys, the data of entries is encrypted (`encrypted.rs`).
 
 mod direct;
+mod encrypted;
 mod error;
 mod excerpt;
 mod preparation;
@@ -43,6 +44,7 @@ mod salvage;
 mod segment;
 mod writer;
 
+pub use encrypted::{FormerKeys, check_keys, purge_former_keys};
 pub use error::{Error, Operation};
 pub use excerpt::{Excerpt, excerpt};
 pub use preparation::Shortage;

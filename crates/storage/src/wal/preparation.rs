@@ -96,6 +96,11 @@ impl Preparation {
         Some(Preparation { fs: Arc::clone(fs), path, shared, thread: Some(thread) })
     }
 
+    /// Whether [`take`](Self::take) would wait.
+    pub(super) fn is_working(&self) -> bool {
+        matches!(*self.shared.state.lock(), State::Working)
+    }
+
     /// Takes the file when it is complete. `None`: there is no room for it yet.
     pub(super) fn take(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let mut state = self.shared.state.lock();

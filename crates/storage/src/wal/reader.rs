@@ -14,12 +14,14 @@ use retcd_api::raftpb::{Entry, HardState};
 use retcd_api::walpb;
 use retcd_mutants::{Mutant, is_on};
 
+use super::encrypted;
 use super::error::{Error, Operation};
 use super::record::{
     self, FrameLength, HEAD_BYTES_MAX, Kind, LENGTH_BYTES, decode_entry, decode_length_field,
     decode_record, decode_state,
 };
 use super::segment::{self, SegmentName};
+use crate::encryption::{KeyId, Keys, OpenError};
 use crate::fs::{Access, File, Fs};
 
 /// The unit that a disk writes completely or not at all, in bytes.
@@ -62,9 +64,14 @@ pub struct Tail {
 ///
 /// # Errors
 /// See [`Error`]; a torn tail is none.
-pub fn read(fs: &dyn Fs, dir: &Path, from: &walpb::Snapshot) -> Result<Replayed, Error> {
+pub fn read(
+    fs: &dyn Fs,
+    dir: &Path,
+    from: &walpb::Snapshot,
+    keys: &Keys,
+) -> Result<Replayed, Error> {
     let names = segment::from_index(fs, dir, from.index)?;
-    Ok(replay(&mut Reader::of(fs, dir, &names)?, from, 0)?.replayed)
+    Ok(replay(&mut Reader::of(fs, dir, &names)?, from, 0, keys)?.replayed)
 }
 
 /// The snapshot records whose index is committed, oldest first: a `.snap` file counts only when it is among them.
@@ -125,9 +132,16 @@ pub struct Item {
 
 impl Item {
     /// # Errors
-    /// When the data is not an entry.
-    pub fn entry(&self) -> Result<Entry, Error> {
-        decode_entry(&self.data).ok_or_else(|| self.damaged("the data is not an entry"))
+    /// When the data is not an entry, or its key is missing.
+    pub fn entry(&self, keys: &Keys) -> Result<Entry, Error> {
+        let stored =
+            decode_entry(&self.data).ok_or_else(|| self.damaged("the data is not an entry"))?;
+        encrypted::decrypt(keys, stored).map_err(|error| match error {
+            OpenError::MissingKey(missing) => {
+                Error::MissingKey { file: self.file.clone(), missing }
+            }
+            OpenError::Altered => self.damaged("an encrypted entry was altered"),
+        })
     }
 
     /// # Errors
@@ -160,6 +174,8 @@ pub struct Reader {
     offset: u64,
     /// Records read from that segment.
     records: u64,
+    /// Of that segment, once an entry with data was read from it.
+    key: Option<KeyId>,
     crc: u32,
     metadata: Option<Bytes>,
     window: Window,
@@ -191,6 +207,7 @@ impl Reader {
             size: None,
             offset: 0,
             records: 0,
+            key: None,
             crc: 0,
             metadata: None,
             window: Window::default(),
@@ -220,6 +237,7 @@ impl Reader {
                     self.size = None;
                     self.offset = 0;
                     self.records = 0;
+                    self.key = None;
                     self.window = Window::default();
                 }
             }
@@ -230,6 +248,11 @@ impl Reader {
     pub fn torn_tail(&self) -> Option<Tail> {
         self.is_torn
             .then(|| Tail { file: self.segments[self.current].path.clone(), offset: self.offset })
+    }
+
+    /// The key of the segment that is being read, if it is known yet.
+    pub(super) fn segment_key(&self) -> Option<KeyId> {
+        self.key
     }
 
     /// The state with which a writer continues: segments, offset in the last one, running crc.
@@ -264,6 +287,9 @@ impl Reader {
             Ok(item) => {
                 self.offset += length.whole();
                 self.records += 1;
+                if self.key.is_none() && item.kind == Kind::Entry {
+                    self.key = decode_entry(&item.data).as_ref().and_then(encrypted::key_of);
+                }
                 Frame::Record(item)
             }
             Err(_)
@@ -458,10 +484,11 @@ pub(super) fn replay(
     reader: &mut Reader,
     from: &walpb::Snapshot,
     applied: u64,
+    keys: &Keys,
 ) -> Result<Replay, Error> {
     let mut fold = Fold { applied, ..Fold::new(from) };
     while let Some(item) = reader.next_item()? {
-        fold.add(&item)?;
+        fold.add(&item, keys)?;
     }
     if !fold.found_snapshot {
         return Err(Error::SnapshotNotFound { dir: reader.dir.clone(), index: from.index });
@@ -509,17 +536,16 @@ impl<'a> Fold<'a> {
         }
     }
 
-    fn add(&mut self, item: &Item) -> Result<(), Error> {
+    fn add(&mut self, item: &Item, keys: &Keys) -> Result<(), Error> {
         match item.kind {
             Kind::Crc | Kind::Metadata => Ok(()),
-            Kind::Entry => self.add_entry(item),
+            Kind::Entry => self.add_entry(item, item.entry(keys)?),
             Kind::State => self.add_state(item),
             Kind::Snapshot => self.add_snapshot(item),
         }
     }
 
-    fn add_entry(&mut self, item: &Item) -> Result<(), Error> {
-        let entry = item.entry()?;
+    fn add_entry(&mut self, item: &Item, entry: Entry) -> Result<(), Error> {
         self.last_index = entry.index;
         if entry.index <= self.from.index {
             // It replaces all later entries.

@@ -10,10 +10,11 @@ use prost::Message;
 use retcd_api::raftpb::{Entry, HardState};
 use retcd_api::walpb;
 
-use super::Reader;
 use super::error::{Error, Operation};
 use super::record::{Kind, Record, decode_entry, decode_length_field, decode_record, decode_state};
 use super::segment;
+use super::{Reader, encrypted};
+use crate::encryption::Keys;
 use crate::fs::{Access, Fs};
 
 /// Bytes of the length field in front of a record.
@@ -56,11 +57,12 @@ pub struct Salvaged {
 /// Reads a log, damaged or not, without changing or locking it. Data of entries before `from` is left out.
 ///
 /// # Errors
-/// There is no log; its directory cannot be read.
-pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64) -> Result<Salvaged, Error> {
+/// There is no log; its directory cannot be read; a key is missing.
+pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64, keys: &Keys) -> Result<Salvaged, Error> {
     let names = segment::list(fs, dir)?;
-    let mut salvage = Salvage { from, ..Salvage::default() };
-    salvage.salvaged.damage = first_damage(fs, dir).err();
+    encrypted::check_keys(fs, dir, keys)?;
+    let mut salvage = Salvage { from, keys: keys.clone(), ..Salvage::default() };
+    salvage.salvaged.damage = first_damage(fs, dir, keys).err();
     for name in names {
         let path = name.path(dir);
         match read_file(fs, &path) {
@@ -73,11 +75,11 @@ pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64) -> Result<Salvaged, Error> {
 }
 
 /// Reads it as a member does.
-fn first_damage(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
+fn first_damage(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<(), Error> {
     let mut reader = Reader::open(fs, dir)?;
     while let Some(item) = reader.next_item()? {
         match item.kind {
-            Kind::Entry => drop(item.entry()?),
+            Kind::Entry => drop(item.entry(keys)?),
             Kind::State => drop(item.hard_state()?),
             Kind::Snapshot => drop(item.snapshot()?),
             Kind::Metadata | Kind::Crc => {}
@@ -98,6 +100,7 @@ fn read_file(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {
 #[derive(Default)]
 struct Salvage {
     from: u64,
+    keys: Keys,
     salvaged: Salvaged,
     before: Option<(u64, u64)>,
     entries: Vec<Entry>,
@@ -149,7 +152,7 @@ impl Salvage {
             Kind::Crc => {}
             Kind::Metadata => self.salvaged.metadata = data,
             Kind::State => self.salvaged.hard_state = decode_state(&data)?,
-            Kind::Entry => self.entry(decode_entry(&data)?),
+            Kind::Entry => self.entry(encrypted::decrypt(&self.keys, decode_entry(&data)?).ok()?),
             Kind::Snapshot => {
                 let snapshot = walpb::Snapshot::decode(data).ok()?;
                 let is_known =

@@ -101,8 +101,16 @@ pub fn purge(fs: &dyn Fs, dir: &Path, segments_max: usize) -> Result<Vec<String>
     }
     let names = list(fs, dir)?;
     let surplus = names.len().saturating_sub(segments_max);
+    remove_unlocked(fs, dir, &names[..surplus])
+}
+
+pub(super) fn remove_unlocked(
+    fs: &dyn Fs,
+    dir: &Path,
+    names: &[SegmentName],
+) -> Result<Vec<String>, Error> {
     let mut removed = Vec::new();
-    for name in &names[..surplus] {
+    for name in names {
         let path = name.path(dir);
         let file = open(fs, &path, Access::Write)?;
         if !try_lock(file.as_ref(), &path)? {

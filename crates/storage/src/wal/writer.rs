@@ -12,11 +12,13 @@ use retcd_api::walpb;
 use retcd_mutants::{Mutant, is_on};
 
 use super::direct::DirectSegment;
+use super::encrypted;
 use super::error::{Error, Operation};
 use super::preparation::{self, Preparation, Shortage};
 use super::reader::{Reader, Replayed, Segment, replay};
 use super::record::{Encoder, EntryRef};
 use super::segment::{self, SEGMENT_BYTES, SegmentName};
+use crate::encryption::{Keys, Sealer};
 use crate::fs::{self, Access, File, Fs};
 
 /// Capacity that the batch buffer keeps for the next batch, in bytes: several of the largest messages of Raft.
@@ -24,8 +26,8 @@ const BUFFER_KEPT_BYTES: usize = 4 << 20;
 /// Bytes that are read at once when the tail is cleared.
 const CLEARED_AT_ONCE_BYTES: usize = 256 << 10;
 
-/// Options of a writer. They do not change the file format.
-#[derive(Debug, Clone, Copy)]
+/// Options of a writer.
+#[derive(Debug, Clone)]
 pub struct Options {
     /// A new segment starts when one has at least this many bytes.
     pub segment_bytes: u64,
@@ -35,11 +37,18 @@ pub struct Options {
     /// When the log is opened: the last entry that the state machine has applied durably, if that is known. Data of
     /// entries up to it is dropped at once, but for the newest, so that a long log of large entries fits into memory.
     pub applied_index: u64,
+    /// When the current one changes, a new segment starts.
+    pub keys: Keys,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { segment_bytes: SEGMENT_BYTES, prepares_in_background: true, applied_index: 0 }
+        Options {
+            segment_bytes: SEGMENT_BYTES,
+            prepares_in_background: true,
+            applied_index: 0,
+            keys: Keys::default(),
+        }
     }
 }
 
@@ -70,6 +79,12 @@ pub struct Wal {
     /// The last segment is full at this size. It is smaller than others where the disk is.
     full_at: u64,
     encoder: Encoder,
+    /// Has the key of the last segment.
+    sealer: Option<Sealer>,
+    /// Whether that segment has an entry with data, which fixes its key.
+    has_data: bool,
+    /// The data of an entry, encrypted.
+    sealed: Vec<u8>,
     /// The batch. In front of it, if there are direct writes: the bytes of its first block that are in the file already.
     buffer: Vec<u8>,
     /// The number of these bytes.
@@ -111,6 +126,9 @@ impl Wal {
             allocated: 0,
             full_at: 0,
             encoder: Encoder::new(0),
+            sealer: None,
+            has_data: false,
+            sealed: Vec::new(),
             buffer: Vec::new(),
             written: 0,
             is_dirty: false,
@@ -124,11 +142,11 @@ impl Wal {
         wal.encoder.metadata(&mut wal.buffer, metadata);
         wal.encoder.snapshot(&mut wal.buffer, &walpb::Snapshot::default());
         let (path, go_on) = (temporary_path(dir, 0), AtomicBool::new(false));
-        let file = preparation::create(wal.fs.as_ref(), &path, options.segment_bytes, &go_on)
+        let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &go_on)
             .inspect_err(|_| {
-                // The first error is returned.
-                let _ = wal.fs.remove(&path);
-            })?;
+            // The first error is returned.
+            let _ = wal.fs.remove(&path);
+        })?;
         wal.start_segment(SegmentName { sequence: 0, first_index: 0 }, file)?;
         if let Some(parent) = dir.parent() {
             sync_dir(wal.fs.as_ref(), parent)?;
@@ -158,7 +176,11 @@ impl Wal {
             })
             .collect::<Result<Vec<_>, Error>>()?;
         let mut reader = Reader::new(dir, segments);
-        let found = replay(&mut reader, from, options.applied_index)?;
+        let found = replay(&mut reader, from, options.applied_index, &options.keys)?;
+        let key = reader.segment_key();
+        let sealer = Sealer::new(&options.keys, key.unwrap_or_default());
+        let sealer =
+            sealer.map_err(|missing| Error::MissingKey { file: dir.to_owned(), missing })?;
         let (segments, offset, crc) = reader.into_parts();
         let mut wal = Wal {
             fs,
@@ -171,6 +193,9 @@ impl Wal {
             allocated: offset,
             full_at: 0,
             encoder: Encoder::new(crc),
+            sealer,
+            has_data: key.is_some(),
+            sealed: Vec::new(),
             buffer: Vec::new(),
             written: 0,
             is_dirty: true,
@@ -188,6 +213,9 @@ impl Wal {
         wal.sync()?;
         wal.open_direct()?;
         wal.remove_leftovers()?;
+        if wal.has_former_key() {
+            wal.cut()?;
+        }
         wal.prepare_next();
         Ok((wal, found.replayed))
     }
@@ -210,7 +238,7 @@ impl Wal {
                 return self.refuse(format!("entry {} of term {}", entry.index, entry.term));
             }
             self.last_index = entry.index;
-            self.encoder.entry(&mut self.buffer, &entry);
+            self.encode(entry);
         }
         // etcd does not write an empty state either.
         if let Some(state) = hard_state.filter(|state| **state != HardState::default()) {
@@ -294,6 +322,25 @@ impl Wal {
         self.last_index
     }
 
+    fn encode(&mut self, entry: EntryRef<'_>) {
+        if !self.has_data && !entry.data.is_empty() {
+            (self.sealer, self.has_data) = (Sealer::current(&self.options.keys), true);
+        }
+        let data = match &mut self.sealer {
+            Some(sealer) if !entry.data.is_empty() && !is_on(Mutant::LogWithoutKey) => {
+                encrypted::encrypt(sealer, &entry, &mut self.sealed);
+                &self.sealed
+            }
+            _ => entry.data,
+        };
+        self.encoder.entry(&mut self.buffer, &EntryRef { data, ..entry });
+    }
+
+    /// Whether the last segment has to end because another key is current.
+    fn has_former_key(&self) -> bool {
+        self.has_data && Sealer::id_of(self.sealer.as_ref()) != self.options.keys.current()
+    }
+
     fn check(&self) -> Result<(), Error> {
         if self.is_poisoned { Err(Error::Poisoned { dir: self.dir.clone() }) } else { Ok(()) }
     }
@@ -316,7 +363,8 @@ impl Wal {
             retcd_failpoints::hit("walAfterSync");
         }
         self.prepare_next();
-        if self.offset >= self.full_at {
+        let is_prepared = || !self.next.as_ref().is_some_and(Preparation::is_working);
+        if self.offset >= self.full_at || self.has_former_key() && is_prepared() {
             self.cut()?;
         }
         Ok(Flushed { bytes, sync_took })
@@ -471,6 +519,7 @@ impl Wal {
         self.allocated = self.offset.max(size);
         self.full_at = size;
         self.is_dirty = false;
+        self.has_data = false;
         self.direct = DirectSegment::open(self.fs.as_ref(), &path);
         self.keep_last_block();
         self.segments.push_back(Segment { name, path, file });
@@ -479,7 +528,7 @@ impl Wal {
 
     /// Has the next segment prepared once half of this one is used.
     fn prepare_next(&mut self) {
-        let is_due = self.offset >= self.full_at / 2;
+        let is_due = self.offset >= self.full_at / 2 || self.has_former_key();
         if is_due && self.next.is_none() && self.options.prepares_in_background {
             let path = temporary_path(&self.dir, self.tail().name.sequence + 1);
             let (size, shortage) = (self.options.segment_bytes, self.shortage.clone());

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use retcd_api::raftpb::EntryType;
 use retcd_api::walpb;
 use retcd_simulated_disk::{DirectWrites, SimFs};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Access, Fs, RealFs};
 use retcd_storage::wal::{EntryRef, Options, Wal};
 
@@ -35,8 +36,13 @@ struct Log {
 
 impl Log {
     fn new(fs: Arc<dyn Fs>, dir: &Path, segment_bytes: u64) -> Self {
-        let options = Options { segment_bytes, prepares_in_background: false, applied_index: 0 };
-        let wal = Wal::create(Arc::clone(&fs), dir, b"metadata", options).unwrap();
+        let options = Options {
+            segment_bytes,
+            prepares_in_background: false,
+            applied_index: 0,
+            keys: Keys::default(),
+        };
+        let wal = Wal::create(Arc::clone(&fs), dir, b"metadata", options.clone()).unwrap();
         Log { fs, dir: dir.to_path_buf(), options, wal: Some(wal), last: 0 }
     }
 
@@ -60,7 +66,8 @@ impl Log {
             Step::Reopen => {
                 self.wal = None;
                 let (fs, from) = (Arc::clone(&self.fs), walpb::Snapshot::default());
-                let (wal, replayed) = Wal::open(fs, &self.dir, &from, self.options).unwrap();
+                let (wal, replayed) =
+                    Wal::open(fs, &self.dir, &from, self.options.clone()).unwrap();
                 assert_eq!((wal.last_index(), &replayed.torn_tail), (self.last, &None));
                 self.wal = Some(wal);
             }

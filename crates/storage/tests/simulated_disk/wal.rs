@@ -7,6 +7,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use retcd_api::raftpb::{ConfState, Entry, EntryType, HardState};
 use retcd_api::walpb;
+use retcd_storage::encryption::Keys;
 
 use retcd_simulated_disk::{Faults, SimFs, Tear};
 use retcd_storage::fs::{Access, Fs, RealFs};
@@ -60,7 +61,10 @@ fn a_log_has_only_one_writer() {
     let fs = SimFs::new(1);
     let wal = create(&fs, 4096);
     assert!(matches!(open(&fs, 0, 4096), Err(Error::Locked { .. })));
-    assert!(read(&fs, Path::new(DIR), &snapshot(0, 0)).is_ok(), "reading needs no lock");
+    assert!(
+        read(&fs, Path::new(DIR), &snapshot(0, 0), &Keys::default()).is_ok(),
+        "reading needs no lock"
+    );
     drop(wal);
     assert!(open(&fs, 0, 4096).is_ok());
 }
@@ -193,7 +197,7 @@ fn a_snapshot_of_another_member_replaces_the_later_entries() {
         wal.save_snapshot(&snapshot(3, term)).unwrap();
         append(&mut wal, Some(&HardState { term: 2, vote: 7, commit: 3 }), &[]);
         drop(wal);
-        let replayed = read(&fs, Path::new(DIR), &snapshot(3, term)).unwrap();
+        let replayed = read(&fs, Path::new(DIR), &snapshot(3, term), &Keys::default()).unwrap();
         assert_eq!(replayed.entries, expected, "of term {term}");
     }
 }
@@ -206,7 +210,7 @@ fn an_entry_before_the_snapshot_replaces_the_later_ones() {
     append(&mut wal, Some(&HardState { term: 2, vote: 0, commit: 3 }), &entries(2..4, 2));
     wal.save_snapshot(&snapshot(3, 2)).unwrap();
     drop(wal);
-    let replayed = read(&fs, Path::new(DIR), &snapshot(3, 2)).unwrap();
+    let replayed = read(&fs, Path::new(DIR), &snapshot(3, 2), &Keys::default()).unwrap();
     assert_eq!(replayed.entries, []);
 }
 
@@ -569,7 +573,7 @@ fn what_is_salvaged_was_written_whatever_bit_flips() {
     let mut without_metadata = 0;
     for bit in 0..8 * used_bytes(&fs, &path) {
         assert!(fs.flip(&path, bit / 8, 1 << (bit % 8)));
-        let salvaged = salvage(&fs, Path::new(DIR), 0).unwrap();
+        let salvaged = salvage(&fs, Path::new(DIR), 0, &Keys::default()).unwrap();
         assert!([METADATA, b""].contains(&&salvaged.metadata[..]), "{bit}: {salvaged:?}");
         without_metadata += usize::from(salvaged.metadata.is_empty());
         let found = salvaged.hard_state;
@@ -589,7 +593,7 @@ fn the_next_segment_is_prepared_by_a_thread() {
     let options =
         Options { segment_bytes: 1 << 20, prepares_in_background: true, ..Options::default() };
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
-    let mut wal = Wal::create(Arc::clone(&fs), dir.path(), METADATA, options).unwrap();
+    let mut wal = Wal::create(Arc::clone(&fs), dir.path(), METADATA, options.clone()).unwrap();
     for index in 1..=300 {
         append(&mut wal, None, &[entry(index, 1, vec![5; 20_000])]);
     }
@@ -803,7 +807,12 @@ fn log_of_three() -> (SimFs, PathBuf, usize, usize) {
 }
 
 fn options(segment_bytes: u64) -> Options {
-    Options { segment_bytes, prepares_in_background: false, applied_index: 0 }
+    Options {
+        segment_bytes,
+        prepares_in_background: false,
+        applied_index: 0,
+        keys: Keys::default(),
+    }
 }
 
 fn create(fs: &SimFs, segment_bytes: u64) -> Wal {

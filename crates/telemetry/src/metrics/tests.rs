@@ -153,6 +153,11 @@ retcd_mvcc_version_bytes gauge state -
 retcd_mvcc_versions gauge state -
 retcd_queue_bytes gauge queue -
 retcd_queue_depth gauge queue -
+retcd_access_log_dropped_total counter - -
+retcd_encryption_key gauge key_id,state -
+retcd_limit_allowed gauge scope,name,amount -
+retcd_limit_used gauge scope,name,amount -
+retcd_limit_refused_total counter scope,name -
 retcd_member_kind gauge kind -
 retcd_observer_source gauge member_id -
 retcd_replacements_total counter - -

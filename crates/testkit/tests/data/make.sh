@@ -2,14 +2,17 @@
 # Keeps data of a release for tests/processes/upgrade.rs: NAME.tar.gz, a data dir with a little of everything, and NAME.txt, what
 # that release itself answers about it.
 # usage: make.sh DIRECTORY-OF-ITS-PROGRAMS NAME
+# If there is a file NAME.keys, the data is encrypted with it, and has a limit.
 #
 # To be run once for each format of stored data, with the last release that writes it.
 set -euo pipefail
 programs=$(realpath "$1") name=$2 here=$(cd "$(dirname "$0")" && pwd) work=$(mktemp -d)
 export ETCDCTL_ENDPOINTS=127.0.0.1:${CLIENT_PORT:-42379}
 peer=http://127.0.0.1:${PEER_PORT:-42380}
+keys=()
+[ ! -f "$here/$name.keys" ] || keys=(--encryption-key-file "$here/$name.keys")
 cd "$work"
-"$programs/etcd" --name m1 --data-dir data --snapshot-count 50 --max-wals 1 --max-snapshots 1 --listen-client-urls "http://$ETCDCTL_ENDPOINTS" \
+"$programs/etcd" "${keys[@]}" --name m1 --data-dir data --snapshot-count 50 --max-wals 1 --max-snapshots 1 --listen-client-urls "http://$ETCDCTL_ENDPOINTS" \
   --advertise-client-urls "http://$ETCDCTL_ENDPOINTS" --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
   --initial-cluster "m1=$peer" 2>log &
 server=$!
@@ -33,6 +36,7 @@ etcdctl role add reader >/dev/null
 etcdctl role grant-permission reader read fruit/ --prefix=true >/dev/null
 etcdctl user add somebody:secret >/dev/null
 etcdctl user grant-role somebody reader >/dev/null
+[ ${#keys[@]} = 0 ] || etcdctl limit set --prefix fruit/ --keys 7 >/dev/null
 # These are in the log alone when the server is killed.
 for number in 1 2 3; do etcdctl put "last/$number" "$number" >/dev/null; done
 
@@ -51,6 +55,8 @@ member list
 user get somebody
 role get reader
 endpoint hashkv
+history fruit/3 --limit 3
+limit list
 END
 sed -i -E "s/$ETCDCTL_ENDPOINTS/ENDPOINT/g; s/\"raft_term\":[0-9]+/\"raft_term\":TERM/g" "$here/$name.txt"
 kill -9 $server

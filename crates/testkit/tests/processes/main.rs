@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
+mod access_log;
 mod arbiters;
 mod auth;
 mod bad_input;
@@ -15,6 +16,7 @@ mod corruption;
 mod database_files;
 mod discovery;
 mod elections;
+mod encryption;
 mod etcdctl_commands;
 mod fixture;
 mod flags;
@@ -42,7 +44,9 @@ mod paused_members;
 mod refusals;
 mod slow_disks;
 mod snapshots;
+mod stamps;
 mod tls;
 mod tls_members;
 mod upgrade;
+mod user_limits;
 mod wal_of_members;

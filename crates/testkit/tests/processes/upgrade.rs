@@ -20,7 +20,9 @@ fn data_of_every_format_opens_whole() {
     assert!(!answers.is_empty());
     for path in answers {
         let archive = path.with_extension("tar.gz");
-        let member = Member::start_on(&server_binary(), |dir| {
+        let keys = Some(path.with_extension("keys")).filter(|keys| keys.exists());
+        let flag = keys.map(|keys| format!("--encryption-key-file={}", keys.display()));
+        let member = Member::start_on(&server_binary(), flag.as_deref().as_slice(), |dir| {
             let unpacked =
                 Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(dir).status();
             assert!(unpacked.unwrap().success(), "{}", archive.display());

@@ -13,6 +13,7 @@ use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata, PutRequest, RangeRequest};
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
@@ -172,7 +173,7 @@ fn read(data_dir: &Path, from: u64) -> Contents {
         ));
     }
     let start = valid.iter().find(|snapshot| snapshot.index == from).cloned();
-    let replayed = wal::read(&RealFs, &dir, &start.unwrap_or_default()).unwrap();
+    let replayed = wal::read(&RealFs, &dir, &start.unwrap_or_default(), &Keys::default()).unwrap();
     let metadata = Metadata::decode(replayed.metadata.clone()).unwrap();
     lines.push(format!("metadata {:x} {:x}", metadata.node_id, metadata.cluster_id));
     let state = replayed.hard_state;

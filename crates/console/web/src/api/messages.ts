@@ -81,6 +81,21 @@ export interface History extends Reply {
   versions?: Event[];
   more?: boolean;
   compact_revision?: Int64;
+  stamps?: Stamp[];
+}
+
+/** When and by whom a revision was written. */
+export interface Stamp {
+  revision: Int64;
+  time_ms?: Int64;
+  kind?: 'USER' | 'CERTIFICATE' | 'ADDRESS' | 'LEASE_EXPIRY';
+  name?: string;
+}
+
+export type Amounts = Partial<Record<'writes' | 'reads' | 'throughput' | 'watches' | 'keys' | 'bytes', Int64>>;
+
+export interface Limits extends Reply {
+  limits?: { limit: { user?: string; prefix?: Base64; allowed: Amounts }; used?: Amounts; refused?: Int64 }[];
 }
 
 export interface Member {

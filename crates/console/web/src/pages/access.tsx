@@ -7,6 +7,7 @@ import { useRead } from '../api/hooks';
 import type { Reply } from '../api/messages';
 import { allows, covers, type Granted, permissionsOf, rolesOf } from '../api/permissions';
 import { Nothing, Problem } from '../parts/notes';
+import { Limits } from './limits';
 
 interface Users {
   isEnabled: boolean;
@@ -101,6 +102,7 @@ export function Access() {
           </section>
         </>
       )}
+      <Limits />
     </>
   );
 }

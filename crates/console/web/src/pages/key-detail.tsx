@@ -8,11 +8,11 @@ import { hex, type KeyValue, number, type Range, type TimeToLive, type Txn } fro
 import { canEdit } from '../mode';
 import { Question } from '../parts/dialog';
 import { Differences } from '../parts/differences';
-import { Nothing, Problem } from '../parts/notes';
+import { Problem } from '../parts/notes';
 import { count, duration, size } from '../parts/text';
 import { ValueView } from '../parts/value-view';
 import { formsOf } from '../values/forms';
-import { KeyHistory } from './key-history';
+import { Deletion, KeyHistory } from './key-history';
 
 interface Props {
   name: Base64;
@@ -89,7 +89,7 @@ export function KeyDetail({ name, onBack, onChange }: Props) {
       ) : kv ? (
         <ValueView value={toBytes(kv.value ?? '')} />
       ) : (
-        data && <Nothing>This key does not exist. Its history may still be there.</Nothing>
+        data && <Deletion name={name} />
       )}
       {deleted && (
         <Question

@@ -9,6 +9,7 @@ import { canEdit } from '../mode';
 import { Question } from '../parts/dialog';
 import { Differences } from '../parts/differences';
 import { Nothing, Problem } from '../parts/notes';
+import { When, Who } from '../parts/stamp';
 import { size } from '../parts/text';
 import { comparable } from '../values/forms';
 import { putUnchanged } from './key-detail';
@@ -30,6 +31,7 @@ export function KeyHistory({ name, revision, onChange }: Props) {
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
   const [restored, setRestored] = useState<Event>();
   const versions = data?.versions ?? [];
+  const stamps = new Map(data?.stamps?.map((stamp) => [stamp.revision, stamp]));
   const at = (mod: string | undefined) => versions.findIndex((event) => event.kv.mod_revision === mod);
   const to = Math.max(0, at(chosen.to));
   const from = chosen.from === undefined ? to + 1 : at(chosen.from);
@@ -39,50 +41,61 @@ export function KeyHistory({ name, revision, onChange }: Props) {
       {data && versions.length === 0 && <Nothing>No version of this key is stored.</Nothing>}
       {versions.length > 0 && (
         <div class="history">
-          <table>
-            <thead>
-              <tr>
-                <th>From</th>
-                <th>To</th>
-                <th class="number">Revision</th>
-                <th>What</th>
-                <th class="number">Size</th>
-                {canEdit && <th />}
-              </tr>
-            </thead>
-            <tbody>
-              {versions.map((event, position) => {
-                const mod = event.kv.mod_revision ?? '';
-                const choice = (side: 'from' | 'to', isChosen: boolean) => (
-                  <input
-                    type="radio"
-                    name={side}
-                    aria-label={`Compare ${side} revision ${mod}`}
-                    checked={isChosen}
-                    onChange={() => setChosen({ ...chosen, [side]: mod })}
-                  />
-                );
-                return (
-                  <tr key={mod}>
-                    <td>{choice('from', position === from)}</td>
-                    <td>{choice('to', position === to)}</td>
-                    <td class="number">{mod}</td>
-                    <td>{event.type === 'DELETE' ? 'deleted' : number(event.kv.version) === 1 ? 'created' : 'changed'}</td>
-                    <td class="number">{event.type !== 'DELETE' && size(toBytes(event.kv.value ?? '').length)}</td>
-                    {canEdit && (
-                      <td class="buttons">
-                        {event.type !== 'DELETE' && mod !== revision && (
-                          <button type="button" onClick={() => setRestored(event)}>
-                            Put this one back
-                          </button>
-                        )}
+          <div class="scroll">
+            <table>
+              <thead>
+                <tr>
+                  <th>From</th>
+                  <th>To</th>
+                  <th class="number">Revision</th>
+                  <th>What</th>
+                  <th>When</th>
+                  <th>By</th>
+                  <th class="number">Size</th>
+                  {canEdit && <th />}
+                </tr>
+              </thead>
+              <tbody>
+                {versions.map((event, position) => {
+                  const mod = event.kv.mod_revision ?? '';
+                  const stamp = stamps.get(mod);
+                  const choice = (side: 'from' | 'to', isChosen: boolean) => (
+                    <input
+                      type="radio"
+                      name={side}
+                      aria-label={`Compare ${side} revision ${mod}`}
+                      checked={isChosen}
+                      onChange={() => setChosen({ ...chosen, [side]: mod })}
+                    />
+                  );
+                  return (
+                    <tr key={mod}>
+                      <td>{choice('from', position === from)}</td>
+                      <td>{choice('to', position === to)}</td>
+                      <td class="number">{mod}</td>
+                      <td>{event.type === 'DELETE' ? 'deleted' : number(event.kv.version) === 1 ? 'created' : 'changed'}</td>
+                      <td>
+                        <When stamp={stamp} />
                       </td>
-                    )}
-                  </tr>
-                );
-              })}
-            </tbody>
-          </table>
+                      <td>
+                        <Who stamp={stamp} />
+                      </td>
+                      <td class="number">{event.type !== 'DELETE' && size(toBytes(event.kv.value ?? '').length)}</td>
+                      {canEdit && (
+                        <td class="buttons">
+                          {event.type !== 'DELETE' && mod !== revision && (
+                            <button type="button" onClick={() => setRestored(event)}>
+                              Put this one back
+                            </button>
+                          )}
+                        </td>
+                      )}
+                    </tr>
+                  );
+                })}
+              </tbody>
+            </table>
+          </div>
           {data?.more && (
             <button type="button" onClick={() => setLimit(limit * 4)}>
               Show older versions
@@ -109,5 +122,24 @@ export function KeyHistory({ name, revision, onChange }: Props) {
         </Question>
       )}
     </>
+  );
+}
+
+/** What the history tells of a key that does not exist. */
+export function Deletion({ name }: { name: Base64 }) {
+  const { data, error } = useRead((signal) => call<History>('inspection/history', { key: name, limit: 1, keys_only: true }, signal), [name]);
+  const [last, stamp] = [data?.versions?.[0], data?.stamps?.[0]];
+  if (!data && !error) return null;
+  if (last?.type !== 'DELETE') return <Nothing>This key does not exist. If it was deleted, that is compacted.</Nothing>;
+  return (
+    <Nothing>
+      This key was deleted at revision {last.kv.mod_revision}
+      {stamp && (
+        <>
+          , on <When stamp={stamp} />, by <Who stamp={stamp} />
+        </>
+      )}
+      . Its history is still there.
+    </Nothing>
   );
 }

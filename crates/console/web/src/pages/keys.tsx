@@ -34,6 +34,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
             onInput={(event) => go('keys', { key: chosen, prefix: event.currentTarget.value, separator: query.get('separator') ?? '' })}
             onKeyDown={(event) => {
               if (event.key === 'ArrowDown') document.querySelector<HTMLElement>('.tree')?.focus();
+              if (event.key === 'Enter' && prefix !== '') choose(keyOf(prefix));
             }}
           />
           <select
@@ -63,7 +64,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
       </section>
       <section class="detail" aria-label="Key">
         {key === undefined ? (
-          <Nothing>Choose a key. The arrow keys move in the tree, and / searches.</Nothing>
+          <Nothing>Choose a key. The arrow keys move in the tree, and / searches. Enter opens the key with exactly that name, also a deleted one.</Nothing>
         ) : (
           <KeyDetail key={key} name={key} onBack={() => choose(undefined)} onChange={changed} />
         )}

@@ -1,17 +1,21 @@
 //! One frame of `top`, as lines.
 
+use retcd_api::retcdpb::LimitUse;
 use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
 use crate::columns::{cut, padded};
-use crate::print::{printable, size};
+use crate::print::{limits, printable, size};
 use retcd_go_format::duration;
 
 /// Prefixes to show without a terminal.
 const PREFIXES_MAX: usize = 10;
 /// Rows that prefixes get even when there are many members.
 const PREFIXES_MIN: usize = 3;
+
+/// Limits to show: those that have refused the most.
+const LIMITS_MAX: usize = 5;
 
 const HEADER: [&str; 14] = [
     "MEMBER", "ROLE", "VERSION", "DB SIZE", "IN USE", "INDEX", "BEHIND", "PUT/S", "READ/S",
@@ -31,6 +35,7 @@ const PREFIX_WIDTH_MIN: usize = 16;
 /// Draws a frame. `columns_and_rows` is what it must fit into, if anything.
 pub(super) fn frame(
     members: &Members,
+    limits: &[LimitUse],
     prefixes: Option<&Prefixes>,
     columns_and_rows: Option<(usize, usize)>,
 ) -> Vec<String> {
@@ -43,6 +48,10 @@ pub(super) fn frame(
         if let Err(error) = &state.status {
             lines.push(format!("  {}: {error}", state.endpoint));
         }
+    }
+    if !limits.is_empty() {
+        lines.push(String::new());
+        lines.extend(limit_lines(limits.to_vec()));
     }
     if let Some(prefixes) = prefixes {
         let count = columns_and_rows.map_or(PREFIXES_MAX, |(_, rows)| {
@@ -57,6 +66,15 @@ pub(super) fn frame(
             cut(line, columns);
         }
     }
+    lines
+}
+
+fn limit_lines(mut all: Vec<LimitUse>) -> Vec<String> {
+    all.sort_by_key(|limit| std::cmp::Reverse(limit.refused));
+    let others = all.split_off(all.len().min(LIMITS_MAX)).len();
+    let rows: Vec<_> = limits::rows(&all).into_iter().map(Vec::from).collect();
+    let mut lines = table(&limits::HEADER.map(ToOwned::to_owned), &rows);
+    lines.extend((others > 0).then(|| format!("({others} more: etcdctl limit list)")));
     lines
 }
 

@@ -1,0 +1,66 @@
+// The limits of users and prefixes, and how much of them is used.
+
+import { keyText } from '../api/bytes';
+import { call } from '../api/client';
+import { useRead } from '../api/hooks';
+import { type Amounts, type Limits as Listed, number } from '../api/messages';
+import { Nothing, Problem } from '../parts/notes';
+import { count, size } from '../parts/text';
+
+const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
+  ['writes', 'writes a second', count],
+  ['reads', 'reads a second', count],
+  ['throughput', 'a second', size],
+  ['watches', 'watches', count],
+  ['keys', 'keys', count],
+  ['bytes', 'stored', size],
+];
+
+export function Limits() {
+  const { data, error } = useRead((signal) => call<Listed>('inspection/limits', {}, signal), [], 2000);
+  return (
+    <section aria-label="Limits">
+      <h2>Limits</h2>
+      {error && <Problem error={error} />}
+      {data && !data.limits && (
+        <Nothing>
+          There are no limits. <code>etcdctl limit set</code> makes one.
+        </Nothing>
+      )}
+      {data?.limits && (
+        <div class="scroll">
+          <table>
+            <thead>
+              <tr>
+                <th>For</th>
+                <th>Used, as this member sees it</th>
+                <th class="number">Refused</th>
+              </tr>
+            </thead>
+            <tbody>
+              {data.limits.map(({ limit, used, refused }) => (
+                <tr key={`${limit.user} ${limit.prefix}`}>
+                  <th scope="row">
+                    <span class="dim">{limit.user ? 'user' : limit.prefix ? 'prefix' : 'all keys'}</span>{' '}
+                    <bdi>{limit.user ?? keyText(limit.prefix ?? '')}</bdi>
+                  </th>
+                  <td>
+                    {AMOUNTS.filter(([name]) => limit.allowed[name]).map(([name, unit, text]) => {
+                      const [value, max] = [number(used?.[name]), number(limit.allowed[name])];
+                      return (
+                        <div key={name}>
+                          <meter aria-hidden="true" value={value} max={max} high={max * 0.9} optimum={0} /> {text(value)} of {text(max)} {unit}
+                        </div>
+                      );
+                    })}
+                  </td>
+                  <td class="number">{count(number(refused))}</td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </div>
+      )}
+    </section>
+  );
+}

@@ -1,0 +1,23 @@
+// When and by whom a revision was written.
+
+import { number, type Stamp } from '../api/messages';
+
+export function When({ stamp }: { stamp: Stamp | undefined }) {
+  const time = new Date(number(stamp?.time_ms));
+  if (!(time.getTime() > 0)) return <span class="dim">unknown</span>;
+  return (
+    <time dateTime={time.toISOString()} title={time.toISOString()}>
+      {time.toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' })}
+    </time>
+  );
+}
+
+export function Who({ stamp }: { stamp: Stamp | undefined }) {
+  if (stamp?.kind === undefined) return <span class="dim">unknown</span>;
+  if (stamp.kind === 'LEASE_EXPIRY') return <>the expiry of its lease</>;
+  return (
+    <>
+      <span class="dim">{stamp.kind.toLowerCase()}</span> <bdi>{stamp.name}</bdi>
+    </>
+  );
+}

@@ -1,0 +1,214 @@
+//! Access log: one JSON line per call.
+//!
+//! The thread that serves a call formats its line (`line.rs`) from what the request is about (`subject.rs`), and appends it to a buffer
+//! (`queue.rs`). Another thread writes the buffer. So a call never waits for the disk: a line that finds no room is counted.
+//!
+//! Only keys, names and ids are taken from requests, and only revisions and ids from answers.
+
+mod line;
+mod queue;
+mod subject;
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::WatchCreateRequest;
+use retcd_config::logging::{self, LineOutput};
+use retcd_http_server::grpc::{Body, MessageStream, Metadata};
+use retcd_telemetry::rpc::Rpc;
+
+use self::line::Line;
+use self::queue::Queue;
+use self::subject::{Class, Subject};
+use crate::services::{Answer, HeaderKind, Services, known_user};
+
+pub(crate) struct AccessLog {
+    settings: retcd_config::AccessLog,
+    queue: Arc<Queue>,
+    /// Until the thread has it.
+    output: Mutex<Option<LineOutput>>,
+}
+
+impl AccessLog {
+    pub(crate) fn open(settings: &retcd_config::AccessLog) -> Result<Self, logging::Error> {
+        let output = Mutex::new(Some(LineOutput::open(&settings.output)?));
+        Ok(AccessLog { settings: settings.clone(), queue: Arc::default(), output })
+    }
+
+    /// Starts the thread that writes.
+    pub(crate) fn start(&self) -> io::Result<()> {
+        let Some(mut output) = self.output.lock().take() else { return Ok(()) };
+        let queue = self.queue.clone();
+        let write = move || queue.write_to(&mut |lines| output.write(lines));
+        std::thread::Builder::new().name("access-log".to_owned()).spawn(write).map(drop)
+    }
+
+    /// Ends that thread, after the lines so far.
+    pub(crate) fn finish(&self) {
+        self.queue.finish();
+    }
+
+    /// Lines that were not written.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.queue.dropped()
+    }
+
+    fn wants(&self, rpc: Rpc, request: &Bytes) -> bool {
+        match subject::class(rpc, request) {
+            Class::Change => true,
+            Class::Read => self.settings.has_reads,
+            Class::Probe => false,
+        }
+    }
+}
+
+/// A call that is to be logged. Dropped before its end, it is logged as cancelled: a change may be applied all the same.
+pub(crate) struct Entry<'a> {
+    services: &'a Services,
+    rpc: Rpc,
+    metadata: &'a Metadata,
+    request: &'a Bytes,
+    started: Instant,
+    /// As of the beginning: the call may end the token.
+    user: Option<String>,
+    is_ended: bool,
+}
+
+impl<'a> Entry<'a> {
+    /// `None` if such a call is not logged.
+    pub(crate) fn begin(
+        services: &'a Services,
+        rpc: Rpc,
+        metadata: &'a Metadata,
+        request: &'a Bytes,
+        started: Instant,
+    ) -> Option<Self> {
+        services.access_log.as_ref().filter(|log| log.wants(rpc, request))?;
+        let user = known_user(services, metadata);
+        Some(Entry { services, rpc, metadata, request, started, user, is_ended: false })
+    }
+
+    /// A stream has no answer.
+    pub(crate) fn end(mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
+        self.write(outcome, took);
+    }
+
+    fn write(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
+        self.is_ended = true;
+        let Some(log) = &self.services.access_log else { return };
+        let answer = outcome.ok().flatten();
+        let subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
+        if !subject.concerns(&log.settings.prefixes) {
+            return;
+        }
+        // A new token may have reached this member only during the call.
+        let user = self.user.take().or_else(|| known_user(self.services, self.metadata));
+        let origin = self.metadata.origin.as_deref();
+        let line = Line {
+            user: user.as_deref().or_else(|| Some(&origin?.certificate)).unwrap_or_default(),
+            address: origin.map_or("", |origin| &origin.address),
+            method: self.rpc.method(),
+            subject: &subject,
+            revision: match answer.map(|answer| answer.header) {
+                Some(HeaderKind::Full { revision }) => revision,
+                _ => 0,
+            },
+            error: outcome.err(),
+            took,
+        };
+        line.with_text(|text| log.queue.push(text));
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        if !self.is_ended {
+            self.write(Err(&RpcError::ContextCanceled), self.started.elapsed());
+        }
+    }
+}
+
+/// Logs the creation of a watcher.
+pub(crate) fn note_watch(
+    services: &Services,
+    metadata: &Metadata,
+    create: &WatchCreateRequest,
+    error: Option<&RpcError>,
+) {
+    if services.access_log.is_none() {
+        return;
+    }
+    let request = create.encode_to_vec().into();
+    if let Some(entry) = Entry::begin(services, Rpc::Watch, metadata, &request, Instant::now()) {
+        entry.end(error.map_or(Ok(None), Err), Duration::ZERO);
+    }
+}
+
+/// Has a call with a stream of responses logged at its end.
+pub(crate) fn wrap(
+    body: Body,
+    services: &Arc<Services>,
+    rpc: Rpc,
+    metadata: &Metadata,
+    request: Bytes,
+) -> Body {
+    match body {
+        Body::Stream(stream)
+            if services.access_log.as_ref().is_some_and(|log| log.wants(rpc, &request)) =>
+        {
+            let (services, metadata, started) =
+                (services.clone(), metadata.clone(), Instant::now());
+            let outcome = Err(RpcError::ContextCanceled);
+            Body::Stream(Box::new(LoggedStream {
+                stream,
+                services,
+                rpc,
+                metadata,
+                request,
+                started,
+                outcome,
+            }))
+        }
+        body => body,
+    }
+}
+
+struct LoggedStream {
+    stream: Box<dyn MessageStream>,
+    services: Arc<Services>,
+    rpc: Rpc,
+    metadata: Metadata,
+    request: Bytes,
+    started: Instant,
+    outcome: Result<(), RpcError>,
+}
+
+impl MessageStream for LoggedStream {
+    fn poll_messages(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, RpcError>>> {
+        let next = ready!(self.stream.poll_messages(context));
+        match &next {
+            Some(Ok(_)) => {}
+            Some(Err(error)) => self.outcome = Err(error.clone()),
+            None => self.outcome = Ok(()),
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl Drop for LoggedStream {
+    fn drop(&mut self) {
+        let LoggedStream { services, rpc, metadata, request, started, outcome, .. } = &*self;
+        if let Some(entry) = Entry::begin(services, *rpc, metadata, request, *started) {
+            entry.end(outcome.as_ref().map(|()| None), started.elapsed());
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! [`Queue`]: lines on their way from the threads that serve calls to the one that writes.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+/// A third of a second at full load. Beyond it lines are dropped.
+const BYTES_MAX: usize = 8 << 20;
+/// How long lines collect: a crash of the process loses those of this time.
+const COLLECT: Duration = Duration::from_millis(20);
+/// Of one write. A file is rotated, and a failure is counted, for so much at once.
+const PIECE_BYTES: usize = 128 << 10;
+/// How long a stop waits for an output that hangs.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    changed: Condvar,
+    dropped: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    lines: Vec<u8>,
+    is_finishing: bool,
+    is_finished: bool,
+}
+
+impl Queue {
+    pub(super) fn push(&self, line: &[u8]) {
+        let mut state = self.state.lock();
+        if state.lines.len() + line.len() > BYTES_MAX {
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        if state.lines.is_empty() {
+            self.changed.notify_all();
+        }
+        state.lines.extend_from_slice(line);
+    }
+
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn finish(&self) {
+        let mut state = self.state.lock();
+        state.is_finishing = true;
+        self.changed.notify_all();
+        self.changed.wait_while_for(&mut state, |state| !state.is_finished, FINISH_TIMEOUT);
+    }
+
+    /// Passes all lines on, until [`finish`](Self::finish).
+    pub(super) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
+        let (mut lines, mut has_failed, mut reported) = (Vec::new(), false, 0);
+        while self.take(&mut lines) {
+            let mut rest = &lines[..];
+            while !rest.is_empty() {
+                let end = rest.iter().skip(PIECE_BYTES).position(|byte| *byte == b'\n');
+                let (piece, after) =
+                    rest.split_at(end.map_or(rest.len(), |end| PIECE_BYTES + end + 1));
+                rest = after;
+                // A failed write may have left a part of a line.
+                let written =
+                    if has_failed { write(b"\n") } else { Ok(()) }.and_then(|()| write(piece));
+                if let Err(error) = &written {
+                    let count = piece.split_inclusive(|byte| *byte == b'\n').count();
+                    self.dropped.fetch_add(count as u64, Ordering::Relaxed);
+                    if !has_failed {
+                        tracing::warn!(%error, "the access log cannot be written; its lines are dropped");
+                    }
+                }
+                has_failed = written.is_err();
+            }
+            if !has_failed && self.dropped() > reported {
+                tracing::warn!(
+                    lines = self.dropped() - reported,
+                    "lines are missing in the access log"
+                );
+                reported = self.dropped();
+            }
+        }
+        self.state.lock().is_finished = true;
+        self.changed.notify_all();
+    }
+
+    /// Waits for lines, and exchanges the buffers. Returns false at the end.
+    fn take(&self, lines: &mut Vec<u8>) -> bool {
+        lines.clear();
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, |state| state.lines.is_empty() && !state.is_finishing);
+        self.changed.wait_while_for(&mut state, |state| !state.is_finishing, COLLECT);
+        std::mem::swap(&mut state.lines, lines);
+        !lines.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_line_is_written_whole_or_counted() {
+        let (queue, line) = (Queue::default(), format!("{}\n", "x".repeat(999)));
+        (0..10_000).for_each(|_| queue.push(line.as_bytes()));
+        assert_eq!(queue.dropped(), 10_000 - (BYTES_MAX / 1000) as u64);
+        queue.state.lock().is_finishing = true;
+        let (mut written, mut calls) = (Vec::new(), 0);
+        queue.write_to(&mut |lines| {
+            calls += 1;
+            written.extend_from_slice(if calls == 2 { &lines[..10] } else { lines });
+            if calls == 2 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        });
+        let lines = written.split_inclusive(|byte| *byte == b'\n');
+        let (whole, parts): (Vec<_>, Vec<_>) = lines.partition(|it| *it == line.as_bytes());
+        assert_eq!((whole.len() as u64 + queue.dropped(), parts.len()), (10_000, 1));
+    }
+}

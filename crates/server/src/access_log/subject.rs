@@ -1,0 +1,319 @@
+//! [`Subject`]: what a call is about, read from its encoded request without copying anything.
+
+use bytes::Bytes;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use retcd_state_machine::mvcc::KeyRange;
+use retcd_telemetry::metrics::is_read_only_txn;
+use retcd_telemetry::rpc::Rpc;
+
+/// Deeper transactions are refused before they are served.
+const TXN_LEVELS_MAX: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Of the state; also logins, and snapshots, which take all data away.
+    Change,
+    Read,
+    /// Never logged.
+    Probe,
+}
+
+pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
+    match rpc {
+        Rpc::Txn if is_read_only_txn(request) => Class::Read,
+        // The action is GET.
+        Rpc::Alarm if number(request, 1) == 0 => Class::Read,
+        Rpc::Put
+        | Rpc::Txn
+        | Rpc::DeleteRange
+        | Rpc::Compact
+        | Rpc::LeaseGrant
+        | Rpc::LeaseRevoke
+        | Rpc::MemberAdd
+        | Rpc::MemberRemove
+        | Rpc::MemberUpdate
+        | Rpc::MemberPromote
+        | Rpc::Alarm
+        | Rpc::Defragment
+        | Rpc::Snapshot
+        | Rpc::MoveLeader
+        | Rpc::Downgrade
+        | Rpc::AuthEnable
+        | Rpc::AuthDisable
+        | Rpc::Authenticate
+        | Rpc::UserAdd
+        | Rpc::UserDelete
+        | Rpc::UserChangePassword
+        | Rpc::UserGrantRole
+        | Rpc::UserRevokeRole
+        | Rpc::RoleAdd
+        | Rpc::RoleDelete
+        | Rpc::RoleGrantPermission
+        | Rpc::RoleRevokePermission
+        | Rpc::Lock
+        | Rpc::Unlock
+        | Rpc::Campaign
+        | Rpc::Proclaim
+        | Rpc::Resign
+        | Rpc::TransferLeadership
+        | Rpc::AddObserver
+        | Rpc::JoinToken
+        | Rpc::SetLimit => Class::Change,
+        Rpc::Range
+        | Rpc::RangeStream
+        | Rpc::Watch
+        | Rpc::LeaseTimeToLive
+        | Rpc::LeaseLeases
+        | Rpc::MemberList
+        | Rpc::Status
+        | Rpc::Hash
+        | Rpc::HashKv
+        | Rpc::AuthStatus
+        | Rpc::UserGet
+        | Rpc::UserList
+        | Rpc::RoleGet
+        | Rpc::RoleList
+        | Rpc::Leader
+        | Rpc::Observe
+        | Rpc::Children
+        | Rpc::Usage
+        | Rpc::History
+        | Rpc::Locks
+        | Rpc::Members
+        | Rpc::Load
+        | Rpc::Rules
+        | Rpc::Kinds
+        | Rpc::Limits => Class::Read,
+        Rpc::LeaseKeepAlive | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => Class::Probe,
+    }
+}
+
+/// A key, and the end of its range as in requests.
+type Range<'a> = (&'a [u8], &'a [u8]);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Subject<'a> {
+    /// Most calls have one, which needs no allocation.
+    first: Option<Range<'a>>,
+    others: Vec<Range<'a>>,
+    /// The key stands for all that begin with it.
+    is_prefix: bool,
+    /// Of users and roles; URLs of members.
+    pub(super) names: Vec<&'a [u8]>,
+    /// Of a lease or a member, with that word.
+    pub(super) id: Option<(&'static str, u64)>,
+    /// Which branch a transaction has taken.
+    pub(super) succeeded: Option<bool>,
+}
+
+impl<'a> Subject<'a> {
+    /// `answer`: without its header. The numbers are those of fields in `proto/`.
+    pub(super) fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
+        let names = |numbers: &[u32]| numbers.iter().map(|field| bytes(request, *field)).collect();
+        let none = Subject::default();
+        match rpc {
+            Rpc::Put | Rpc::History | Rpc::Unlock => Subject::of_range(bytes(request, 1), b""),
+            Rpc::Range | Rpc::RangeStream | Rpc::DeleteRange | Rpc::Watch => {
+                Subject::of_range(bytes(request, 1), bytes(request, 2))
+            }
+            Rpc::Lock
+            | Rpc::Campaign
+            | Rpc::Leader
+            | Rpc::Observe
+            | Rpc::Children
+            | Rpc::Usage
+            | Rpc::Locks => {
+                Subject { is_prefix: true, ..Subject::of_range(bytes(request, 1), b"") }
+            }
+            Rpc::Proclaim | Rpc::Resign => Subject::of_range(bytes(bytes(request, 1), 2), b""),
+            Rpc::Txn => {
+                let mut subject =
+                    Subject { succeeded: answer.map(|answer| number(answer, 2) != 0), ..none };
+                subject.add_txn(request, subject.succeeded, TXN_LEVELS_MAX);
+                subject
+            }
+            Rpc::LeaseGrant => {
+                Subject { id: Some(("lease", number(answer.unwrap_or(request), 2))), ..none }
+            }
+            Rpc::LeaseRevoke | Rpc::LeaseTimeToLive => {
+                Subject { id: Some(("lease", number(request, 1))), ..none }
+            }
+            Rpc::MemberRemove
+            | Rpc::MemberUpdate
+            | Rpc::MemberPromote
+            | Rpc::MoveLeader
+            | Rpc::TransferLeadership => {
+                Subject { id: Some(("member", number(request, 1))), ..none }
+            }
+            Rpc::MemberAdd
+            | Rpc::AddObserver
+            | Rpc::Authenticate
+            | Rpc::UserAdd
+            | Rpc::UserGet
+            | Rpc::UserDelete
+            | Rpc::UserChangePassword
+            | Rpc::RoleAdd
+            | Rpc::RoleGet
+            | Rpc::RoleDelete
+            | Rpc::RoleGrantPermission
+            | Rpc::RoleRevokePermission => Subject { names: names(&[1]), ..none },
+            Rpc::UserGrantRole | Rpc::UserRevokeRole => Subject { names: names(&[1, 2]), ..none },
+            Rpc::SetLimit => {
+                let (user, prefix) = (bytes(bytes(request, 1), 1), bytes(bytes(request, 1), 2));
+                Subject { names: vec![if user.is_empty() { prefix } else { user }], ..none }
+            }
+            _ => none,
+        }
+    }
+
+    pub(super) fn of_range(key: &'a [u8], end: &'a [u8]) -> Self {
+        Subject { first: Some((key, end)), ..Subject::default() }
+    }
+
+    /// Adds the operations of the branch that was taken, or of both if that is not known.
+    fn add_txn(&mut self, txn: &'a [u8], succeeded: Option<bool>, levels: usize) {
+        for (field, op) in Fields(txn) {
+            let is_taken =
+                field == 2 && succeeded != Some(false) || field == 3 && succeeded != Some(true);
+            let (true, Value::Bytes(op)) = (is_taken, op) else { continue };
+            for (kind, request) in Fields(op) {
+                let range = match (kind, request) {
+                    (1 | 3, Value::Bytes(range)) => (bytes(range, 1), bytes(range, 2)),
+                    (2, Value::Bytes(put)) => (bytes(put, 1), &b""[..]),
+                    (4, Value::Bytes(nested)) if levels > 0 => {
+                        self.add_txn(nested, None, levels - 1);
+                        continue;
+                    }
+                    _ => continue,
+                };
+                self.others.extend(self.first.is_some().then_some(range));
+                self.first.get_or_insert(range);
+            }
+        }
+    }
+
+    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<'a>> {
+        self.first.iter().chain(&self.others).copied()
+    }
+
+    /// Whether the call is about no keys, or about some below one of these prefixes. No prefix stands for all keys.
+    pub(super) fn concerns(&self, prefixes: &[String]) -> bool {
+        let overlaps = |prefix: &[u8], (key, end): Range<'_>| {
+            key.starts_with(prefix)
+                || KeyRange::new(key, end).contains(prefix)
+                || self.is_prefix && prefix.starts_with(key)
+        };
+        let is_concerned =
+            |prefix: &String| self.ranges().any(|range| overlaps(prefix.as_bytes(), range));
+        prefixes.is_empty() || self.first.is_none() || prefixes.iter().any(is_concerned)
+    }
+}
+
+enum Value<'a> {
+    Number(u64),
+    Bytes(&'a [u8]),
+    Other,
+}
+
+/// The fields of an encoded message, as far as it is well formed.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Iterator for Fields<'a> {
+    type Item = (u32, Value<'a>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.first()?;
+        let (field, wire_type) = decode_key(&mut self.0).ok()?;
+        let value = match wire_type {
+            WireType::Varint => Value::Number(decode_varint(&mut self.0).ok()?),
+            WireType::LengthDelimited => {
+                let len = usize::try_from(decode_varint(&mut self.0).ok()?).ok()?;
+                Value::Bytes(self.0.split_off(..len)?)
+            }
+            other => {
+                skip_field(other, field, &mut self.0, DecodeContext::default()).ok()?;
+                Value::Other
+            }
+        };
+        Some((field, value))
+    }
+}
+
+/// As for the decoder, the last one counts.
+fn bytes(message: &[u8], wanted: u32) -> &[u8] {
+    Fields(message).fold(b"", |found, (field, value)| match value {
+        Value::Bytes(bytes) if field == wanted => bytes,
+        _ => found,
+    })
+}
+
+fn number(message: &[u8], wanted: u32) -> u64 {
+    Fields(message).fold(0, |found, (field, value)| match value {
+        Value::Number(number) if field == wanted => number,
+        _ => found,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use retcd_api::etcdserverpb::{self as pb, request_op::Request};
+
+    use super::*;
+
+    fn put(key: &'static str) -> pb::PutRequest {
+        pb::PutRequest { key: key.into(), value: "secret".into(), ..Default::default() }
+    }
+
+    fn keys(rpc: Rpc, request: &[u8], answer: Option<&[u8]>) -> String {
+        Subject::of(rpc, request, answer)
+            .ranges()
+            .map(|(key, _)| String::from_utf8_lossy(key))
+            .collect()
+    }
+
+    #[test]
+    fn a_transaction_is_about_the_branch_that_it_has_taken() {
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let nested = pb::TxnRequest {
+            failure: vec![op(Request::RequestPut(put("b")))],
+            ..Default::default()
+        };
+        let success = vec![op(Request::RequestPut(put("a"))), op(Request::RequestTxn(nested))];
+        let txn = pb::TxnRequest {
+            compare: vec![],
+            success,
+            failure: vec![op(Request::RequestPut(put("c")))],
+        };
+        let taken = [Some(&b"\x10\x01"[..]), Some(b""), None]
+            .map(|answer| keys(Rpc::Txn, &txn.encode_to_vec(), answer));
+        assert_eq!(taken, ["ab", "c", "abc"]);
+    }
+
+    #[test]
+    fn a_request_cannot_show_another_key_than_it_writes() {
+        // An unknown group between the two keys.
+        let request = [
+            put("decoy").encode_to_vec(),
+            b"\x9b\x06\x9c\x06".to_vec(),
+            put("real").encode_to_vec(),
+        ]
+        .concat();
+        assert_eq!(pb::PutRequest::decode(&*request).unwrap().key, "real");
+        assert_eq!(keys(Rpc::Put, &request, None), "real");
+    }
+
+    #[test]
+    fn a_range_concerns_the_prefixes_that_it_overlaps() {
+        let concerns = |key: &str, end: &str| {
+            Subject::of_range(key.as_bytes(), end.as_bytes()).concerns(&["m/".to_owned()])
+        };
+        assert!(
+            concerns("m/a", "")
+                && concerns("a", "z")
+                && concerns("a", "\0")
+                && concerns("m/z", "z")
+        );
+        assert!(!concerns("m", "") && !concerns("a", "m/") && !concerns("m0", "\0"));
+    }
+}

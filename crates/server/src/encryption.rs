@@ -1,0 +1,194 @@
+//! [`Encryption`]: the keys of the data directory while the member runs.
+//!
+//! A task reads the keys again and again. When another one is current, new data gets it at once, and the storage thread retires the
+//! former ones (`storage_thread/rekeying.rs`). What is left to do is read from the files, so a crash loses no step.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use retcd_api::etcdserverpb::AlarmRequest;
+use retcd_config::Config;
+use retcd_storage::backend::{self, LmdbBackend};
+use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::{KeyId, KeyList, Keys, Source, SourceError};
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal;
+use retcd_telemetry::metrics::Metrics;
+
+use crate::node::Request;
+use crate::services::{Services, inspection};
+
+const FILE_INTERVAL: Duration = Duration::from_secs(1);
+/// A vault may count the calls.
+const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
+/// Between two entries that let the log of an idle member move on.
+const ENTRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Why a member does not start. Nothing has changed then.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    #[error(transparent)]
+    Backend(#[from] backend::Error),
+}
+
+/// The default has no keys.
+#[derive(Default)]
+pub(crate) struct Encryption {
+    pub(crate) keys: Keys,
+    source: Option<Source>,
+    /// The keys other than the current one that files may have.
+    former: Mutex<Vec<KeyId>>,
+    /// How often the current key has changed. It may be the same again.
+    changes: AtomicU64,
+    /// Segments of the log have former keys. They can only be removed behind newer entries.
+    pub(crate) needs_entries: AtomicBool,
+    /// The log may lose the entries up to this one. An arbiter keeps what other members lack.
+    pub(crate) dispensable_index: AtomicU64,
+}
+
+impl Encryption {
+    /// Reads the keys, and checks that they are all that the files need.
+    pub(crate) fn load(config: &Config, layout: &Layout) -> Result<Self, Error> {
+        let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
+        let keys = Keys::new(&source.as_ref().map(Source::read).transpose()?.unwrap_or_default());
+        let mut former = wal::check_keys(&RealFs, &layout.wal_dir(), &keys)?;
+        former.extend(LmdbBackend::check_keys(&layout.backend_path(), &keys)?);
+        let encryption = Encryption {
+            keys,
+            source,
+            dispensable_index: AtomicU64::new(if config.is_arbiter { 0 } else { u64::MAX }),
+            ..Encryption::default()
+        };
+        encryption.add_former(former);
+        if encryption.is_on() {
+            tracing::info!(key_id = %encryption.keys.current(), "new data is encrypted");
+            if config.backup.as_ref().is_some_and(|backup| backup.key_file.is_none()) {
+                tracing::warn!(
+                    "the data directory is encrypted, but the backup is not: give --backup-key-file"
+                );
+            }
+        }
+        Ok(encryption)
+    }
+
+    /// Whether the member was given any keys.
+    pub(crate) fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.keys.current() != KeyId::NONE
+    }
+
+    /// The current key, and how often it has changed.
+    pub(crate) fn current(&self) -> (KeyId, u64) {
+        let _no_change = self.former.lock();
+        (self.keys.current(), self.changes.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn add_former(&self, ids: impl IntoIterator<Item = KeyId>) {
+        let mut former = self.former.lock();
+        former.extend(ids);
+        former.retain(|id| *id != self.keys.current());
+        former.sort_unstable();
+        former.dedup();
+    }
+
+    /// All files have only the key that was [current](Self::current).
+    pub(crate) fn note_completion(&self, (id, changes): (KeyId, u64), layout: &Layout) {
+        let mut former = self.former.lock();
+        if changes != self.changes.load(Ordering::Relaxed) {
+            return;
+        }
+        if !former.is_empty() {
+            tracing::info!(key_id = %id, "all files have the current key; former keys are not needed any more");
+        }
+        former.clear();
+        drop(former);
+        for path in kept_files(layout).filter(|_| id != KeyId::NONE) {
+            tracing::warn!(path = %path.display(), "this was kept from before, and may be plain or have a former key; remove it when it is not needed");
+        }
+    }
+
+    /// Takes keys that were read again. Refuses them if the next start could not read the files with them.
+    fn take(&self, list: &KeyList) -> Result<(), String> {
+        let (mut former, current) = (self.former.lock(), self.keys.current());
+        if let Some(id) = former.iter().chain([&current]).find(|id| !list.has(**id)) {
+            return Err(format!(
+                "key {id} is missing, but files still have it: keep it below the new one"
+            ));
+        }
+        self.keys.set(list);
+        if list.current() != current {
+            tracing::info!(key_id = %list.current(), former_key_id = %current, "the current key has changed");
+            former.retain(|id| *id != list.current());
+            former.push(current);
+            self.changes.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn sample(&self, metrics: &Metrics) {
+        metrics.encryption_key.clear();
+        let former = self.former.lock();
+        let current = [(self.keys.current(), "current")];
+        for (id, state) in former.iter().map(|id| (*id, "former")).chain(current) {
+            metrics.encryption_key.with([&id.to_string(), state]).set(1.0);
+        }
+    }
+}
+
+/// What a member has set aside for the operator: etcd's database, damaged files, a torn tail of the log.
+fn kept_files(layout: &Layout) -> impl Iterator<Item = PathBuf> {
+    let dirs = [layout.data_dir().to_owned(), layout.snap_dir(), layout.wal_dir()];
+    let files = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let is_kept =
+        |name: &str| ["damaged", ".broken", ".bbolt"].iter().any(|part| name.contains(part));
+    files.filter(move |file| is_kept(&file.file_name().to_string_lossy())).map(|file| file.path())
+}
+
+/// Follows the source of the keys. Runs until it is dropped.
+pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
+    let Some(source) = encryption.source.clone().filter(Source::can_be_read_again) else { return };
+    let interval = if matches!(source, Source::File(_)) { FILE_INTERVAL } else { COMMAND_INTERVAL };
+    let mut reported = None;
+    loop {
+        tokio::time::sleep(interval).await;
+        let (source, (sender, read)) = (source.clone(), tokio::sync::oneshot::channel());
+        // Not a task of the runtime, which would wait for a command that hangs at the member's stop.
+        let _ = std::thread::Builder::new()
+            .name("keys".to_owned())
+            .spawn(move || drop(sender.send(source.read())));
+        let Ok(list) = read.await else { continue };
+        let error =
+            list.map_err(|error| error.to_string()).and_then(|list| encryption.take(&list)).err();
+        if let Some(error) = error.as_ref().filter(|_| error != reported) {
+            tracing::error!(error, "the keys stay as they were; a restart would fail");
+        }
+        reported = error;
+    }
+}
+
+/// Lets the log move on while it has former keys. Runs until it is dropped.
+pub(crate) async fn move_log_on(services: Arc<Services>) {
+    let Services { encryption, node, config, .. } = &*services;
+    while encryption.has_source() {
+        tokio::time::sleep(ENTRY_INTERVAL).await;
+        if !encryption.needs_entries.swap(false, Ordering::Relaxed) {
+            continue;
+        }
+        // It asks for the alarms, which changes nothing.
+        let _ = node.propose_unattended(Request::Alarm, &AlarmRequest::default(), None);
+        if config.is_arbiter {
+            let applied = inspection::applied_by_other_voters(&services).await;
+            encryption.dispensable_index.fetch_max(applied, Ordering::Relaxed);
+        }
+    }
+}

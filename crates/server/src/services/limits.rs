@@ -1,0 +1,282 @@
+//! [Limits](retcd_state_machine::limits) of users and prefixes: their check before a call is served, and their administration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use retcd_api::error::{Code, RpcError};
+use retcd_api::etcdserverpb::LimitsSetRequest;
+use retcd_api::retcdpb::{self as pb, Amounts, StoredLimits};
+use retcd_client::prefix_range;
+use retcd_http_server::grpc::Metadata;
+use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::check::txn_keys;
+use retcd_state_machine::limits::{Call, Exceeded, Limit, LimitTable, Subject, amounts};
+use retcd_state_machine::stamps::Author;
+use retcd_telemetry::metrics::Metrics;
+
+use super::{Answer, HeaderKind, Services, decode, guard};
+
+/// How long a refusal is held back. Most clients repeat a call at once, and would keep a core busy with refusals.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
+/// All of them are one entry of the log.
+const LIMITS_MAX: usize = 1000;
+const NAME_BYTES_MAX: usize = 512;
+/// An amount that stays as it is.
+const KEPT: i64 = -1;
+const AGREEMENT_POLL: Duration = Duration::from_secs(1);
+
+/// A call, as limits see it.
+#[derive(Clone, Copy)]
+pub(super) struct Demand<'a> {
+    pub(super) author: Author<'a>,
+    pub(super) caller: Option<&'a Identity>,
+    /// `None` for a call without keys.
+    pub(super) action: Option<Action<'a>>,
+    pub(super) call: Call,
+}
+
+impl<'a> Demand<'a> {
+    pub(super) fn new(
+        metadata: &'a Metadata,
+        caller: Option<&'a Identity>,
+        action: Option<Action<'a>>,
+        call: Call,
+    ) -> Self {
+        Demand { author: guard::author(metadata.origin.as_deref(), caller), caller, action, call }
+    }
+
+    fn prefixes<'t>(&self, table: &'t LimitTable) -> Vec<&'t Arc<Limit>> {
+        match self.action {
+            Some(Action::Put(put)) => table.of_keys([&*put.key]),
+            Some(Action::DeleteRange(delete)) => table.of_keys([&*delete.key]),
+            Some(Action::Read { key, .. }) => table.of_keys([key]),
+            Some(Action::Txn(txn)) => table.of_keys(txn_keys(txn, self.call != Call::Read)),
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Counts a call against its limits, or refuses it.
+pub(super) async fn admit(services: &Services, demand: Demand<'_>) -> Result<(), RpcError> {
+    if !services.reader.has_limits() {
+        return Ok(());
+    }
+    match check_rates(services, &demand) {
+        Ok(false) => Ok(()),
+        // Boxed, to keep the future of calls small.
+        checked => Box::pin(refuse_if_exceeded(services, &demand, checked.map(drop))).await,
+    }
+}
+
+/// Returns whether the call may exceed the keys or bytes of a prefix.
+fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
+    let reader = &services.reader;
+    // A write that will be denied must not use up what others may write. Reads are authorized before.
+    let is_permitted = match (demand.call, demand.action) {
+        (Call::Write(_), Some(action))
+            if reader.auth_is_enabled() && reader.limits().has_prefixes() =>
+        {
+            reader.permit(demand.caller, action).is_ok()
+        }
+        _ => true,
+    };
+    let table = reader.limits();
+    let prefixes =
+        if is_permitted && table.has_prefixes() { demand.prefixes(&table) } else { Vec::new() };
+    let limits = table.of_author(demand.author.name).into_iter().chain(prefixes.iter().copied());
+    if limits.clone().next().is_some() {
+        LimitTable::admit(limits, demand.call, services.node.now())?;
+    }
+    let (puts, bytes) = match (demand.action, demand.call) {
+        (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
+        (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
+        _ => return Ok(false),
+    };
+    Ok(prefixes
+        .iter()
+        .any(|limit| limit.is_near_capacity(puts, usize::try_from(bytes).unwrap_or(usize::MAX))))
+}
+
+/// Apply decides about keys and bytes. This keeps what cannot fit out of the log, and holds while the limits are not agreed.
+async fn refuse_if_exceeded(
+    services: &Services,
+    demand: &Demand<'_>,
+    mut checked: Result<(), Exceeded>,
+) -> Result<(), RpcError> {
+    let check_capacity = || match demand.action {
+        Some(Action::Put(put)) => services.reader.check_put_capacity(put),
+        Some(Action::Txn(txn)) => services.reader.check_txn_capacity(txn),
+        _ => Ok(()),
+    };
+    if checked.is_ok() && check_capacity().is_err() {
+        // Keys may just have been deleted through another member.
+        services.node.read_barrier().await?;
+        checked = check_capacity();
+    }
+    let Err(exceeded) = checked else { return Ok(()) };
+    services.reader.limits().count_refusal(&exceeded);
+    tokio::time::sleep(REFUSAL_PAUSE).await;
+    Err(exceeded.into())
+}
+
+/// The limits that count the bytes of a read's answer.
+pub(super) struct ReadMeters(Vec<Arc<Limit>>);
+
+impl ReadMeters {
+    pub(super) fn of(services: &Services, demand: &Demand<'_>) -> Self {
+        if !services.reader.has_limits() {
+            return ReadMeters(Vec::new());
+        }
+        let table = services.reader.limits();
+        let limits = demand.prefixes(&table).into_iter().chain(table.of_author(demand.author.name));
+        ReadMeters(limits.cloned().collect())
+    }
+
+    pub(super) fn add(&self, services: &Services, bytes: u64) {
+        self.0.iter().for_each(|limit| limit.add_read_bytes(bytes, services.node.now()));
+    }
+}
+
+pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
+    let caller = guard::require_authenticated(services, metadata).await?;
+    let may = |action: Action<'_>| services.reader.permit(caller.as_ref(), action).is_ok();
+    let is_administrator = may(Action::Administer);
+    let is_shown = |limit: &&Arc<Limit>| match limit.subject() {
+        _ if is_administrator => true,
+        Subject::User(user) => caller.as_ref().is_some_and(|caller| caller.user == user),
+        Subject::Prefix(prefix) => {
+            let (key, range_end) = prefix_range(prefix.to_vec());
+            may(Action::Read { key: &key, range_end: &range_end })
+        }
+    };
+    let table = services.reader.limits().clone();
+    let limits = table
+        .all()
+        .iter()
+        .filter(is_shown)
+        .map(|limit| limit.report(services.node.now()))
+        .collect();
+    Ok(answer(services, &pb::LimitsResponse { header: None, limits }))
+}
+
+pub(super) async fn set(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    guard::require_present_administrator(services, metadata).await?;
+    let wanted = decode::<pb::SetLimitRequest>(message)?.limit.unwrap_or_default();
+    check(&wanted)
+        .map_err(|text| RpcError::other(Code::InvalidArgument, format!("etcdserver: {text}")))?;
+    loop {
+        services.node.read_barrier().await?;
+        let mut stored = services.reader.limits().stored();
+        let position =
+            stored.limits.iter().position(|limit| Subject::of(limit) == Subject::of(&wanted));
+        let mut before =
+            position.and_then(|at| stored.limits.remove(at).allowed).unwrap_or_default();
+        let mut allowed = wanted.allowed.unwrap_or_default();
+        for ((_, amount), (_, before)) in
+            amounts(&mut allowed).into_iter().zip(amounts(&mut before))
+        {
+            *amount = if *amount == KEPT { *before } else { *amount };
+        }
+        let limit = pb::Limit { allowed: Some(allowed), ..wanted.clone() };
+        if allowed != Amounts::default() {
+            check_cluster(services, stored.limits.len())?;
+            stored.limits.push(limit.clone());
+        }
+        let outcome = if allowed == before { Ok(()) } else { propose(services, stored).await };
+        match outcome {
+            Err(error) if error.code() == Code::Aborted => {}
+            outcome => {
+                let response = pb::SetLimitResponse {
+                    header: None,
+                    limit: Some(limit),
+                    existed: position.is_some(),
+                };
+                return outcome.map(|()| answer(services, &response));
+            }
+        }
+    }
+}
+
+fn check(limit: &pb::Limit) -> Result<(), String> {
+    let Some(mut allowed) = limit.allowed else {
+        return Err("the request has no amounts".to_owned());
+    };
+    if !limit.user.is_empty() && !limit.prefix.is_empty() {
+        return Err("a limit is for a user or for a prefix, not for both".to_owned());
+    }
+    if limit.user.len() + limit.prefix.len() > NAME_BYTES_MAX {
+        return Err(format!("the user or prefix of a limit has at most {NAME_BYTES_MAX} bytes"));
+    }
+    if !limit.user.is_empty() && (allowed.keys > 0 || allowed.bytes > 0) {
+        return Err("keys and bytes are limited by prefix, since keys have no owner".to_owned());
+    }
+    let negative = amounts(&mut allowed).into_iter().find(|(_, amount)| **amount < KEPT);
+    negative.map_or(Ok(()), |(name, _)| Err(format!("the limit of {name} is negative")))
+}
+
+/// Checks that the cluster can have a limit beside so many others.
+fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
+    let text = if others >= LIMITS_MAX {
+        format!("etcdserver: a cluster has at most {LIMITS_MAX} limits")
+    } else if !services.reader.all_know_limits() {
+        "etcdserver: not all members know limits: one is etcd or an older release, or has not started yet".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(RpcError::other(Code::FailedPrecondition, text))
+}
+
+/// Replaces the limits of the version that `stored` names.
+async fn propose(services: &Services, stored: StoredLimits) -> Result<(), RpcError> {
+    let request =
+        LimitsSetRequest { based_on: stored.version, limits: stored.encode_to_vec().into() };
+    services.node.propose_limits(&request)?.await.map(drop)
+}
+
+/// Proposes this member's limits whenever the members could agree on them, and have not. Runs until it is dropped.
+pub(crate) async fn keep_agreed(services: Arc<Services>) {
+    let reader = &services.reader;
+    loop {
+        tokio::time::sleep(AGREEMENT_POLL).await;
+        let is_due =
+            || reader.has_limits() && reader.all_know_limits() && reader.limits().version() == 0;
+        // A member that lags would bring back limits that were removed.
+        if is_due() && services.node.read_barrier().await.is_ok() && is_due() {
+            let stored = StoredLimits { version: 0, ..reader.limits().stored() };
+            // It is refused if another member was first.
+            let _ = propose(&services, stored).await;
+        }
+    }
+}
+
+pub(super) fn sample(services: &Services, metrics: &Metrics) {
+    metrics.limit_allowed.clear();
+    metrics.limit_used.clear();
+    metrics.limit_refused_total.clear();
+    let table = services.reader.limits().clone();
+    for limit in table.all() {
+        let (scope, name) = match limit.subject() {
+            Subject::User(user) => ("user", user.into()),
+            Subject::Prefix(prefix) => ("prefix", String::from_utf8_lossy(prefix)),
+        };
+        let report = limit.report(services.node.now());
+        metrics.limit_refused_total.with([scope, &name]).copy_from(report.refused.cast_unsigned());
+        let mut allowed = report.limit.and_then(|limit| limit.allowed).unwrap_or_default();
+        let mut used = report.used.unwrap_or_default();
+        let pairs = amounts(&mut allowed).into_iter().zip(amounts(&mut used));
+        for ((amount, allowed), (_, used)) in pairs.filter(|((_, allowed), _)| **allowed > 0) {
+            metrics.limit_allowed.with([scope, &name, amount]).set_count(allowed.cast_unsigned());
+            metrics.limit_used.with([scope, &name, amount]).set_count(used.cast_unsigned());
+        }
+    }
+}
+
+fn answer(services: &Services, message: &impl Message) -> Answer {
+    Answer::message(HeaderKind::Full { revision: services.reader.revision() }, message)
+}

@@ -1,0 +1,117 @@
+//! [`Rekeying`]: retires former keys, in steps between the other work of the storage thread.
+//!
+//! 1. The log starts a new segment by itself. Once a Raft snapshot lies in it, the older segments and snapshot files are removed.
+//! 2. The database is written again in place; or it is defragmented, if it has had plain entries.
+//!
+//! The log comes first: older releases refuse a database with a key, and must not start on a log with one either.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use retcd_state_machine::backend::Failure;
+use retcd_storage::backend::{LmdbBackend, Rekeyed};
+use retcd_storage::data_dir::Layout;
+use retcd_storage::encryption::KeyId;
+use retcd_storage::fs::RealFs;
+use retcd_storage::snapshot::Snapshots;
+use retcd_storage::wal::{FormerKeys, purge_former_keys};
+
+use crate::encryption::Encryption;
+
+/// Between two steps, so that clients keep most of the disk.
+const STEP_PAUSE: Duration = Duration::from_millis(10);
+/// While it waits for entries, readers or room.
+const WAIT: Duration = Duration::from_millis(500);
+/// After a defragmentation that has failed.
+const DEFRAGMENTATION_PAUSE: Duration = Duration::from_secs(60);
+
+/// What the storage thread has to do for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Nothing,
+    /// A Raft snapshot at this index or later.
+    Snapshot(u64),
+    Defragmentation,
+}
+
+pub(super) struct Rekeying {
+    encryption: Arc<Encryption>,
+    /// What was [current](Encryption::current) when the log was found to have no other key.
+    log_key: Option<(KeyId, u64)>,
+    is_done: bool,
+    due: Instant,
+    defragmentation_due: Instant,
+}
+
+impl Rekeying {
+    pub(super) fn new(encryption: Arc<Encryption>) -> Self {
+        let (due, defragmentation_due) = (Instant::now(), Instant::now());
+        Rekeying { encryption, log_key: None, is_done: false, due, defragmentation_due }
+    }
+
+    /// `None` while there is nothing to do.
+    pub(super) fn until_due(&self) -> Option<Duration> {
+        let has_work = !self.is_done && self.encryption.has_source();
+        has_work.then(|| self.due.saturating_duration_since(Instant::now()))
+    }
+
+    /// Does the next step, if it is due. Not to be called while the database is defragmented.
+    pub(super) fn step(
+        &mut self,
+        backend: &LmdbBackend,
+        snapshots: &Snapshots,
+        layout: &Layout,
+    ) -> Result<Need, Failure> {
+        if !self.encryption.has_source() || Instant::now() < self.due {
+            return Ok(Need::Nothing);
+        }
+        let current = self.encryption.current();
+        if self.log_key == Some(current) && backend.key_ids() == [current.0] {
+            if !std::mem::replace(&mut self.is_done, true) {
+                self.encryption.note_completion(current, layout);
+            }
+            return Ok(Need::Nothing);
+        }
+        (self.is_done, self.due) = (false, Instant::now() + WAIT);
+        // A database of another member may have brought one back.
+        self.encryption.add_former(backend.key_ids());
+        if self.log_key != Some(current) {
+            self.log_key = None;
+            return Ok(self.shorten_log(current, snapshots, layout));
+        }
+        match backend.rekey_step() {
+            Ok(Rekeyed::All | Rekeyed::Partly) => self.due = Instant::now() + STEP_PAUSE,
+            Ok(Rekeyed::NeedsDefragmentation) if Instant::now() >= self.defragmentation_due => {
+                self.defragmentation_due = Instant::now() + DEFRAGMENTATION_PAUSE;
+                return Ok(Need::Defragmentation);
+            }
+            Err(error) if !error.is_shortage() => return Err(error.into()),
+            Ok(Rekeyed::Pinned | Rekeyed::NeedsDefragmentation) | Err(_) => {}
+        }
+        Ok(Need::Nothing)
+    }
+
+    /// Removes the segments with other keys, as far as the log has released them. Failures only delay that.
+    fn shorten_log(
+        &mut self,
+        current: (KeyId, u64),
+        snapshots: &Snapshots,
+        layout: &Layout,
+    ) -> Need {
+        let dispensable = self.encryption.dispensable_index.load(Ordering::Relaxed);
+        let former = purge_former_keys(&RealFs, &layout.wal_dir(), current.0, dispensable);
+        if let Ok(FormerKeys::None(first_index)) = former {
+            // Snapshots before the first segment are of no use, and were saved with former keys.
+            if snapshots.purge_before(first_index).is_ok() {
+                (self.log_key, self.due) = (Some(current), Instant::now());
+            }
+            return Need::Nothing;
+        }
+        self.encryption.needs_entries.store(true, Ordering::Relaxed);
+        match former.inspect_err(|error| tracing::warn!(%error, "could not remove old files")) {
+            Ok(FormerKeys::BeforeSnapshot(index)) => Need::Snapshot(index),
+            _ => Need::Nothing,
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Capacity: how many keys and bytes lie below a prefix, and whether a write fits.
+//!
+//! Bytes are those of the newest versions as they are stored, with their keys and numbers. A write that adds nothing always fits, so
+//! a prefix that is over its limit can be cleaned up.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use retcd_api::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use retcd_api::prefix_end;
+
+use super::{Exceeded, Limit, LimitTable};
+use crate::mvcc::index::Index;
+use crate::mvcc::scan::bounds;
+use crate::mvcc::{KeyRange, KeyValue};
+use crate::store::Store;
+
+/// More than a stored version has beside its key and value.
+const OVERHEAD_BYTES_MAX: usize = 64;
+
+pub(super) fn count_all(limit: &Limit, index: &Index) {
+    let (prefix, (mut keys, mut bytes)) = (&*limit.setting.prefix, (0, 0));
+    let end = prefix_end(prefix);
+    let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let _ = index.for_each_range(Bound::Included(prefix), to, |_, entry| {
+        keys += i64::from(entry.is_live());
+        bytes += entry.newest.put_bytes().cast_signed();
+        ControlFlow::Continue(())
+    });
+    limit.used.keys.store(keys, Relaxed);
+    limit.used.bytes.store(bytes, Relaxed);
+}
+
+/// The newest version of a key had `before` bytes, and now has `after`; 0 for none.
+pub(crate) fn count(table: &LimitTable, key: &[u8], before: u64, after: u64) {
+    if !table.has_capacity() {
+        return;
+    }
+    for limit in table.of_key(key).filter(|limit| limit.has_capacity()) {
+        let (keys, bytes) = (&limit.used.keys, &limit.used.bytes);
+        keys.store(keys.load(Relaxed) + i64::from(after > 0) - i64::from(before > 0), Relaxed);
+        bytes.store(bytes.load(Relaxed) + after.cast_signed() - before.cast_signed(), Relaxed);
+    }
+}
+
+impl Limit {
+    /// Whether so many puts, with keys and values of so many bytes, may not fit. Needs no look at the keys.
+    pub fn is_near_capacity(&self, puts: usize, bytes: usize) -> bool {
+        let bytes = bytes + puts * OVERHEAD_BYTES_MAX;
+        self.has_capacity() && self.excess(signed(puts), signed(bytes)).is_some()
+    }
+
+    /// The amount and unit that this growth exceeds.
+    fn excess(&self, keys: i64, bytes: i64) -> Option<(i64, &'static str)> {
+        let parts = [
+            (keys, &self.used.keys, self.allowed.keys, "keys"),
+            (bytes, &self.used.bytes, self.allowed.bytes, "bytes"),
+        ];
+        let mut parts = parts.into_iter();
+        let over = parts.find(|(growth, used, allowed, _)| {
+            *growth > 0 && *allowed > 0 && used.load(Relaxed) + growth > *allowed
+        });
+        over.map(|(_, _, allowed, unit)| (allowed, unit))
+    }
+}
+
+/// Checks the puts and deletions of one request.
+pub(crate) fn check(
+    store: &Store,
+    puts: &[&PutRequest],
+    deletes: &[&DeleteRangeRequest],
+) -> Result<(), Exceeded> {
+    let all_bytes = puts.iter().map(|put| put.key.len() + put.value.len()).sum();
+    let limits = puts.iter().flat_map(|put| store.limits.of_key(&put.key));
+    let mut checked: Vec<&Arc<Limit>> = Vec::new();
+    for limit in limits.filter(|limit| limit.is_near_capacity(puts.len(), all_bytes)) {
+        if checked.iter().any(|other| Arc::ptr_eq(other, limit)) {
+            continue;
+        }
+        checked.push(limit);
+        let prefix = &*limit.setting.prefix;
+        let freed = freed(store, prefix, deletes);
+        let (mut keys, mut bytes) = (-signed(freed.len()), -freed.values().sum::<i64>());
+        for put in puts.iter().filter(|put| put.key.starts_with(prefix)) {
+            let (more_keys, more_bytes) = growth(store, put);
+            (keys, bytes) = (keys + more_keys, bytes + more_bytes);
+        }
+        if let Some((allowed, unit)) = limit.excess(keys, bytes) {
+            return Err(limit.exceeded(
+                format!("{allowed} {unit}"),
+                "when keys below it are deleted".to_owned(),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The keys and bytes that a put adds. Higher revision numbers do not count, so a value of the same size is no growth.
+fn growth(store: &Store, put: &PutRequest) -> (i64, i64) {
+    let (key, value) = (&*put.key, &*put.value);
+    let Some(old) = store.index.get(key).filter(|entry| entry.is_live()) else {
+        let (create_revision, mod_revision) = (store.revision + 1, store.revision + 1);
+        let new =
+            KeyValue { key, create_revision, mod_revision, version: 1, value, lease: put.lease };
+        return (1, signed(new.encoded_len()));
+    };
+    if put.ignore_value {
+        return (0, 0);
+    }
+    let (create_revision, mod_revision) = (old.create, old.newest.main);
+    let new = KeyValue {
+        key,
+        create_revision,
+        mod_revision,
+        version: old.version,
+        value,
+        lease: old.lease(),
+    };
+    (0, signed(new.encoded_len()) - old.newest.put_bytes().cast_signed())
+}
+
+/// The keys below a prefix that are deleted, with their bytes. The ranges may overlap.
+fn freed(store: &Store, prefix: &[u8], deletes: &[&DeleteRangeRequest]) -> BTreeMap<Vec<u8>, i64> {
+    let mut freed = BTreeMap::new();
+    let ranges = deletes.iter().map(|delete| KeyRange::new(&delete.key, &delete.range_end));
+    for (from, to) in ranges.filter(|range| !range.is_empty()).map(bounds) {
+        let _ = store.index.for_each_range(from, to, |key, entry| {
+            if entry.is_live() && key.starts_with(prefix) {
+                freed.insert(key.to_vec(), entry.newest.put_bytes().cast_signed());
+            }
+            ControlFlow::Continue(())
+        });
+    }
+    freed
+}
+
+fn signed(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,342 @@
+//! [`LimitTable`]: all limits, and which of them apply to a call.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use retcd_api::retcdpb::{self, Amounts, LimitUse, StoredLimits};
+
+use super::meter::Meter;
+use super::{Call, Exceeded, capacity};
+use crate::backend::{Backend, Change, Failure};
+use crate::mvcc::index::Index;
+use crate::schema::{Bucket, meta};
+
+/// What a limit is for. Limits are kept in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject<'a> {
+    Prefix(&'a [u8]),
+    User(&'a str),
+}
+
+impl<'a> Subject<'a> {
+    pub fn of(limit: &'a retcdpb::Limit) -> Self {
+        if limit.user.is_empty() {
+            Subject::Prefix(&limit.prefix)
+        } else {
+            Subject::User(&limit.user)
+        }
+    }
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Prefix(prefix) => write!(f, "prefix {:?}", String::from_utf8_lossy(prefix)),
+            Subject::User(user) => write!(f, "user {user:?}"),
+        }
+    }
+}
+
+/// Each amount with its name.
+pub fn amounts(of: &mut Amounts) -> [(&'static str, &mut i64); 6] {
+    let Amounts { writes, reads, throughput, watches, keys, bytes } = of;
+    [
+        ("writes", writes),
+        ("reads", reads),
+        ("throughput", throughput),
+        ("watches", watches),
+        ("keys", keys),
+        ("bytes", bytes),
+    ]
+}
+
+/// One limit, with its use at this member.
+#[derive(Debug)]
+pub struct Limit {
+    pub(super) setting: retcdpb::Limit,
+    pub(super) allowed: Amounts,
+    /// The position of the longest other prefix that this one begins with.
+    outer: Option<usize>,
+    /// These begin with 0 in each table: those who have watches count them again.
+    watches: AtomicI64,
+    pub(super) used: Arc<Used>,
+}
+
+/// What the next table takes over.
+#[derive(Debug, Default)]
+pub(super) struct Used {
+    meter: Mutex<Meter>,
+    /// Only the writer of the state changes these two.
+    pub(super) keys: AtomicI64,
+    pub(super) bytes: AtomicI64,
+    refused: AtomicI64,
+}
+
+impl Limit {
+    pub fn subject(&self) -> Subject<'_> {
+        Subject::of(&self.setting)
+    }
+
+    pub(super) fn has_capacity(&self) -> bool {
+        self.setting.user.is_empty() && (self.allowed.keys > 0 || self.allowed.bytes > 0)
+    }
+
+    pub(super) fn exceeded(&self, allowed: String, when: String) -> Exceeded {
+        Exceeded { limit: self.setting.clone().into(), allowed, when }
+    }
+
+    fn take(&self, call: Call, now: Duration) -> Result<(), Exceeded> {
+        let taken = self.used.meter.lock().take(&self.allowed, call, now);
+        taken.map_err(|refusal| {
+            let millis = refusal.wait.as_micros().div_ceil(1000);
+            self.exceeded(
+                format!("{} {} a second", refusal.per_second, refusal.unit),
+                format!("in {millis}ms"),
+            )
+        })
+    }
+
+    pub fn add_read_bytes(&self, bytes: u64, now: Duration) {
+        self.used.meter.lock().add_read_bytes(&self.allowed, bytes, now);
+    }
+
+    pub(crate) fn add_remote_write(&self, bytes: u64, now: Duration) {
+        self.used.meter.lock().add_remote(&self.allowed, bytes, now);
+    }
+
+    pub fn report(&self, now: Duration) -> LimitUse {
+        let [writes, reads, throughput] = self.used.meter.lock().rates(now);
+        let stored = |count: &AtomicI64| if self.has_capacity() { count.load(Relaxed) } else { 0 };
+        let (keys, bytes) = (stored(&self.used.keys), stored(&self.used.bytes));
+        let used =
+            Amounts { writes, reads, throughput, watches: self.watches.load(Relaxed), keys, bytes };
+        LimitUse {
+            limit: Some(self.setting.clone()),
+            used: Some(used),
+            refused: self.used.refused.load(Relaxed),
+        }
+    }
+}
+
+/// All limits. A change makes a new table.
+#[derive(Debug, Default)]
+pub struct LimitTable {
+    /// See [`StoredLimits`].
+    version: u64,
+    /// In the order of their subjects.
+    limits: Vec<Arc<Limit>>,
+    /// How many of them are prefixes.
+    prefixes: usize,
+    has_capacity: bool,
+}
+
+impl LimitTable {
+    /// Takes over what was used of the limits of `before`. Walks the keys of prefixes that had no capacity there.
+    pub(crate) fn new(stored: &StoredLimits, before: &LimitTable, index: &Index) -> Self {
+        let by_subject: BTreeMap<_, _> =
+            stored.limits.iter().map(|limit| (Subject::of(limit), limit)).collect();
+        let mut table = LimitTable { version: stored.version, ..LimitTable::default() };
+        for (subject, setting) in by_subject {
+            let (old, allowed) = (before.find(subject), setting.allowed.unwrap_or_default());
+            let outer = match subject {
+                Subject::Prefix(prefix) => table.positions(prefix).next(),
+                Subject::User(_) => None,
+            };
+            let used = old.map(|old| old.used.clone()).unwrap_or_default();
+            if old.is_some_and(|old| old.allowed != allowed) {
+                used.meter.lock().forgive();
+            }
+            let limit = Limit {
+                setting: setting.clone(),
+                allowed,
+                outer,
+                watches: AtomicI64::new(0),
+                used,
+            };
+            if limit.has_capacity() && !old.is_some_and(Limit::has_capacity) {
+                capacity::count_all(&limit, index);
+            }
+            table.prefixes += usize::from(setting.user.is_empty());
+            table.has_capacity |= limit.has_capacity();
+            table.limits.push(Arc::new(limit));
+        }
+        table
+    }
+
+    pub(crate) fn read(backend: &dyn Backend) -> Result<StoredLimits, Failure> {
+        let stored = backend.get(Bucket::Meta, meta::LIMITS)?.unwrap_or_default();
+        StoredLimits::decode(&*stored).map_err(|error| Failure::because("the stored limits", error))
+    }
+
+    pub(crate) fn change(&self) -> Change {
+        let value = (!self.is_empty()).then(|| self.stored().encode_to_vec());
+        Change { bucket: Bucket::Meta, key: meta::LIMITS.to_vec(), value }
+    }
+
+    pub fn stored(&self) -> StoredLimits {
+        let limits = self.limits.iter().map(|limit| limit.setting.clone()).collect();
+        StoredLimits { version: self.version, limits }
+    }
+
+    /// 0 while the limits are not agreed, and without any.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.limits.is_empty()
+    }
+
+    pub fn all(&self) -> &[Arc<Limit>] {
+        &self.limits
+    }
+
+    pub fn has_prefixes(&self) -> bool {
+        self.prefixes > 0
+    }
+
+    /// A client of this member gets this refusal.
+    pub fn count_refusal(&self, exceeded: &Exceeded) {
+        if let Some(limit) = self.find(Subject::of(&exceeded.limit)) {
+            limit.used.refused.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Whether the keys or bytes of some prefix are limited.
+    pub fn has_capacity(&self) -> bool {
+        self.has_capacity
+    }
+
+    fn find(&self, subject: Subject<'_>) -> Option<&Limit> {
+        let at = self.limits.binary_search_by(|limit| limit.subject().cmp(&subject)).ok()?;
+        Some(&self.limits[at])
+    }
+
+    /// The limit of the user, certificate or address with this name.
+    pub fn of_author(&self, name: &[u8]) -> Option<&Arc<Limit>> {
+        let users = &self.limits[self.prefixes..];
+        Some(&users[users.binary_search_by(|limit| limit.setting.user.as_bytes().cmp(name)).ok()?])
+    }
+
+    /// The limits of all prefixes of a key.
+    pub fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a Arc<Limit>> {
+        self.positions(key).map(|at| &self.limits[at])
+    }
+
+    /// Every prefix of a key is one of the last prefix that is not behind the key.
+    fn positions(&self, key: &[u8]) -> impl Iterator<Item = usize> {
+        let prefixes = &self.limits[..self.prefixes];
+        let last = prefixes.partition_point(|limit| *limit.setting.prefix <= *key).checked_sub(1);
+        let outwards = std::iter::successors(last, |at| prefixes[*at].outer);
+        outwards.filter(move |at| key.starts_with(&prefixes[*at].setting.prefix))
+    }
+
+    /// The limits of the prefixes of any of these keys, each once.
+    pub fn of_keys<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Vec<&Arc<Limit>> {
+        let mut found: Vec<&Arc<Limit>> = Vec::new();
+        for limit in keys.into_iter().flat_map(|key| self.of_key(key)) {
+            if !found.iter().any(|other| std::ptr::eq(*other, limit)) {
+                found.push(limit);
+            }
+        }
+        found
+    }
+
+    /// Counts a call in all of these limits, or in none.
+    ///
+    /// # Errors
+    /// It exceeds a rate.
+    pub fn admit<'a>(
+        limits: impl Iterator<Item = &'a Arc<Limit>> + Clone,
+        call: Call,
+        now: Duration,
+    ) -> Result<(), Exceeded> {
+        for (passed, limit) in limits.clone().enumerate() {
+            if let Err(exceeded) = limit.take(call, now) {
+                limits
+                    .take(passed)
+                    .for_each(|limit| limit.used.meter.lock().give_back(&limit.allowed, call));
+                return Err(exceeded);
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a new watch that begins at `key`.
+    ///
+    /// # Errors
+    /// There are too many. It is not counted then.
+    pub fn admit_watch(&self, author: &[u8], key: &[u8]) -> Result<(), Exceeded> {
+        self.count_watch(author, key, 1);
+        let is_over =
+            |limit: &&Arc<Limit>| (1..limit.watches.load(Relaxed)).contains(&limit.allowed.watches);
+        let Some(limit) = self.of_key(key).chain(self.of_author(author)).find(is_over) else {
+            return Ok(());
+        };
+        self.count_watch(author, key, -1);
+        Err(limit.exceeded(
+            format!("{} open watches", limit.allowed.watches),
+            "when one has ended".to_owned(),
+        ))
+    }
+
+    /// Counts a watch that is open (1), or has ended (-1).
+    pub fn count_watch(&self, author: &[u8], key: &[u8], change: i64) {
+        for limit in self.of_key(key).chain(self.of_author(author)) {
+            limit.watches.fetch_add(change, Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn table(prefixes: impl IntoIterator<Item = (String, i64)>) -> LimitTable {
+        let limit = |(prefix, writes): (String, i64)| {
+            let allowed = Some(Amounts { writes, ..Amounts::default() });
+            retcdpb::Limit { user: String::new(), prefix: prefix.into(), allowed }
+        };
+        let stored = StoredLimits { version: 0, limits: prefixes.into_iter().map(limit).collect() };
+        LimitTable::new(&stored, &LimitTable::default(), &Index::default())
+    }
+
+    proptest! {
+        #[test]
+        fn all_prefixes_of_a_key_are_found(prefixes in prop::collection::btree_set("[ab]{0,4}", 0..20), key in "[ab]{0,6}") {
+            let table = table(prefixes.iter().map(|prefix| (prefix.clone(), 1)));
+            let found: Vec<_> = table.of_key(key.as_bytes()).map(|limit| &*limit.setting.prefix).collect();
+            let expected: Vec<_> = prefixes.iter().rev().filter(|prefix| key.starts_with(*prefix)).map(String::as_bytes).collect();
+            prop_assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn a_refused_call_takes_nothing_from_other_limits() {
+        let table = table([("a".to_owned(), 1), ("ab".to_owned(), 5)]);
+        let write = || {
+            LimitTable::admit(
+                table.of_keys([&b"abc"[..]]).into_iter(),
+                Call::Write(1),
+                Duration::ZERO,
+            )
+        };
+        assert_eq!(write(), Ok(()));
+        let text = "etcdserver: too many requests: prefix \"a\" is limited to 1 writes a second; try again in 1000ms";
+        for exceeded in (0..10).map(|_| write().unwrap_err()) {
+            assert_eq!(exceeded.to_string(), text);
+            table.count_refusal(&exceeded);
+        }
+        let reports = table.all().iter().map(|limit| limit.report(Duration::from_secs(1)));
+        let reports: Vec<_> =
+            reports.map(|report| (report.used.unwrap().writes, report.refused)).collect();
+        assert_eq!(reports, [(1, 10), (1, 0)]);
+    }
+}

@@ -1,0 +1,196 @@
+//! Envelopes: [`Sealer`] writes them, [`Opener`] reads them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+
+use super::keys::{Derivation, KEY_BYTES, KeyId, Keys, MissingKey, SALT_BYTES, cipher, derive};
+
+const HEAD_BYTES: usize = 4 + SALT_BYTES + 4;
+const TAG_BYTES: usize = 16;
+/// How much longer an envelope is than its content.
+pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
+/// A new salt is drawn after so many bytes of envelopes. AES-GCM allows far more for a key, and the count cannot overflow before.
+const BYTES_PER_SALT: u64 = 64 << 30;
+
+/// Encrypts with one key.
+pub struct Sealer {
+    keys: Keys,
+    id: KeyId,
+    key: [u8; KEY_BYTES],
+    salt: [u8; SALT_BYTES],
+    cipher: LessSafeKey,
+    count: u32,
+    bytes: u64,
+}
+
+impl Sealer {
+    /// `None` for [`KeyId::NONE`].
+    ///
+    /// # Errors
+    /// There is no such key.
+    pub fn new(keys: &Keys, id: KeyId) -> Result<Option<Self>, MissingKey> {
+        if id == KeyId::NONE {
+            return Ok(None);
+        }
+        let (key, salt) = (keys.key(id)?, keys.new_salt());
+        let cipher = cipher(&key, &salt);
+        Ok(Some(Sealer { keys: keys.clone(), id, key, salt, cipher, count: 0, bytes: 0 }))
+    }
+
+    /// With the current key; `None` while nothing is to be encrypted.
+    pub fn current(keys: &Keys) -> Option<Self> {
+        Sealer::new(keys, keys.current()).expect("the current key is one of the keys")
+    }
+
+    /// The key of a sealer, if there is one.
+    pub fn id_of(sealer: Option<&Sealer>) -> KeyId {
+        sealer.map_or(KeyId::NONE, |sealer| sealer.id)
+    }
+
+    /// Appends the envelope of `content`. It can only be opened with the same `place`.
+    pub fn seal(&mut self, place: &[u8], content: &[u8], out: &mut Vec<u8>) {
+        if self.bytes >= BYTES_PER_SALT {
+            self.salt = self.keys.new_salt();
+            (self.cipher, self.count, self.bytes) = (cipher(&self.key, &self.salt), 0, 0);
+        }
+        let count = self.count.to_be_bytes();
+        self.count += 1;
+        self.bytes += (OVERHEAD_BYTES + content.len()) as u64;
+        out.reserve(OVERHEAD_BYTES + content.len());
+        out.extend_from_slice(&self.id.0.to_be_bytes());
+        out.extend_from_slice(&self.salt);
+        out.extend_from_slice(&count);
+        let start = out.len();
+        out.extend_from_slice(content);
+        let body = &mut out[start..];
+        let tag = self.cipher.seal_in_place_separate_tag(nonce(count), Aad::from(place), body);
+        out.extend_from_slice(tag.expect("no entry comes near the limit of 64 GiB").as_ref());
+    }
+
+    /// What stands for a name where it has to be looked up: always the same with this key, and useless without it.
+    pub fn pseudonym(&self, name: &[u8]) -> [u8; 32] {
+        derive(&self.key, b"name", name)
+    }
+}
+
+impl fmt::Debug for Sealer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sealer").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+/// Why an envelope cannot be opened.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OpenError {
+    MissingKey(MissingKey),
+    /// It is not as it was sealed, or belongs to another place.
+    Altered,
+}
+
+/// Decrypts. It remembers the last derived key, which neighbours mostly share.
+#[derive(Default)]
+pub struct Opener {
+    last: Option<(Derivation, Arc<LessSafeKey>)>,
+}
+
+impl Opener {
+    /// The key that an envelope names.
+    pub fn key_of(envelope: &[u8]) -> Option<KeyId> {
+        envelope.first_chunk().map(|id| KeyId(u32::from_be_bytes(*id)))
+    }
+
+    /// Replaces what `out` has by the content of an envelope.
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open(
+        &mut self,
+        keys: &Keys,
+        place: &[u8],
+        envelope: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), OpenError> {
+        let (derivation, count, body) = split(envelope).ok_or(OpenError::Altered)?;
+        let cipher = match &mut self.last {
+            Some((last, cipher)) if *last == derivation => cipher,
+            last => {
+                let cipher = keys.derived(derivation).map_err(OpenError::MissingKey)?;
+                &mut last.insert((derivation, cipher)).1
+            }
+        };
+        out.clear();
+        out.extend_from_slice(body);
+        let content = cipher.open_in_place(nonce(count), Aad::from(place), out);
+        let len = content.map_err(|_| OpenError::Altered)?.len();
+        out.truncate(len);
+        Ok(())
+    }
+}
+
+fn split(envelope: &[u8]) -> Option<(Derivation, [u8; 4], &[u8])> {
+    let (salt, rest) = envelope.get(4..)?.split_first_chunk()?;
+    let (count, body) = rest.split_first_chunk()?;
+    Some(((Opener::key_of(envelope)?, *salt), *count, body))
+}
+
+fn nonce(count: [u8; 4]) -> Nonce {
+    let mut nonce = [0; NONCE_LEN];
+    nonce[NONCE_LEN - count.len()..].copy_from_slice(&count);
+    Nonce::assume_unique_for_key(nonce)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::encryption::KeyList;
+
+    fn keys(byte: u8) -> Keys {
+        Keys::new(&KeyList { keys: vec![[byte; KEY_BYTES]], encrypts: true })
+    }
+
+    fn sealed(sealer: &mut Sealer) -> Vec<u8> {
+        let mut envelope = Vec::new();
+        sealer.seal(b"here", b"secret", &mut envelope);
+        envelope
+    }
+
+    fn open(keys: &Keys, place: &[u8], envelope: &[u8]) -> Result<Vec<u8>, OpenError> {
+        let mut content = Vec::new();
+        Opener::default().open(keys, place, envelope, &mut content).map(|()| content)
+    }
+
+    #[test]
+    fn an_envelope_opens_only_unchanged_at_its_place_and_with_its_key() {
+        let envelope = sealed(&mut Sealer::current(&keys(1)).unwrap());
+        assert_eq!(envelope.len(), OVERHEAD_BYTES + 6);
+        assert_eq!(open(&keys(1), b"here", &envelope).unwrap(), b"secret");
+        assert_eq!(open(&keys(1), b"there", &envelope), Err(OpenError::Altered));
+        let missing = MissingKey { id: keys(1).current(), given: vec![keys(2).current()] };
+        assert_eq!(open(&keys(2), b"here", &envelope), Err(OpenError::MissingKey(missing)));
+        for at in 0..envelope.len() {
+            let mut changed = envelope.clone();
+            changed[at] ^= 1;
+            assert!(open(&keys(1), b"here", &changed).is_err(), "byte {at}");
+            assert!(open(&keys(1), b"here", &envelope[..at]).is_err(), "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn no_nonce_repeats_after_a_restart_or_a_new_salt() {
+        let mut heads = BTreeSet::new();
+        for _ in 0..3 {
+            let mut sealer = Sealer::current(&keys(1)).unwrap();
+            for number in 0..4 {
+                sealer.bytes = if number == 2 { BYTES_PER_SALT } else { 0 };
+                let envelope = sealed(&mut sealer);
+                assert!(open(&keys(1), b"here", &envelope).is_ok());
+                assert!(heads.insert(envelope[..HEAD_BYTES].to_vec()));
+            }
+        }
+        assert!(BYTES_PER_SALT / (OVERHEAD_BYTES as u64) < u64::from(u32::MAX));
+    }
+}

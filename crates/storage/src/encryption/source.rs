@@ -1,0 +1,202 @@
+//! [`Source`]: the file or the command that gives the keys.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::alphabet::{STANDARD, URL_SAFE};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+
+use super::{KEY_BYTES, KeyList};
+
+const SHELL: &str = "/bin/sh";
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// More is no list of keys. It may be a device without an end.
+const CONTENT_BYTES_MAX: u64 = 64 << 10;
+/// As the first line: nothing is encrypted any more.
+const NONE: &str = "none";
+
+/// Where the keys come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Source {
+    File(PathBuf),
+    /// Prints what the file would have.
+    Command(String),
+}
+
+/// Why a source gives no keys. It never quotes what was read.
+#[derive(Debug, thiserror::Error)]
+#[error("{origin} {problem}")]
+pub struct SourceError {
+    origin: String,
+    problem: String,
+}
+
+impl Source {
+    /// The source that the two flags name, each of which may be empty. The file counts first.
+    pub fn of(file: &str, command: &str) -> Option<Self> {
+        match (file, command) {
+            ("", "") => None,
+            ("", command) => Some(Source::Command(command.to_owned())),
+            (file, _) => Some(Source::File(file.into())),
+        }
+    }
+
+    /// False for a pipe.
+    pub fn can_be_read_again(&self) -> bool {
+        match self {
+            Source::File(path) => path.is_file(),
+            Source::Command(_) => true,
+        }
+    }
+
+    /// Reads the keys twice, where that is possible: what is encrypted with a key that comes only once is lost.
+    ///
+    /// # Errors
+    /// There are no keys, or other ones each time.
+    pub fn read(&self) -> Result<KeyList, SourceError> {
+        let list = self.read_once()?;
+        if self.can_be_read_again() && self.read_once()? != list {
+            return Err(self.error("gives other keys each time".to_owned()));
+        }
+        Ok(list)
+    }
+
+    fn read_once(&self) -> Result<KeyList, SourceError> {
+        let content = match self {
+            Source::File(path) => (std::fs::File::open(path).and_then(read_some))
+                .map_err(|error| format!("cannot be read: {error}")),
+            Source::Command(command) => run(command),
+        };
+        let list = content.and_then(|content| {
+            parse_keys(&content).ok_or_else(|| {
+                "must give keys of 32 bytes, one per line, as hexadecimal digits or base64; `openssl rand -hex 32` makes one"
+                    .to_owned()
+            })
+        });
+        list.map_err(|problem| self.error(problem))
+    }
+
+    fn error(&self, problem: String) -> SourceError {
+        let origin = match self {
+            Source::File(path) => format!("--encryption-key-file {}", path.display()),
+            Source::Command(_) => "--encryption-key-command".to_owned(),
+        };
+        SourceError { origin, problem }
+    }
+}
+
+fn read_some(from: impl Read) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    from.take(CONTENT_BYTES_MAX + 1).read_to_end(&mut content)?;
+    if content.len() as u64 > CONTENT_BYTES_MAX {
+        return Err(io::Error::other("it is too long for a list of keys"));
+    }
+    Ok(content)
+}
+
+/// The output of a command. Images without a shell run its words.
+fn run(line: &str) -> Result<Vec<u8>, String> {
+    let has_shell = Path::new(SHELL).exists();
+    let words: Vec<&str> =
+        if has_shell { vec![SHELL, "-c", line] } else { line.split_whitespace().collect() };
+    let (program, arguments) = words.split_first().ok_or("is empty")?;
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
+    let failed = |error: io::Error| format!("has failed: {error}");
+    let mut child = command.spawn().map_err(failed)?;
+    let deadline = Instant::now() + COMMAND_TIMEOUT;
+    let (sender, output) = mpsc::channel();
+    let stdout = child.stdout.take().expect("it is piped");
+    // If there is no thread, the channel is closed.
+    let _ = std::thread::Builder::new().spawn(move || sender.send(read_some(stdout)));
+    let output = output.recv_timeout(COMMAND_TIMEOUT);
+    while matches!(output, Ok(Ok(_)))
+        && Instant::now() < deadline
+        && matches!(child.try_wait(), Ok(None))
+    {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    // It has ended, unless it is late.
+    let _ = child.kill();
+    match (output, child.wait().map_err(failed)?) {
+        (Ok(Ok(output)), status) if status.success() => Ok(output),
+        (Ok(Err(error)), _) => Err(failed(error)),
+        _ if Instant::now() >= deadline => Err(format!("has not ended within {COMMAND_TIMEOUT:?}")),
+        (_, status) => Err(format!("has failed: {status}")),
+    }
+}
+
+/// Reads keys of 32 bytes, one after the other; or lines of 64 hexadecimal digits or base64, the first of which may be `none`.
+/// `#` begins a comment.
+pub fn parse_keys(content: &[u8]) -> Option<KeyList> {
+    let (keys, rest) = content.as_chunks();
+    let is_binary = keys.len() == 1 || !content.is_ascii();
+    let binary =
+        (rest.is_empty() && is_binary).then(|| KeyList { keys: keys.to_vec(), encrypts: true });
+    parse_text(content).or(binary)
+}
+
+fn parse_text(content: &[u8]) -> Option<KeyList> {
+    let text = std::str::from_utf8(content).ok()?.trim_start_matches('\u{feff}');
+    let lines = text.lines().filter_map(|line| line.split('#').next()).map(str::trim);
+    let mut lines = lines.filter(|line| !line.is_empty()).peekable();
+    lines.peek()?;
+    let encrypts = lines.next_if(|line| line.eq_ignore_ascii_case(NONE)).is_none();
+    Some(KeyList { keys: lines.map(parse_line).collect::<Option<_>>()?, encrypts })
+}
+
+fn parse_line(line: &str) -> Option<[u8; KEY_BYTES]> {
+    if line.len() == 2 * KEY_BYTES && line.is_ascii() {
+        let digits =
+            (0..KEY_BYTES).map(|at| u8::from_str_radix(&line[2 * at..2 * at + 2], 16).ok());
+        return digits.collect::<Option<Vec<u8>>>()?.try_into().ok();
+    }
+    let any_padding =
+        GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
+    [&STANDARD, &URL_SAFE]
+        .into_iter()
+        .find_map(|alphabet| GeneralPurpose::new(alphabet, any_padding).decode(line).ok())?
+        .try_into()
+        .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_read_as_people_save_them() {
+        let one = Some(KeyList { keys: vec![[0xfb; KEY_BYTES]], encrypts: true });
+        let (hex, base64) = ("fb".repeat(32), format!("{}+/s=", "+/v7".repeat(10)));
+        for text in [
+            hex.clone(),
+            format!("\u{feff}# made today\r\n\r\n {} # current\r\n", hex.to_uppercase()),
+            base64.replace('+', "-").replace('/', "_").replace('=', "\n"),
+            base64,
+        ] {
+            assert_eq!(parse_keys(text.as_bytes()), one, "{text:?}");
+        }
+        assert_eq!(parse_keys(&[0xfb; KEY_BYTES]), one);
+        let off = parse_keys(format!("None\n{hex}").as_bytes()).unwrap();
+        assert_eq!((off.keys.len(), off.encrypts), (1, false));
+        for text in ["", "# nothing", "password", &hex[1..], &format!("{hex}\nnone")] {
+            assert_eq!(parse_keys(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_command_must_succeed_and_give_the_same_keys_again() {
+        let read =
+            |line: &str| Source::Command(line.to_owned()).read().map_err(|error| error.to_string());
+        let hex = "ab".repeat(32);
+        assert_eq!(read(&format!("echo {hex}")).unwrap().keys, [[0xab; KEY_BYTES]]);
+        assert!(read(&format!("echo {hex}; exit 3")).unwrap_err().ends_with("exit status: 3"));
+        assert!(read("head -c 32 /dev/urandom").unwrap_err().ends_with("other keys each time"));
+        assert!(read("yes").unwrap_err().ends_with("too long for a list of keys"));
+        assert!(!read("echo hunter2").unwrap_err().contains("hunter2"));
+    }
+}

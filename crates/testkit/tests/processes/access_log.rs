@@ -1,0 +1,91 @@
+//! The access log of a member.
+
+use std::path::Path;
+
+use retcd_testkit::{Cluster, Plan, skip};
+use serde_json::{Value, json};
+
+use crate::fixture::{enable_auth, etcdctl_of, get, is_ours, until};
+
+async fn start(log: &Path, flags: &[&str]) -> Cluster {
+    let plan =
+        Plan::new(1).with_args(&["--bcrypt-cost=4", &format!("--access-log={}", log.display())]);
+    Cluster::start(plan.with_args(flags)).await
+}
+
+/// User, method, keys, revision and result of the calls about keys.
+fn calls(log: &Path) -> Vec<Value> {
+    let text = std::fs::read_to_string(log).unwrap();
+    assert!(!text.contains("password") && !text.contains("value"), "{text}");
+    let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let call = |line: Value| {
+        assert!(
+            line["address"].as_str().unwrap().starts_with("127.0.0.1:")
+                && line["duration_us"].is_u64()
+        );
+        json!([line["user"], line["method"], line["keys"], line["revision"], line["result"]])
+    };
+    lines.filter(|line| line["keys"] != json!([])).map(call).collect()
+}
+
+#[tokio::test]
+async fn changes_are_logged_with_their_users_and_without_secrets() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("access.log");
+    let mut cluster = start(&log, &[]).await;
+    etcdctl_of(&cluster, 0).expect(&["put", "first", "value"]);
+    let (root, ci) = enable_auth(&etcdctl_of(&cluster, 0));
+    ci.expect(&["put", "ci/a\n", "value"]);
+    ci.expect(&["get", "ci/a"]);
+    ci.run(&["put", "other", "value"]);
+    root.run_with_input(
+        &["txn"],
+        b"value(\"first\") = \"value\"\n\ndel first\n\nput else value\n\n",
+    );
+    cluster.stop(0).await;
+    let expected = [
+        json!(["", "Put", ["first"], 2, "OK"]),
+        json!(["ci", "Put", ["ci/a\n"], 3, "OK"]),
+        json!(["ci", "Put", ["other"], 0, "PermissionDenied"]),
+        json!(["root", "Txn", ["first"], 4, "OK"]),
+    ];
+    assert_eq!(calls(&log), expected);
+    assert!(
+        std::fs::read_to_string(&log)
+            .unwrap()
+            .contains(r#""method":"UserAdd","keys":[],"names":["ci"]"#)
+    );
+}
+
+#[tokio::test]
+async fn reads_are_logged_by_prefix() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("access.log");
+    let mut cluster = start(&log, &["--access-log-reads", "--access-log-prefixes=x/,b/"]).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["put", "a/1", "value"]);
+    etcdctl.expect(&["get", "a/1"]);
+    etcdctl.expect(&["get", "a", "c"]);
+    let _watch = etcdctl.spawn(&["watch", "b/1"]);
+    let expected = [json!(["", "Range", ["a"], 2, "OK"]), json!(["", "Watch", ["b/1"], 0, "OK"])];
+    until(&mut cluster, "both lines", async |_| calls(&log) == expected).await;
+}
+
+#[tokio::test]
+async fn calls_go_on_when_nothing_can_be_written() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let mut cluster = start(Path::new("/dev/full"), &[]).await;
+    (0..2).for_each(|_| drop(etcdctl_of(&cluster, 0).expect(&["put", "key", "value"])));
+    let is_counted = async |it: &mut Cluster| {
+        get(&it.endpoint(0), "/metrics").1.contains("retcd_access_log_dropped_total 2\n")
+    };
+    until(&mut cluster, "dropped lines are counted", is_counted).await;
+}

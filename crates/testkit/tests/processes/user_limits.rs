@@ -1,0 +1,159 @@
+//! Limits of users and prefixes in a cluster.
+
+use std::time::Instant;
+
+use retcd_api::etcdserverpb::{PutRequest, WatchCreateRequest};
+use retcd_client::Code;
+use retcd_testkit::{Cluster, MemberPlan, Plan, Tool, real_etcd, skip};
+
+use crate::fixture::{client_of, enable_auth, etcdctl_of, get, is_ours, put, until};
+
+fn refusal(etcdctl: &Tool, arguments: &[&str]) -> String {
+    let outcome = etcdctl.run(arguments);
+    assert_ne!(outcome.code, 0, "{outcome:?}");
+    String::from_utf8(outcome.stderr).unwrap()
+}
+
+#[tokio::test]
+async fn a_user_over_its_limit_is_refused_and_others_are_not() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
+    let anyone = etcdctl_of(&cluster, 0);
+    let (root, ci) = enable_auth(&anyone);
+    anyone.expect(&[
+        "--user=root:root-password",
+        "limit",
+        "set",
+        "--user",
+        "ci",
+        "--throughput",
+        "1",
+    ]);
+    root.expect(&["limit", "set", "--prefix", "other/", "--throughput", "1"]);
+    assert!(refusal(&ci, &["limit", "remove", "--user", "ci"]).contains("permission denied"));
+    let value = "v".repeat(1000);
+    ci.expect(&["put", "ci/a", &value]);
+    let text = "code = ResourceExhausted desc = etcdserver: too many requests: user \"ci\" is limited to 1 bytes a second; try again in";
+    assert!(refusal(&ci, &["put", "ci/a", "v"]).contains(text));
+    assert!(refusal(&ci, &["get", "ci/a"]).contains(text));
+    root.expect(&["put", "ci/a", "v"]);
+    // What is denied takes nothing from a prefix.
+    assert!(refusal(&anyone, &["put", "other/a", &value]).contains("user name is empty"));
+    root.expect(&["put", "other/a", "v"]);
+
+    assert_eq!(root.expect(&["limit", "list"]).lines().count(), 2);
+    let own = ci.expect(&["limit", "list"]);
+    assert!(own.starts_with("user ci, ") && own.ends_with(" of 1 B/s, 2 refused\n"), "{own}");
+    assert!(root.expect(&["top", "--count=1", "--no-keys"]).contains("2 refused"));
+    assert!(
+        get(&cluster.endpoint(0), "/metrics")
+            .1
+            .contains("retcd_limit_refused_total{name=\"ci\",scope=\"user\"} 2\n")
+    );
+    root.expect(&["limit", "remove", "--user", "ci"]);
+    ci.expect(&["put", "ci/a", "v"]);
+}
+
+#[tokio::test]
+async fn writes_and_keys_are_limited_in_the_whole_cluster() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    until(&mut cluster, "all know limits", async |_| {
+        etcdctl.run(&["limit", "set", "--prefix=few/", "--keys=10"]).code == 0
+    })
+    .await;
+    etcdctl.expect(&["limit", "set", "--prefix=slow/", "--writes=20"]);
+    let mut puts = tokio::task::JoinSet::new();
+    for number in 0..60 {
+        let (client, key) = (client_of(&cluster, number % 3), format!("few/{number}").into());
+        puts.spawn(async move { client.put(PutRequest { key, ..PutRequest::default() }).await });
+    }
+    let errors: Vec<_> = puts.join_all().await.into_iter().filter_map(Result::err).collect();
+    assert_eq!(errors.len(), 50);
+    assert!(
+        errors
+            .iter()
+            .all(|error| error.rpc().is_some_and(|error| error.code() == Code::ResourceExhausted))
+    );
+
+    let (clients, began, mut passed) =
+        ([0, 1, 2].map(|slot| client_of(&cluster, slot)), Instant::now(), 0);
+    for client in clients.iter().cycle().take(90) {
+        passed += u128::from(client.put(put("slow/key", "value")).await.is_ok());
+    }
+    // A member learns of the writes of others a moment later.
+    assert!(
+        (20..=30 + began.elapsed().as_millis() / 50).contains(&passed),
+        "{passed} in {:?}",
+        began.elapsed()
+    );
+
+    cluster.kill(1);
+    cluster.start_again(1);
+    cluster.serving(1).await;
+    assert!(
+        refusal(&etcdctl_of(&cluster, 1), &["put", "few/more", ""])
+            .contains("is limited to 10 keys")
+    );
+}
+
+#[tokio::test]
+async fn watches_count_while_they_are_open() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let (etcdctl, client) = (etcdctl_of(&cluster, 0), client_of(&cluster, 0));
+    let create = WatchCreateRequest { key: "w/key".into(), ..WatchCreateRequest::default() };
+    let mut watcher = client.watcher();
+    let first = watcher.create(create.clone()).await;
+    assert!(watcher.next().await.unwrap().created);
+    etcdctl.expect(&["limit", "set", "--user=127.0.0.1", "--watches=2"]);
+    let shows =
+        |count: u8| etcdctl.expect(&["limit", "list"]).contains(&format!("{count} of 2 watches"));
+    until(&mut cluster, "an older watch counts", async |_| shows(1)).await;
+    watcher.create(create).await;
+    assert!(!watcher.next().await.unwrap().canceled);
+    assert!(refusal(&etcdctl, &["watch", "w/key"]).contains("is limited to 2 open watches"));
+    watcher.cancel(first).await;
+    // The watcher sends while it is polled.
+    client.put(put("w/key", "value")).await.unwrap();
+    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
+    until(&mut cluster, "a cancelled watch does not count", async |_| shows(1)).await;
+    drop(watcher);
+    until(&mut cluster, "a closed stream does not count", async |_| shows(0)).await;
+}
+
+#[tokio::test]
+async fn limits_outlast_a_member_of_etcd() {
+    let Some(etcd) = real_etcd().filter(|_| is_ours()) else { return };
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["limit", "set", "--prefix=few/", "--keys=1"]);
+    etcdctl.expect(&["limit", "set", "--user=ci", "--writes=1"]);
+    etcdctl.expect(&["put", "few/1", ""]);
+    let other = cluster.add(MemberPlan::of(&etcd.join("etcd")), true).await;
+    cluster.promote(other).await;
+    assert!(
+        refusal(&etcdctl, &["limit", "set", "--user=ci", "--writes=2"])
+            .contains("not all members know limits")
+    );
+    etcdctl.expect(&["limit", "remove", "--user=ci"]);
+    assert!(refusal(&etcdctl, &["put", "few/2", ""]).contains("is limited to 1 keys"));
+    // etcd does not refuse it, so no member may.
+    let through_etcd = etcdctl_of(&cluster, other);
+    until(&mut cluster, "etcd votes", async |_| through_etcd.run(&["put", "few/2", ""]).code == 0)
+        .await;
+    assert_eq!(etcdctl.expect(&["get", "few/2"]), "few/2\n\n");
+    cluster.remove(other).await;
+    until(&mut cluster, "limits can be set", async |_| {
+        etcdctl.run(&["limit", "set", "--user=ci", "--writes=2"]).code == 0
+    })
+    .await;
+    assert!(etcdctl.expect(&["limit", "list"]).contains("2 of 1 keys"));
+}
