@@ -39,7 +39,8 @@ async fn every_member_tells_who_deleted_a_key() {
 
     // One gets a database, one has its own, and one may have to read its log.
     cluster.start_again(2);
-    cluster.restart(1).await;
+    cluster.stop(1).await;
+    cluster.start_again(1);
     cluster.kill(0);
     cluster.start_again(0);
     for slot in 0..3 {

@@ -109,19 +109,20 @@ async fn watches_count_while_they_are_open() {
     }
     let mut cluster = Cluster::start(Plan::new(1)).await;
     let (etcdctl, client) = (etcdctl_of(&cluster, 0), client_of(&cluster, 0));
-    let create = WatchCreateRequest { key: "w/key".into(), ..WatchCreateRequest::default() };
+    // The watcher sends while it is polled, so each step waits for an event.
+    let start_revision = client.put(put("w/key", "first")).await.unwrap().header.unwrap().revision;
+    let create = WatchCreateRequest { key: "w/key".into(), start_revision, ..Default::default() };
     let mut watcher = client.watcher();
     let first = watcher.create(create.clone()).await;
-    assert!(watcher.next().await.unwrap().created);
+    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
     etcdctl.expect(&["limit", "set", "--user=127.0.0.1", "--watches=2"]);
     let shows =
         |count: u8| etcdctl.expect(&["limit", "list"]).contains(&format!("{count} of 2 watches"));
     until(&mut cluster, "an older watch counts", async |_| shows(1)).await;
     watcher.create(create).await;
-    assert!(!watcher.next().await.unwrap().canceled);
+    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
     assert!(refusal(&etcdctl, &["watch", "w/key"]).contains("is limited to 2 open watches"));
     watcher.cancel(first).await;
-    // The watcher sends while it is polled.
     client.put(put("w/key", "value")).await.unwrap();
     assert_eq!(watcher.next().await.unwrap().events.len(), 1);
     until(&mut cluster, "a cancelled watch does not count", async |_| shows(1)).await;
