@@ -8,6 +8,7 @@ mod arbiter;
 mod background;
 mod backup;
 mod bootstrap;
+mod coarse_clock;
 mod damage;
 mod database_files;
 mod discovery;

@@ -273,7 +273,7 @@ impl Applier<'_> {
             return Ok(Err(rejection));
         }
         if writer.store().enforces_capacity()
-            && let Err(exceeded) = capacity::check(writer.store(), &[request], &[])
+            && let Err(exceeded) = capacity::check_put(writer.store(), request)
         {
             return Ok(Err(Rejection::OverLimit(exceeded.into())));
         }

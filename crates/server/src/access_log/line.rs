@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::io::Write;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use retcd_api::error::RpcError;
 use retcd_go_format::time::format_rfc3339;
@@ -29,6 +29,23 @@ struct Text {
     second: u64,
     beginning: usize,
     bytes: Vec<u8>,
+    /// One moment on both clocks.
+    clocks: Option<(Instant, Duration)>,
+}
+
+impl Text {
+    /// The time of day at this moment. Asks the system only once a second.
+    fn since_epoch(&mut self, moment: Instant) -> Duration {
+        let known = self.clocks.and_then(|(then, since_epoch)| {
+            let passed = moment.checked_duration_since(then)?;
+            (passed.as_secs() == 0).then(|| since_epoch + passed)
+        });
+        known.unwrap_or_else(|| {
+            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            self.clocks = Some((Instant::now(), now));
+            now
+        })
+    }
 }
 
 thread_local! {
@@ -36,16 +53,15 @@ thread_local! {
 }
 
 impl Line<'_> {
-    pub(super) fn with_text(&self, take: impl FnOnce(&[u8])) {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    pub(super) fn with_text(&self, started: Instant, take: impl FnOnce(&[u8])) {
         TEXT.with_borrow_mut(|text| {
-            self.format(now, text);
+            self.format(text.since_epoch(started + self.took), text);
             take(&text.bytes);
         });
     }
 
     fn format(&self, now: Duration, text: &mut Text) {
-        let Text { second, beginning, bytes: out } = text;
+        let Text { second, beginning, bytes: out, .. } = text;
         if *second != now.as_secs() || out.is_empty() {
             let time = format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs()));
             *out = format!("{{\"time\":\"{}.", time.trim_end_matches('Z')).into_bytes();

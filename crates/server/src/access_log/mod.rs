@@ -122,7 +122,7 @@ impl<'a> Entry<'a> {
             error: outcome.err(),
             took,
         };
-        line.with_text(|text| log.queue.push(text));
+        line.with_text(self.started, |text| log.queue.push(text));
     }
 }
 

@@ -209,6 +209,7 @@ impl<'a> Subject<'a> {
     }
 }
 
+#[derive(Debug, PartialEq)]
 enum Value<'a> {
     Number(u64),
     Bytes(&'a [u8]),
@@ -221,8 +222,28 @@ struct Fields<'a>(&'a [u8]);
 impl<'a> Iterator for Fields<'a> {
     type Item = (u32, Value<'a>);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.first()?;
+        // Most fields have a number below 16 and fewer than 16,384 bytes.
+        let (tag, len, rest) = match *self.0 {
+            [] => return None,
+            [tag @ 8..128, len @ ..128, ref rest @ ..] => (tag, usize::from(len), rest),
+            [tag @ 8..128, low, high @ ..128, ref rest @ ..] => {
+                (tag, usize::from(low & 127) | usize::from(high) << 7, rest)
+            }
+            _ => return self.next_of_any_form(),
+        };
+        if tag & 7 != WireType::LengthDelimited as u8 {
+            return self.next_of_any_form();
+        }
+        let (bytes, rest) = rest.split_at_checked(len)?;
+        self.0 = rest;
+        Some((u32::from(tag >> 3), Value::Bytes(bytes)))
+    }
+}
+
+impl<'a> Fields<'a> {
+    fn next_of_any_form(&mut self) -> Option<(u32, Value<'a>)> {
         let (field, wire_type) = decode_key(&mut self.0).ok()?;
         let value = match wire_type {
             WireType::Varint => Value::Number(decode_varint(&mut self.0).ok()?),
@@ -301,6 +322,20 @@ mod tests {
         .concat();
         assert_eq!(pb::PutRequest::decode(&*request).unwrap().key, "real");
         assert_eq!(keys(Rpc::Put, &request, None), "real");
+    }
+
+    #[test]
+    fn the_short_way_reads_a_field_as_the_long_one() {
+        let mut message = vec![0; 700];
+        for (tag, low) in (0..=255).flat_map(|tag| (0..=255).map(move |low| (tag, low))) {
+            for high in [0, 1, 127, 128] {
+                message[..3].copy_from_slice(&[tag, low, high]);
+                let (mut short, mut long) = (Fields(&message), Fields(&message));
+                let field = short.next();
+                assert_eq!(field, long.next_of_any_form());
+                assert!(field.is_none() || short.0.len() == long.0.len());
+            }
+        }
     }
 
     #[test]

@@ -62,6 +62,7 @@ pub(crate) struct Shared {
     pub(super) metrics: Arc<Metrics>,
     pub(super) request_ids: AtomicU64,
     pub(super) started: Instant,
+    started_since_boot: Duration,
     /// When the present leader was elected, in milliseconds of the node's clock; 0: never.
     pub(super) leader_since: AtomicU64,
     /// When the last leader was lost, likewise.
@@ -145,6 +146,7 @@ impl NodeHandle {
             metrics,
             request_ids: AtomicU64::new(first_request_id()),
             started: Instant::now(),
+            started_since_boot: crate::coarse_clock::since_boot(),
             leader_since: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(0),
             heartbeats_left: AtomicU64::new(0),
@@ -233,6 +235,11 @@ impl NodeHandle {
     /// The member's monotonic clock: leases and deadlines count on it.
     pub(crate) fn now(&self) -> Duration {
         self.shared.started.elapsed()
+    }
+
+    /// The same within a few milliseconds, and cheaper.
+    pub(crate) fn about_now(&self) -> Duration {
+        crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
     }
 
     /// How long it is until this time.

@@ -1,7 +1,5 @@
 //! Encoding of requests for the log: etcd's `InternalRaftRequest`.
 
-use std::time::SystemTime;
-
 use bytes::Bytes;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::retcdpb::stamp::Kind;
@@ -60,7 +58,7 @@ pub(super) struct Stamp<'a> {
 
 impl<'a> Stamp<'a> {
     pub(super) fn now(author: Author<'a>) -> Self {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let now = crate::coarse_clock::since_epoch();
         Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author }
     }
 

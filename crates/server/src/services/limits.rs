@@ -87,7 +87,7 @@ fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceede
         if is_permitted && table.has_prefixes() { demand.prefixes(&table) } else { Vec::new() };
     let limits = table.of_author(demand.author.name).into_iter().chain(prefixes.iter().copied());
     if limits.clone().next().is_some() {
-        LimitTable::admit(limits, demand.call, services.node.now())?;
+        LimitTable::admit(limits, demand.call, services.node.about_now())?;
     }
     let (puts, bytes) = match (demand.action, demand.call) {
         (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
@@ -135,7 +135,7 @@ impl ReadMeters {
     }
 
     pub(super) fn add(&self, services: &Services, bytes: u64) {
-        self.0.iter().for_each(|limit| limit.add_read_bytes(bytes, services.node.now()));
+        self.0.iter().for_each(|limit| limit.add_read_bytes(bytes, services.node.about_now()));
     }
 }
 
@@ -156,7 +156,7 @@ pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Ans
         .all()
         .iter()
         .filter(is_shown)
-        .map(|limit| limit.report(services.node.now()))
+        .map(|limit| limit.report(services.node.about_now()))
         .collect();
     Ok(answer(services, &pb::LimitsResponse { header: None, limits }))
 }
@@ -265,7 +265,7 @@ pub(super) fn sample(services: &Services, metrics: &Metrics) {
             Subject::User(user) => ("user", user.into()),
             Subject::Prefix(prefix) => ("prefix", String::from_utf8_lossy(prefix)),
         };
-        let report = limit.report(services.node.now());
+        let report = limit.report(services.node.about_now());
         metrics.limit_refused_total.with([scope, &name]).copy_from(report.refused.cast_unsigned());
         let mut allowed = report.limit.and_then(|limit| limit.allowed).unwrap_or_default();
         let mut used = report.used.unwrap_or_default();

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 use retcd_api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use retcd_api::prefix_end;
@@ -54,16 +54,20 @@ impl Limit {
 
     /// The amount and unit that this growth exceeds.
     fn excess(&self, keys: i64, bytes: i64) -> Option<(i64, &'static str)> {
-        let parts = [
-            (keys, &self.used.keys, self.allowed.keys, "keys"),
-            (bytes, &self.used.bytes, self.allowed.bytes, "bytes"),
-        ];
-        let mut parts = parts.into_iter();
-        let over = parts.find(|(growth, used, allowed, _)| {
-            *growth > 0 && *allowed > 0 && used.load(Relaxed) + growth > *allowed
-        });
-        over.map(|(_, _, allowed, unit)| (allowed, unit))
+        let over = |growth: i64, used: &AtomicI64, allowed: i64, unit| {
+            (growth > 0 && allowed > 0 && used.load(Relaxed) + growth > allowed)
+                .then_some((allowed, unit))
+        };
+        over(keys, &self.used.keys, self.allowed.keys, "keys")
+            .or_else(|| over(bytes, &self.used.bytes, self.allowed.bytes, "bytes"))
     }
+}
+
+/// As [`check`], and quick while the prefixes have room.
+pub(crate) fn check_put(store: &Store, put: &PutRequest) -> Result<(), Exceeded> {
+    let bytes = put.key.len() + put.value.len();
+    let is_near = store.limits.of_key(&put.key).any(|limit| limit.is_near_capacity(1, bytes));
+    if is_near { check(store, &[put], &[]) } else { Ok(()) }
 }
 
 /// Checks the puts and deletions of one request.

@@ -30,7 +30,7 @@ impl Reader {
 
     /// Checks whether a put would fit below its prefixes now.
     pub fn check_put_capacity(&self, put: &pb::PutRequest) -> Result<(), Exceeded> {
-        capacity::check(&self.shared.store.read(), &[put], &[])
+        capacity::check_put(&self.shared.store.read(), put)
     }
 
     /// The same for the branches that a transaction would take now.
