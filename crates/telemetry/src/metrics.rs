@@ -42,6 +42,8 @@ macro_rules! metrics {
             pub grpc: Grpc,
             /// The latest batches on the write path, for the spans of traced calls.
             pub timeline: Timeline,
+            /// Sampling empties some families for a moment, which no other scrape may see.
+            rendering: parking_lot::Mutex<()>,
             /// Cached histograms of the commit thread.
             pub commits: CommitHistograms,
             /// Cached histograms of request durations.
@@ -51,7 +53,7 @@ macro_rules! metrics {
 
         impl Metrics {
             fn empty(extensive: bool) -> Self {
-                Self { grpc: Grpc::new(extensive), requests: RequestHistograms::new(), commits: CommitHistograms::default(), timeline: Timeline::default(), $($field: $init,)* }
+                Self { grpc: Grpc::new(extensive), requests: RequestHistograms::new(), commits: CommitHistograms::default(), timeline: Timeline::default(), rendering: parking_lot::Mutex::default(), $($field: $init,)* }
             }
 
             /// Name, help and samples of each row of the table.
@@ -222,6 +224,7 @@ impl Metrics {
 
     /// All metrics in Prometheus's text format, sorted by name.
     pub fn render(&self, sources: &dyn Sources) -> String {
+        let _alone = self.rendering.lock();
         sources.sample(self);
         let process = process::Process::read();
         self.os_fd_used.set(process.open_fds.get());

@@ -64,7 +64,8 @@ async fn change_keys(cluster: &mut Cluster, slots: &[usize], file: &KeyFile, key
     file.set(keys);
     for slot in slots {
         until(cluster, "one new key", async |it| {
-            in_use(it, *slot).len() == 1 && in_use(it, *slot) != before
+            let keys = in_use(it, *slot);
+            keys.len() == 1 && keys != before
         })
         .await;
     }
