@@ -31,6 +31,7 @@ pub struct Call<M: Deref<Target = Metrics>> {
     /// Until the answer was there.
     took: Option<Duration>,
     is_read_only_txn: bool,
+    is_go_client: bool,
     is_ended: bool,
     pub traced: Option<Box<TracedCall>>,
 }
@@ -54,6 +55,7 @@ impl<M: Deref<Target = Metrics>> Call<M> {
             timeout: metadata.timeout,
             took: None,
             is_read_only_txn: false,
+            is_go_client: metadata.is_go_client,
             is_ended: false,
             traced,
         }
@@ -129,6 +131,17 @@ impl<M: Deref<Target = Metrics>> Call<M> {
         }
     }
 
+    /// The error as the client gets it. etcd's client for Go knows errors by their whole text, and programs wait and try again on
+    /// its `ErrTooManyRequests`. So for them the refusal by a limited rate loses what follows etcd's text.
+    pub(crate) fn for_client(&self, error: RpcError) -> RpcError {
+        let plain = RpcError::RequestTooManyRequests;
+        let reason = error.message().strip_prefix(plain.message()).filter(|_| self.is_go_client);
+        if reason.is_some_and(|reason| reason.ends_with("ms")) {
+            return RpcError::other(error.code(), plain.message().to_owned());
+        }
+        error
+    }
+
     /// A client that waits no more and a member that stops are no stream failures.
     fn count_broken_stream(&self, error: &RpcError) {
         let api = match self.rpc {
@@ -185,8 +198,7 @@ impl MessageStream for CountedStream {
             Some(Err(error)) => call.end(Some(error)),
             None => call.end(None),
         }
-        drop(call);
-        Poll::Ready(output)
+        Poll::Ready(output.map(|output| output.map_err(|error| call.for_client(error))))
     }
 }
 

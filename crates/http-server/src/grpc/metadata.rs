@@ -18,6 +18,8 @@ pub struct Metadata {
     pub requires_leader: bool,
     /// `grpc-encoding: gzip`: messages with the flag set are compressed.
     pub is_gzip: bool,
+    /// The client is etcd's own for Go.
+    pub is_go_client: bool,
     /// How long the client waits for the end of the call.
     pub timeout: Option<Duration>,
     pub origin: Option<Arc<Origin>>,
@@ -86,6 +88,10 @@ impl Metadata {
                     timeout.get_or_insert(value);
                     continue;
                 }
+                b"user-agent" => {
+                    metadata.is_go_client = value.windows(8).any(|part| part == b"grpc-go/");
+                    continue;
+                }
                 // Requests that etcd's gateway forwards arrive with the gateway's certificate, not the client's.
                 b"grpcgateway-accept" => {
                     metadata.common_name = None;
@@ -98,6 +104,7 @@ impl Metadata {
         if std::str::from_utf8(metadata.client_api_version()).is_err() {
             return Err(RpcError::InvalidClientApiVersion);
         }
+        metadata.is_go_client &= metadata.client_api_version.is_some();
         metadata.requires_leader = leader == Some(b"true");
         metadata.is_gzip = match encoding {
             None | Some(b"" | b"identity") => false,

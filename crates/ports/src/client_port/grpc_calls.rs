@@ -39,7 +39,7 @@ pub(super) async fn unary<B: Backend>(
     };
     let answer = answer.await;
     call.end(answer.as_ref().err());
-    response(answer)
+    response(answer.map_err(|error| call.for_client(error)))
 }
 
 /// Opens the response stream of a streaming call.

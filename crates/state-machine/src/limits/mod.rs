@@ -18,7 +18,7 @@ mod table;
 pub use meter::Call;
 pub use table::{Limit, LimitTable, Subject, amounts};
 
-/// Why a call is refused.
+/// Why a call is refused. Only the text for a rate ends with a time in `ms`, by which the client port knows it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}{} is limited to {allowed}; try again {when}", Exceeded::BEGINNING, Subject::of(limit))]
 pub struct Exceeded {

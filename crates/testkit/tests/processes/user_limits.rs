@@ -57,6 +57,24 @@ async fn a_user_over_its_limit_is_refused_and_others_are_not() {
 }
 
 #[tokio::test]
+async fn the_client_for_go_knows_the_refusal_by_a_rate() {
+    let Some(etcd) = real_etcd().filter(|_| is_ours()) else { return };
+    let cluster = Cluster::start(Plan::new(1)).await;
+    let (ours, go) =
+        (etcdctl_of(&cluster, 0), Tool::new(&etcd.join("etcdctl"), &cluster.endpoint(0)));
+    ours.expect(&["limit", "set", "--prefix=slow/", "--throughput=1"]);
+    ours.expect(&["limit", "set", "--prefix=few/", "--keys=1"]);
+    go.expect(&["put", "slow/1", &"v".repeat(1000)]);
+    go.expect(&["put", "few/1", ""]);
+    // Errors that it does not know begin with "rpc error".
+    for call in [&["put", "slow/2", ""][..], &["get", "slow/1"], &["get", "slow/1", "--stream"]] {
+        let text = refusal(&go, call);
+        assert!(text.ends_with("Error: etcdserver: too many requests\n"), "{call:?}: {text}");
+    }
+    assert!(refusal(&go, &["put", "few/2", ""]).contains("is limited to 1 keys"));
+}
+
+#[tokio::test]
 async fn writes_and_keys_are_limited_in_the_whole_cluster() {
     if !is_ours() {
         return skip("etcd has no limits");
