@@ -76,7 +76,7 @@ describe('a cluster of three', () => {
 
     await page.getByRole('button', { name: 'Delete', exact: true }).last().click();
     await dialog(page).getByRole('button', { name: 'Delete' }).click();
-    await visible(page, 'This key does not exist.');
+    await visible(page, 'This key was deleted at revision');
   });
 
   test('the tree is moved in by keys', async () => {
