@@ -142,19 +142,19 @@ impl Applier<'_> {
 
     /// Counts a write that another member has admitted against the rates of this one, so that they hold for the whole cluster.
     fn count_remote_write(&self, request: &pb::InternalRaftRequest, author: Author<'_>) {
-        let limits = &self.store.limits;
-        let (prefixes, bytes) = if let Some(put) = &request.put {
-            (limits.of_keys([&*put.key]), put.encoded_len())
+        let (table, author) = (&self.store.limits, author.name);
+        let (limits, bytes) = if let Some(put) = &request.put {
+            (table.of_call(author, [&*put.key]), put.encoded_len())
         } else if let Some(txn) = &request.txn {
-            (limits.of_keys(txn_keys(txn, true)), txn.encoded_len())
+            (table.of_call(author, txn_keys(txn, true)), txn.encoded_len())
         } else if let Some(delete) = &request.delete_range {
-            (limits.of_keys([&*delete.key]), delete.encoded_len())
+            (table.of_call(author, [&*delete.key]), delete.encoded_len())
         } else if request.lease_grant.is_some() {
-            (Vec::new(), 0)
+            (table.of_call(author, []), 0)
         } else {
             return;
         };
-        for limit in prefixes.into_iter().chain(limits.of_author(author.name)) {
+        for limit in limits {
             limit.add_remote_write(bytes as u64, self.now);
         }
     }
@@ -272,8 +272,8 @@ impl Applier<'_> {
         if let Err(rejection) = txn::check_put(&writer, request) {
             return Ok(Err(rejection));
         }
-        if writer.store().enforces_capacity()
-            && let Err(exceeded) = capacity::check_put(writer.store(), request)
+        if let Err(exceeded) = capacity::check_put(writer.store(), request)
+            && writer.store().enforces_capacity()
         {
             return Ok(Err(Rejection::OverLimit(exceeded.into())));
         }

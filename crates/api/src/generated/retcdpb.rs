@@ -717,7 +717,7 @@ pub struct LimitUse {
     /// The limit.
     #[prost(message, optional, tag = "1")]
     pub limit: ::core::option::Option<Limit>,
-    /// Rates are those of the last second. Keys and bytes are counted only if one of them is limited.
+    /// Rates are those of the last second. They are counted only if one of them is limited; so are keys and bytes.
     #[prost(message, optional, tag = "2")]
     pub used: ::core::option::Option<Amounts>,
     /// Calls that the member has refused because of this limit since its start.

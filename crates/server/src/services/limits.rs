@@ -12,14 +12,18 @@ use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::check::txn_keys;
-use retcd_state_machine::limits::{Call, Exceeded, Limit, LimitTable, Subject, amounts};
+use retcd_state_machine::limits::{
+    Call, CallLimits, Exceeded, Limit, LimitTable, Subject, amounts,
+};
 use retcd_state_machine::stamps::Author;
 use retcd_telemetry::metrics::Metrics;
 
 use super::{Answer, HeaderKind, Services, decode, guard};
 
-/// How long a refusal is held back. Most clients repeat a call at once, and would keep a core busy with refusals.
+/// How long a refusal is held back at most. Most clients repeat a call at once, and would keep a core busy with refusals.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
+/// The refusals of so many milliseconds leave together, with one wake-up of the thread and one write to each connection.
+const REFUSAL_GROUP_MILLIS: u32 = 10;
 /// All of them are one entry of the log.
 const LIMITS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 512;
@@ -47,14 +51,18 @@ impl<'a> Demand<'a> {
         Demand { author: guard::author(metadata.origin.as_deref(), caller), caller, action, call }
     }
 
-    fn prefixes<'t>(&self, table: &'t LimitTable) -> Vec<&'t Arc<Limit>> {
-        match self.action {
-            Some(Action::Put(put)) => table.of_keys([&*put.key]),
-            Some(Action::DeleteRange(delete)) => table.of_keys([&*delete.key]),
-            Some(Action::Read { key, .. }) => table.of_keys([key]),
-            Some(Action::Txn(txn)) => table.of_keys(txn_keys(txn, self.call != Call::Read)),
-            _ => Vec::new(),
-        }
+    fn limits<'t>(&self, table: &'t LimitTable) -> CallLimits<'t> {
+        let author = self.author.name;
+        let key = match self.action.filter(|_| table.has_prefixes()) {
+            Some(Action::Put(put)) => Some(&*put.key),
+            Some(Action::DeleteRange(delete)) => Some(&*delete.key),
+            Some(Action::Read { key, .. }) => Some(key),
+            Some(Action::Txn(txn)) => {
+                return table.of_call(author, txn_keys(txn, self.call != Call::Read));
+            }
+            _ => None,
+        };
+        table.of_call(author, key)
     }
 }
 
@@ -83,18 +91,15 @@ fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceede
         _ => true,
     };
     let table = reader.limits();
-    let prefixes =
-        if is_permitted && table.has_prefixes() { demand.prefixes(&table) } else { Vec::new() };
-    let limits = table.of_author(demand.author.name).into_iter().chain(prefixes.iter().copied());
-    if limits.clone().next().is_some() {
-        LimitTable::admit(limits, demand.call, services.node.about_now())?;
-    }
+    let limits =
+        Demand { action: demand.action.filter(|_| is_permitted), ..*demand }.limits(&table);
+    LimitTable::admit(&limits, demand.call, || services.node.about_now())?;
     let (puts, bytes) = match (demand.action, demand.call) {
         (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
         (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
         _ => return Ok(false),
     };
-    Ok(prefixes
+    Ok(limits
         .iter()
         .any(|limit| limit.is_near_capacity(puts, usize::try_from(bytes).unwrap_or(usize::MAX))))
 }
@@ -117,7 +122,8 @@ async fn refuse_if_exceeded(
     }
     let Err(exceeded) = checked else { return Ok(()) };
     services.reader.limits().count_refusal(&exceeded);
-    tokio::time::sleep(REFUSAL_PAUSE).await;
+    let into_group = services.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
+    tokio::time::sleep(REFUSAL_PAUSE.saturating_sub(Duration::from_nanos(into_group.into()))).await;
     Err(exceeded.into())
 }
 
@@ -130,8 +136,7 @@ impl ReadMeters {
             return ReadMeters(Vec::new());
         }
         let table = services.reader.limits();
-        let limits = demand.prefixes(&table).into_iter().chain(table.of_author(demand.author.name));
-        ReadMeters(limits.cloned().collect())
+        ReadMeters(demand.limits(&table).into_iter().cloned().collect())
     }
 
     pub(super) fn add(&self, services: &Services, bytes: u64) {

@@ -34,6 +34,7 @@ pub(super) fn count_all(limit: &Limit, index: &Index) {
 }
 
 /// The newest version of a key had `before` bytes, and now has `after`; 0 for none.
+#[inline]
 pub(crate) fn count(table: &LimitTable, key: &[u8], before: u64, after: u64) {
     if !table.has_capacity() {
         return;
@@ -47,12 +48,14 @@ pub(crate) fn count(table: &LimitTable, key: &[u8], before: u64, after: u64) {
 
 impl Limit {
     /// Whether so many puts, with keys and values of so many bytes, may not fit. Needs no look at the keys.
+    #[inline]
     pub fn is_near_capacity(&self, puts: usize, bytes: usize) -> bool {
         let bytes = bytes + puts * OVERHEAD_BYTES_MAX;
         self.has_capacity() && self.excess(signed(puts), signed(bytes)).is_some()
     }
 
     /// The amount and unit that this growth exceeds.
+    #[inline]
     fn excess(&self, keys: i64, bytes: i64) -> Option<(i64, &'static str)> {
         let over = |growth: i64, used: &AtomicI64, allowed: i64, unit| {
             (growth > 0 && allowed > 0 && used.load(Relaxed) + growth > allowed)
@@ -64,9 +67,11 @@ impl Limit {
 }
 
 /// As [`check`], and quick while the prefixes have room.
+#[inline]
 pub(crate) fn check_put(store: &Store, put: &PutRequest) -> Result<(), Exceeded> {
     let bytes = put.key.len() + put.value.len();
-    let is_near = store.limits.of_key(&put.key).any(|limit| limit.is_near_capacity(1, bytes));
+    let is_near = store.limits.has_capacity()
+        && store.limits.of_key(&put.key).any(|limit| limit.is_near_capacity(1, bytes));
     if is_near { check(store, &[put], &[]) } else { Ok(()) }
 }
 

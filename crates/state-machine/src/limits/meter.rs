@@ -39,6 +39,7 @@ pub(super) struct Refusal {
 
 impl Meter {
     /// Counts a call, unless it exceeds a rate.
+    #[inline]
     pub(super) fn take(
         &mut self,
         allowed: &Amounts,
@@ -94,6 +95,7 @@ impl Meter {
     }
 
     /// The rates of a call: each with the amount, what is allowed, and its unit.
+    #[inline]
     fn parts(&mut self, allowed: &Amounts, call: Call) -> [(&mut Rate, u64, i64, &'static str); 2] {
         let (calls, bytes) = match call {
             Call::Write(bytes) => ((&mut self.writes, 1, allowed.writes, "writes"), bytes),
@@ -114,6 +116,7 @@ struct Rate {
 }
 
 impl Rate {
+    #[inline]
     fn add(&mut self, amount: u64, per_second: i64, now: u64, debt_max: u64) {
         let latest = self.full_at.max((now + SECOND).saturating_add(debt_max));
         self.full_at = self.full_at.max(now).saturating_add(cost(amount, per_second)).min(latest);

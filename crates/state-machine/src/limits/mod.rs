@@ -16,7 +16,7 @@ mod meter;
 mod table;
 
 pub use meter::Call;
-pub use table::{Limit, LimitTable, Subject, amounts};
+pub use table::{CallLimits, Limit, LimitTable, Subject, amounts};
 
 /// Why a call is refused. Only the text for a rate ends with a time in `ms`, by which the client port knows it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

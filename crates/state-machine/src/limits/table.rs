@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use retcd_api::retcdpb::{self, Amounts, LimitUse, StoredLimits};
+use smallvec::SmallVec;
 
-use super::meter::Meter;
+use super::meter::{Meter, Refusal};
 use super::{Call, Exceeded, capacity};
 use crate::backend::{Backend, Change, Failure};
 use crate::mvcc::index::Index;
@@ -55,6 +56,9 @@ pub fn amounts(of: &mut Amounts) -> [(&'static str, &mut i64); 6] {
     ]
 }
 
+/// The limits of one call. They are few, and need no allocation.
+pub type CallLimits<'a> = SmallVec<[&'a Arc<Limit>; 4]>;
+
 /// One limit, with its use at this member.
 #[derive(Debug)]
 pub struct Limit {
@@ -82,35 +86,45 @@ impl Limit {
         Subject::of(&self.setting)
     }
 
+    #[inline]
     pub(super) fn has_capacity(&self) -> bool {
         self.setting.user.is_empty() && (self.allowed.keys > 0 || self.allowed.bytes > 0)
+    }
+
+    /// Rates are counted only if one of them is limited.
+    #[inline]
+    fn meter(&self) -> Option<MutexGuard<'_, Meter>> {
+        let Amounts { writes, reads, throughput, .. } = self.allowed;
+        (writes > 0 || reads > 0 || throughput > 0).then(|| self.used.meter.lock())
     }
 
     pub(super) fn exceeded(&self, allowed: String, when: String) -> Exceeded {
         Exceeded { limit: self.setting.clone().into(), allowed, when }
     }
 
-    fn take(&self, call: Call, now: Duration) -> Result<(), Exceeded> {
-        let taken = self.used.meter.lock().take(&self.allowed, call, now);
-        taken.map_err(|refusal| {
-            let millis = refusal.wait.as_micros().div_ceil(1000);
-            self.exceeded(
-                format!("{} {} a second", refusal.per_second, refusal.unit),
-                format!("in {millis}ms"),
-            )
-        })
+    #[cold]
+    fn refused(&self, refusal: &Refusal) -> Exceeded {
+        let millis = refusal.wait.as_micros().div_ceil(1000);
+        self.exceeded(
+            format!("{} {} a second", refusal.per_second, refusal.unit),
+            format!("in {millis}ms"),
+        )
     }
 
     pub fn add_read_bytes(&self, bytes: u64, now: Duration) {
-        self.used.meter.lock().add_read_bytes(&self.allowed, bytes, now);
+        if let Some(mut meter) = self.meter() {
+            meter.add_read_bytes(&self.allowed, bytes, now);
+        }
     }
 
     pub(crate) fn add_remote_write(&self, bytes: u64, now: Duration) {
-        self.used.meter.lock().add_remote(&self.allowed, bytes, now);
+        if let Some(mut meter) = self.meter() {
+            meter.add_remote(&self.allowed, bytes, now);
+        }
     }
 
     pub fn report(&self, now: Duration) -> LimitUse {
-        let [writes, reads, throughput] = self.used.meter.lock().rates(now);
+        let [writes, reads, throughput] = self.meter().map_or([0; 3], |meter| meter.rates(now));
         let stored = |count: &AtomicI64| if self.has_capacity() { count.load(Relaxed) } else { 0 };
         let (keys, bytes) = (stored(&self.used.keys), stored(&self.used.bytes));
         let used =
@@ -218,50 +232,70 @@ impl LimitTable {
     }
 
     /// The limit of the user, certificate or address with this name.
+    #[inline]
     pub fn of_author(&self, name: &[u8]) -> Option<&Arc<Limit>> {
         let users = &self.limits[self.prefixes..];
         Some(&users[users.binary_search_by(|limit| limit.setting.user.as_bytes().cmp(name)).ok()?])
     }
 
     /// The limits of all prefixes of a key.
+    #[inline]
     pub fn of_key<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a Arc<Limit>> {
         self.positions(key).map(|at| &self.limits[at])
     }
 
     /// Every prefix of a key is one of the last prefix that is not behind the key.
+    #[inline]
     fn positions(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let prefixes = &self.limits[..self.prefixes];
-        let last = prefixes.partition_point(|limit| *limit.setting.prefix <= *key).checked_sub(1);
-        let outwards = std::iter::successors(last, |at| prefixes[*at].outer);
-        outwards.filter(move |at| key.starts_with(&prefixes[*at].setting.prefix))
+        let outwards = |from| std::iter::successors(from, |at: &usize| prefixes[*at].outer);
+        // The first one is not compared: if it is behind the key, it is no prefix of it either.
+        let last = prefixes
+            .get(1..)
+            .map(|rest| rest.partition_point(|limit| *limit.setting.prefix <= *key));
+        outwards(outwards(last).find(|at| key.starts_with(&prefixes[*at].setting.prefix)))
     }
 
-    /// The limits of the prefixes of any of these keys, each once.
-    pub fn of_keys<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Vec<&Arc<Limit>> {
-        let mut found: Vec<&Arc<Limit>> = Vec::new();
-        for limit in keys.into_iter().flat_map(|key| self.of_key(key)) {
-            if !found.iter().any(|other| std::ptr::eq(*other, limit)) {
-                found.push(limit);
+    /// The limits of a call: that of its author, then those of the prefixes of any of its keys, each once.
+    #[inline]
+    pub fn of_call<'k>(
+        &self,
+        author: &[u8],
+        keys: impl IntoIterator<Item = &'k [u8]>,
+    ) -> CallLimits<'_> {
+        let mut found = CallLimits::new();
+        if let Some(limit) = self.of_author(author) {
+            found.push(limit);
+        }
+        for key in keys {
+            for limit in self.of_key(key) {
+                if !found.iter().any(|other| std::ptr::eq(*other, limit)) {
+                    found.push(limit);
+                }
             }
         }
         found
     }
 
-    /// Counts a call in all of these limits, or in none.
+    /// Counts a call in all of these limits, or in none. `now` is asked only for rates.
     ///
     /// # Errors
     /// It exceeds a rate.
-    pub fn admit<'a>(
-        limits: impl Iterator<Item = &'a Arc<Limit>> + Clone,
+    #[inline]
+    pub fn admit(
+        limits: &[&Arc<Limit>],
         call: Call,
-        now: Duration,
+        now: impl Fn() -> Duration,
     ) -> Result<(), Exceeded> {
-        for (passed, limit) in limits.clone().enumerate() {
-            if let Err(exceeded) = limit.take(call, now) {
-                limits
-                    .take(passed)
-                    .for_each(|limit| limit.used.meter.lock().give_back(&limit.allowed, call));
-                return Err(exceeded);
+        for (passed, limit) in limits.iter().enumerate() {
+            let taken = limit.meter().map(|mut meter| meter.take(&limit.allowed, call, now()));
+            if let Some(Err(refusal)) = taken {
+                for earlier in &limits[..passed] {
+                    if let Some(mut meter) = earlier.meter() {
+                        meter.give_back(&earlier.allowed, call);
+                    }
+                }
+                return Err(limit.refused(&refusal));
             }
         }
         Ok(())
@@ -321,13 +355,8 @@ mod tests {
     #[test]
     fn a_refused_call_takes_nothing_from_other_limits() {
         let table = table([("a".to_owned(), 1), ("ab".to_owned(), 5)]);
-        let write = || {
-            LimitTable::admit(
-                table.of_keys([&b"abc"[..]]).into_iter(),
-                Call::Write(1),
-                Duration::ZERO,
-            )
-        };
+        let limits = table.of_call(b"", [&b"abc"[..]]);
+        let write = || LimitTable::admit(&limits, Call::Write(1), || Duration::ZERO);
         assert_eq!(write(), Ok(()));
         let text = "etcdserver: too many requests: prefix \"a\" is limited to 1 writes a second; try again in 1000ms";
         for exceeded in (0..10).map(|_| write().unwrap_err()) {

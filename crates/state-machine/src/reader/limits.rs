@@ -14,11 +14,13 @@ use crate::rules::LIMITS_LEVEL;
 /// # Limits
 impl Reader {
     /// Takes no lock.
+    #[inline]
     pub fn has_limits(&self) -> bool {
         self.shared.gauges.has_limits.load(Ordering::Relaxed)
     }
 
     /// To be held for a moment only, and not while anything else of the state is read: the writer waits for it.
+    #[inline]
     pub fn limits(&self) -> RwLockReadGuard<'_, Arc<LimitTable>> {
         self.shared.limits.read()
     }

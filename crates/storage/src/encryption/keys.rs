@@ -5,9 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use aws_lc_rs::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
-use aws_lc_rs::hmac;
 use parking_lot::{Mutex, RwLock};
+use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
+use ring::hmac;
+use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha256};
 
 pub const KEY_BYTES: usize = 32;
@@ -178,6 +179,6 @@ pub(super) fn derive(key: &[u8; KEY_BYTES], purpose: &[u8], input: &[u8]) -> [u8
 
 fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).expect("the library ends the process before it fails");
+    SystemRandom::new().fill(&mut bytes).expect("the system waits until it has random numbers");
     bytes
 }
