@@ -140,6 +140,7 @@ impl Metadata {
     }
 
     /// The auth token, without the prefix `Bearer`.
+    #[inline]
     pub fn token(&self) -> Option<String> {
         let token = self.token.as_ref().or(self.authorization.as_ref())?;
         let token = String::from_utf8_lossy(token);

@@ -1,80 +1,70 @@
 //! [`Line`]: the JSON of one call. It is written by hand, since it is part of every put.
 
-use std::cell::RefCell;
 use std::io::Write;
 use std::time::{Duration, Instant, SystemTime};
 
-use retcd_api::error::RpcError;
+use retcd_api::error::Code;
 use retcd_go_format::time::format_rfc3339;
+use retcd_telemetry::rpc::Rpc;
 
 use super::subject::Subject;
 
 /// Longer texts are cut, and end with `…`.
-const TEXT_BYTES_MAX: usize = 1024;
+pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
+#[derive(Clone, Copy)]
 pub(super) struct Line<'a> {
-    pub(super) user: &'a str,
-    pub(super) address: &'a str,
-    pub(super) method: &'static str,
+    pub(super) started: Instant,
+    pub(super) took: Duration,
+    pub(super) user: &'a [u8],
+    pub(super) address: &'a [u8],
+    pub(super) rpc: Rpc,
     pub(super) subject: &'a Subject<'a>,
     /// 0 without one.
     pub(super) revision: i64,
-    pub(super) error: Option<&'a RpcError>,
-    pub(super) took: Duration,
+    /// With its message.
+    pub(super) error: Option<(Code, &'a [u8])>,
 }
 
-/// The last line of this thread. Its beginning stays while the second is the same.
-#[derive(Default)]
-struct Text {
-    second: u64,
-    beginning: usize,
-    bytes: Vec<u8>,
+/// Formats the lines of calls that have ended shortly before it was made.
+pub(super) struct Formatter {
     /// One moment on both clocks.
-    clocks: Option<(Instant, Duration)>,
+    made: Instant,
+    since_epoch: Duration,
+    /// The second of the last line, and what lines of that second begin with.
+    second: u64,
+    beginning: Vec<u8>,
 }
 
-impl Text {
-    /// The time of day at this moment. Asks the system only once a second.
-    fn since_epoch(&mut self, moment: Instant) -> Duration {
-        let known = self.clocks.and_then(|(then, since_epoch)| {
-            let passed = moment.checked_duration_since(then)?;
-            (passed.as_secs() == 0).then(|| since_epoch + passed)
-        });
-        known.unwrap_or_else(|| {
-            let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-            self.clocks = Some((Instant::now(), now));
-            now
-        })
+impl Formatter {
+    pub(super) fn now() -> Self {
+        let since_epoch =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Formatter { made: Instant::now(), since_epoch, second: u64::MAX, beginning: Vec::new() }
     }
-}
 
-thread_local! {
-    static TEXT: RefCell<Text> = RefCell::default();
+    pub(super) fn append(&mut self, line: &Line<'_>, out: &mut Vec<u8>) {
+        let ended = (self.since_epoch + line.took).saturating_sub(self.made - line.started);
+        if self.second != ended.as_secs() {
+            self.second = ended.as_secs();
+            let time = format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(self.second));
+            self.beginning = format!("{{\"time\":\"{}.", time.trim_end_matches('Z')).into_bytes();
+        }
+        out.extend_from_slice(&self.beginning);
+        out.extend_from_slice(&eight_digits(ended.subsec_micros()).to_le_bytes()[2..]);
+        line.append_rest(out);
+    }
 }
 
 impl Line<'_> {
-    pub(super) fn with_text(&self, started: Instant, take: impl FnOnce(&[u8])) {
-        TEXT.with_borrow_mut(|text| {
-            self.format(text.since_epoch(started + self.took), text);
-            take(&text.bytes);
-        });
-    }
-
-    fn format(&self, now: Duration, text: &mut Text) {
-        let Text { second, beginning, bytes: out, .. } = text;
-        if *second != now.as_secs() || out.is_empty() {
-            let time = format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs()));
-            *out = format!("{{\"time\":\"{}.", time.trim_end_matches('Z')).into_bytes();
-            (*second, *beginning) = (now.as_secs(), out.len());
-        }
-        out.truncate(*beginning);
-        push_number(out, now.subsec_micros().into(), 6);
+    /// What follows the digits of the time.
+    fn append_rest(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Z\",\"user\":");
-        push_text(out, self.user.as_bytes());
+        push_text(out, self.user);
         out.extend_from_slice(b",\"address\":\"");
-        out.extend_from_slice(self.address.as_bytes());
+        out.extend_from_slice(self.address);
         out.extend_from_slice(b"\",\"method\":\"");
-        out.extend_from_slice(self.method.as_bytes());
+        out.extend_from_slice(self.rpc.method().as_bytes());
         out.extend_from_slice(b"\",\"keys\":");
         let Subject { names, id, succeeded, .. } = self.subject;
         push_list(out, self.subject.ranges().map(|(key, _)| key));
@@ -94,28 +84,41 @@ impl Line<'_> {
             let _ = write!(out, ",\"succeeded\":{succeeded}");
         }
         out.extend_from_slice(b",\"revision\":");
-        push_number(out, self.revision.cast_unsigned(), 1);
+        push_number(out, self.revision.cast_unsigned());
         match self.error {
             None => out.extend_from_slice(b",\"result\":\"OK\""),
-            Some(error) => {
-                let _ = write!(out, ",\"result\":\"{}\",\"error\":", error.code());
-                push_text(out, error.message().as_bytes());
+            Some((code, message)) => {
+                let _ = write!(out, ",\"result\":\"{code}\",\"error\":");
+                push_text(out, message);
             }
         }
         out.extend_from_slice(b",\"duration_us\":");
-        push_number(out, self.took.as_secs() * 1_000_000 + u64::from(self.took.subsec_micros()), 1);
+        push_number(out, self.took.as_secs() * 1_000_000 + u64::from(self.took.subsec_micros()));
         out.extend_from_slice(b"}\n");
     }
 }
 
-fn push_number(out: &mut Vec<u8>, mut number: u64, digits_min: usize) {
-    let (mut digits, mut start) = ([b'0'; 20], 20);
-    while number > 0 {
-        start -= 1;
-        digits[start] += (number % 10) as u8;
-        number /= 10;
+fn push_number(out: &mut Vec<u8>, number: u64) {
+    let (high, low) = (number / 100_000_000, eight_digits((number % 100_000_000) as u32));
+    if high > 0 {
+        push_number(out, high);
+        return out.extend_from_slice(&low.to_le_bytes());
     }
-    out.extend_from_slice(&digits[start.min(20 - digits_min)..]);
+    let zeros = ((low ^ ZEROS).trailing_zeros() / 8).min(7);
+    out.extend_from_slice(&(low >> (8 * zeros)).to_le_bytes());
+    out.truncate(out.len() - zeros as usize);
+}
+
+const ZEROS: u64 = u64::from_le_bytes([b'0'; 8]);
+
+/// The characters of a number below 10⁸, the first one in the lowest byte.
+fn eight_digits(number: u32) -> u64 {
+    // Two groups of four digits, four of two, eight of one. The products divide all groups at once, by 100 and by 10.
+    let fours = u64::from(number / 10_000) | (u64::from(number % 10_000) << 32);
+    let high = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+    let pairs = high | ((fours - high * 100) << 16);
+    let high = ((pairs * 103) >> 10) & 0xf_000f_000f_000f;
+    ZEROS | high | ((pairs - high * 10) << 8)
 }
 
 fn push_list<'a>(out: &mut Vec<u8>, texts: impl Iterator<Item = &'a [u8]>) {
@@ -165,38 +168,56 @@ fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 #[cfg(test)]
+impl<'a> Line<'a> {
+    pub(super) fn example(subject: &'a Subject<'a>) -> Self {
+        let (started, took) = (Instant::now(), Duration::from_micros(1500));
+        let (user, address) = (b"ci", b"10.0.0.1:4000");
+        Line { started, took, user, address, rpc: Rpc::Put, subject, revision: 7, error: None }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    fn text_of(key: &[u8], error: Option<&RpcError>) -> String {
-        let subject = &Subject::of_range(key, b"");
-        let took = Duration::from_micros(1500);
-        let line = Line {
-            user: "ci",
-            address: "10.0.0.1:4000",
-            method: "Put",
-            subject,
-            revision: 7,
-            error,
-            took,
-        };
-        let mut text = Text::default();
-        line.format(Duration::from_secs(1), &mut text);
-        line.format(Duration::from_micros(86_400_000_042), &mut text);
-        String::from_utf8(text.bytes).unwrap()
+    fn text_of(key: &[u8], error: Option<(Code, &[u8])>) -> String {
+        let subject = Subject::of_range(key, b"");
+        let line = Line { error, ..Line::example(&subject) };
+        let made = line.started + line.took + Duration::from_secs(2);
+        let since_epoch = Duration::from_micros(86_402_000_042);
+        let (mut formatter, mut text) =
+            (Formatter { made, since_epoch, ..Formatter::now() }, Vec::new());
+        formatter.append(&Line { took: Duration::from_secs(1), ..line }, &mut Vec::new());
+        formatter.append(&line, &mut text);
+        String::from_utf8(text).unwrap()
     }
 
     #[test]
     fn a_line_has_the_call_and_its_result() {
         let expected = r#"{"time":"1970-01-02T00:00:00.000042Z","user":"ci","address":"10.0.0.1:4000","method":"Put","keys":["a"],"revision":7,"result":"OK","duration_us":1500}"#;
         assert_eq!(text_of(b"a", None), format!("{expected}\n"));
-        let refused = text_of(b"\xff\"\n", Some(&RpcError::PermissionDenied));
+        let refused =
+            text_of(b"\xff\"\n", Some((Code::PermissionDenied, b"etcdserver: permission denied")));
         assert!(refused.contains(r#"["\\xff\"\u000a"],"revision":7,"result":"PermissionDenied","error":"etcdserver: permission denied""#));
     }
 
+    #[test]
+    fn all_groups_of_four_digits_are_right() {
+        for number in (0..10_000).map(|group| group * 10_000 + 9999 - group) {
+            assert_eq!(eight_digits(number).to_le_bytes(), format!("{number:08}").as_bytes());
+        }
+    }
+
     proptest! {
+        #[test]
+        fn numbers_of_any_length_are_decimal(number: u64, shift in 0..=64_u32) {
+            let (number, mut text) = (number.checked_shr(shift).unwrap_or(0), b"x".to_vec());
+            push_number(&mut text, number);
+            prop_assert_eq!(String::from_utf8(text).unwrap(), format!("x{number}"));
+        }
+
         #[test]
         fn any_key_gives_one_line_of_json(key in prop::collection::vec(any::<u8>(), 0..1200), text in "(?s).{0,50}") {
             for (key, is_text) in [(&key[..], false), (text.as_bytes(), true)] {

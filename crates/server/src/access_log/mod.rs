@@ -1,11 +1,14 @@
 //! Access log: one JSON line per call.
 //!
-//! The thread that serves a call formats its line (`line.rs`) from what the request is about (`subject.rs`), and appends it to a buffer
-//! (`queue.rs`). Another thread writes the buffer. So a call never waits for the disk: a line that finds no room is counted.
+//! The thread that serves a call finds out what its request is about (`subject.rs`), and copies that (`calls.rs`) into a buffer
+//! (`queue.rs`). Another thread formats the lines (`line.rs`) and writes them. So a call never waits for the disk: a line that finds no
+//! room is counted.
 //!
 //! Only keys, names and ids are taken from requests, and only revisions and ids from answers.
 
+mod calls;
 mod line;
+mod prefetch;
 mod queue;
 mod subject;
 
@@ -59,6 +62,7 @@ impl AccessLog {
         self.queue.dropped()
     }
 
+    #[inline]
     fn wants(&self, rpc: Rpc, request: &Bytes) -> bool {
         match subject::class(rpc, request) {
             Class::Change => true,
@@ -82,6 +86,7 @@ pub(crate) struct Entry<'a> {
 
 impl<'a> Entry<'a> {
     /// `None` if such a call is not logged.
+    #[inline]
     pub(crate) fn begin(
         services: &'a Services,
         rpc: Rpc,
@@ -94,12 +99,14 @@ impl<'a> Entry<'a> {
         Some(Entry { services, rpc, metadata, request, started, user, is_ended: false })
     }
 
-    /// A stream has no answer.
-    pub(crate) fn end(mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
-        self.write(outcome, took);
+    /// Says that [`end`](Self::end) follows soon.
+    #[inline]
+    pub(crate) fn prepare_end(&self) {
+        prefetch::prefetch(self.request.as_ptr());
     }
 
-    fn write(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
+    /// To be called once. A stream has no answer.
+    pub(crate) fn end(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
         self.is_ended = true;
         let Some(log) = &self.services.access_log else { return };
         let answer = outcome.ok().flatten();
@@ -110,26 +117,27 @@ impl<'a> Entry<'a> {
         // A new token may have reached this member only during the call.
         let user = self.user.take().or_else(|| known_user(self.services, self.metadata));
         let origin = self.metadata.origin.as_deref();
-        let line = Line {
-            user: user.as_deref().or_else(|| Some(&origin?.certificate)).unwrap_or_default(),
-            address: origin.map_or("", |origin| &origin.address),
-            method: self.rpc.method(),
+        let user = user.as_deref().or_else(|| Some(&origin?.certificate)).unwrap_or_default();
+        log.queue.push(&Line {
+            started: self.started,
+            took,
+            user: user.as_bytes(),
+            address: origin.map_or("", |origin| &origin.address).as_bytes(),
+            rpc: self.rpc,
             subject: &subject,
             revision: match answer.map(|answer| answer.header) {
                 Some(HeaderKind::Full { revision }) => revision,
                 _ => 0,
             },
-            error: outcome.err(),
-            took,
-        };
-        line.with_text(self.started, |text| log.queue.push(text));
+            error: outcome.err().map(|error| (error.code(), error.message().as_bytes())),
+        });
     }
 }
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         if !self.is_ended {
-            self.write(Err(&RpcError::ContextCanceled), self.started.elapsed());
+            self.end(Err(&RpcError::ContextCanceled), self.started.elapsed());
         }
     }
 }
@@ -145,7 +153,8 @@ pub(crate) fn note_watch(
         return;
     }
     let request = create.encode_to_vec().into();
-    if let Some(entry) = Entry::begin(services, Rpc::Watch, metadata, &request, Instant::now()) {
+    if let Some(mut entry) = Entry::begin(services, Rpc::Watch, metadata, &request, Instant::now())
+    {
         entry.end(error.map_or(Ok(None), Err), Duration::ZERO);
     }
 }
@@ -207,7 +216,7 @@ impl MessageStream for LoggedStream {
 impl Drop for LoggedStream {
     fn drop(&mut self) {
         let LoggedStream { services, rpc, metadata, request, started, outcome, .. } = &*self;
-        if let Some(entry) = Entry::begin(services, *rpc, metadata, request, *started) {
+        if let Some(mut entry) = Entry::begin(services, *rpc, metadata, request, *started) {
             entry.end(outcome.as_ref().map(|()| None), started.elapsed());
         }
     }

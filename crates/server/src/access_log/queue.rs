@@ -1,4 +1,4 @@
-//! [`Queue`]: lines on their way from the threads that serve calls to the one that writes.
+//! [`Queue`]: calls on their way from the threads that serve them to the one that writes their lines.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// A third of a second at full load. Beyond it lines are dropped.
+use super::calls::Calls;
+use super::line::{Formatter, Line};
+
+/// More than half a second at full load. Beyond it lines are dropped.
 const BYTES_MAX: usize = 8 << 20;
 /// How long lines collect: a crash of the process loses those of this time.
-const COLLECT: Duration = Duration::from_millis(20);
+const COLLECT: Duration = Duration::from_millis(100);
 /// Of one write. A file is rotated, and a failure is counted, for so much at once.
 const PIECE_BYTES: usize = 128 << 10;
 /// How long a stop waits for an output that hangs.
@@ -24,22 +27,23 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
-    lines: Vec<u8>,
+    calls: Calls,
     is_finishing: bool,
     is_finished: bool,
 }
 
 impl Queue {
-    pub(super) fn push(&self, line: &[u8]) {
+    #[inline]
+    pub(super) fn push(&self, line: &Line<'_>) {
         let mut state = self.state.lock();
-        if state.lines.len() + line.len() > BYTES_MAX {
+        if state.calls.bytes() >= BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        if state.lines.is_empty() {
+        if state.calls.is_empty() {
             self.changed.notify_all();
         }
-        state.lines.extend_from_slice(line);
+        state.calls.push(line);
     }
 
     pub(super) fn dropped(&self) -> u64 {
@@ -55,14 +59,10 @@ impl Queue {
 
     /// Passes all lines on, until [`finish`](Self::finish).
     pub(super) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
-        let (mut lines, mut has_failed, mut reported) = (Vec::new(), false, 0);
-        while self.take(&mut lines) {
-            let mut rest = &lines[..];
-            while !rest.is_empty() {
-                let end = rest.iter().skip(PIECE_BYTES).position(|byte| *byte == b'\n');
-                let (piece, after) =
-                    rest.split_at(end.map_or(rest.len(), |end| PIECE_BYTES + end + 1));
-                rest = after;
+        let (mut calls, mut piece) = (Calls::default(), Vec::new());
+        let (mut has_failed, mut reported) = (false, 0);
+        while self.take(&mut calls) {
+            let mut write_piece = |piece: &mut Vec<u8>| {
                 // A failed write may have left a part of a line.
                 let written =
                     if has_failed { write(b"\n") } else { Ok(()) }.and_then(|()| write(piece));
@@ -74,7 +74,16 @@ impl Queue {
                     }
                 }
                 has_failed = written.is_err();
-            }
+                piece.clear();
+            };
+            let mut formatter = Formatter::now();
+            calls.for_each(|line| {
+                if piece.len() >= PIECE_BYTES {
+                    write_piece(&mut piece);
+                }
+                formatter.append(line, &mut piece);
+            });
+            write_piece(&mut piece);
             if !has_failed && self.dropped() > reported {
                 tracing::warn!(
                     lines = self.dropped() - reported,
@@ -87,26 +96,28 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Waits for lines, and exchanges the buffers. Returns false at the end.
-    fn take(&self, lines: &mut Vec<u8>) -> bool {
-        lines.clear();
+    /// Waits for calls, and exchanges the buffers. Returns false at the end.
+    fn take(&self, calls: &mut Calls) -> bool {
+        calls.clear();
         let mut state = self.state.lock();
-        self.changed.wait_while(&mut state, |state| state.lines.is_empty() && !state.is_finishing);
+        self.changed.wait_while(&mut state, |state| state.calls.is_empty() && !state.is_finishing);
         self.changed.wait_while_for(&mut state, |state| !state.is_finishing, COLLECT);
-        std::mem::swap(&mut state.lines, lines);
-        !lines.is_empty()
+        std::mem::swap(&mut state.calls, calls);
+        !calls.is_empty()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::subject::Subject;
     use super::*;
 
     #[test]
     fn every_line_is_written_whole_or_counted() {
-        let (queue, line) = (Queue::default(), format!("{}\n", "x".repeat(999)));
-        (0..10_000).for_each(|_| queue.push(line.as_bytes()));
-        assert_eq!(queue.dropped(), 10_000 - (BYTES_MAX / 1000) as u64);
+        let (queue, subject) = (Queue::default(), Subject::of_range(&[b'x'; 1000], b""));
+        (0..10_000).for_each(|_| queue.push(&Line::example(&subject)));
+        let kept = usize::try_from(10_000 - queue.dropped()).unwrap();
+        assert!((BYTES_MAX / 1200..BYTES_MAX / 1000).contains(&kept), "{kept}");
         queue.state.lock().is_finishing = true;
         let (mut written, mut calls) = (Vec::new(), 0);
         queue.write_to(&mut |lines| {
@@ -115,7 +126,8 @@ mod tests {
             if calls == 2 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         });
         let lines = written.split_inclusive(|byte| *byte == b'\n');
-        let (whole, parts): (Vec<_>, Vec<_>) = lines.partition(|it| *it == line.as_bytes());
+        let (whole, parts): (Vec<_>, Vec<_>) =
+            lines.partition(|line| serde_json::from_slice::<serde_json::Value>(line).is_ok());
         assert_eq!((whole.len() as u64 + queue.dropped(), parts.len()), (10_000, 1));
     }
 }

@@ -18,6 +18,7 @@ pub(super) enum Class {
     Probe,
 }
 
+#[inline]
 pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
     match rpc {
         Rpc::Txn if is_read_only_txn(request) => Class::Read,
@@ -186,9 +187,16 @@ impl<'a> Subject<'a> {
                     }
                     _ => continue,
                 };
-                self.others.extend(self.first.is_some().then_some(range));
-                self.first.get_or_insert(range);
+                self.add_range(range);
             }
+        }
+    }
+
+    #[inline]
+    pub(super) fn add_range(&mut self, range: Range<'a>) {
+        match self.first {
+            None => self.first = Some(range),
+            Some(_) => self.others.push(range),
         }
     }
 

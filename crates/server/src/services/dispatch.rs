@@ -25,10 +25,11 @@ pub(crate) async fn execute(
     remote: Option<SocketAddr>,
 ) -> Result<Answer, RpcError> {
     let request = message.clone();
-    let entry = Entry::begin(services, call.rpc, metadata, &request, call.started());
+    let mut entry = Entry::begin(services, call.rpc, metadata, &request, call.started());
     let outcome = execute_traced(services, call, metadata, message).await;
+    entry.iter().for_each(Entry::prepare_end);
     let took = call.answered();
-    if let Some(entry) = entry {
+    if let Some(entry) = &mut entry {
         entry.end(outcome.as_ref().map(Some), took);
     }
     if took > services.config.warning_unary_request_duration {

@@ -178,12 +178,17 @@ pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity
 }
 
 /// The user of a token, as far as this member knows it now.
+#[inline]
 pub(crate) fn known_user(services: &Services, metadata: &Metadata) -> Option<String> {
-    let token = services.reader.auth_is_enabled().then(|| metadata.token())??;
+    user_of_token(services, &metadata.token()?)
+}
+
+fn user_of_token(services: &Services, token: &str) -> Option<String> {
     let found = match &services.tokens {
+        _ if !services.reader.auth_is_enabled() => None,
         Tokens::None => None,
-        Tokens::Simple => services.reader.token_user(&token, services.node.now()),
-        Tokens::Signed(signer) => signer.verify(&token, SystemTime::now()),
+        Tokens::Simple => services.reader.token_user(token, services.node.now()),
+        Tokens::Signed(signer) => signer.verify(token, SystemTime::now()),
     };
     found.map(|identity| identity.user)
 }

@@ -1,0 +1,16 @@
+//! A hint to the processor's cache.
+//!
+//! At the end of a call, its request and the end of the queue have left the cache. Waiting for them is a sixth of what a line costs.
+
+/// Begins to load the memory at this address, which may be any. Does nothing on other processors than x86-64.
+#[inline]
+#[allow(unsafe_code, reason = "std has no safe function for it yet")]
+pub(super) fn prefetch<T>(address: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every x86-64 has the instruction. It neither faults nor changes what the program sees.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}
