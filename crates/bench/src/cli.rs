@@ -22,6 +22,7 @@ use crate::workload::kubernetes::Kubernetes;
 use crate::workload::lease::{LeaseGrant, LeaseKeepAlive};
 use crate::workload::lists::Lists;
 use crate::workload::mixed::Mixed;
+use crate::workload::neighbour::Neighbour;
 use crate::workload::overload::Overload;
 use crate::workload::preload::Preload;
 use crate::workload::put::Put;
@@ -95,6 +96,8 @@ pub(crate) enum Measure {
     Lists(Timed<Lists>),
     /// Put many times faster than the servers can, and measure what they still answer in time
     Overload(Timed<Overload>),
+    /// Put beside a user who is far over its limit of writes
+    Neighbour(Timed<Neighbour>),
     /// Send what the apiservers of a Kubernetes cluster send to their store for a number of nodes
     Kubernetes(Timed<Kubernetes>),
     /// Measure a disk sync and a gRPC round trip without a server
@@ -227,6 +230,9 @@ impl Measure {
             Measure::Overload(timed) => Ok(Report::of_overload(
                 &timed.workload.run(&timed.load.load()?, timed.load.duration)?,
             )),
+            Measure::Neighbour(timed) => Ok(Report::of_neighbour(
+                &timed.workload.run(&timed.load.load()?, timed.load.duration)?,
+            )),
             Measure::Kubernetes(timed) => {
                 ensure!(
                     timed.load.total.is_none(),
@@ -264,6 +270,7 @@ impl Measure {
             Measure::Compact(timed) => &mut timed.load,
             Measure::Lists(timed) => &mut timed.load,
             Measure::Overload(timed) => &mut timed.load,
+            Measure::Neighbour(timed) => &mut timed.load,
             Measure::Kubernetes(timed) => &mut timed.load,
             Measure::Floor(timed) => &mut timed.load,
             Measure::Restart(timed) => &mut timed.load,

@@ -13,7 +13,7 @@
 //! [`Workload::BACKLOG_LIMIT`], and counts by the numbers of the requests that were due in the window.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
@@ -113,6 +113,7 @@ impl Load {
 
 /// The length of the measured window.
 pub(crate) enum Extent<'a> {
+    /// A window in which the servers have answered nothing lasts until they do, at most [`SILENCE_MAX`] longer.
     For(Duration),
     /// The window lasts for this number of requests. There is no warm-up.
     Total(u64),
@@ -174,6 +175,13 @@ pub(crate) struct Measurement {
     pub(crate) client_cpu: Duration,
 }
 
+impl Measurement {
+    /// Units per second.
+    pub(crate) fn rate(&self) -> f64 {
+        self.tally.units as f64 / self.window.as_secs_f64()
+    }
+}
+
 const WARM_UP: u8 = 0;
 const MEASURE: u8 = 1;
 /// After the window, while requests that were due in it may begin.
@@ -192,6 +200,8 @@ pub(crate) struct Due {
 #[derive(Debug)]
 pub(crate) struct Run {
     phase: AtomicU8,
+    /// Something has counted in the window.
+    has_result: AtomicBool,
     issued: AtomicU64,
     total: u64,
     schedule: Option<Schedule>,
@@ -229,6 +239,7 @@ impl Run {
         let phase = AtomicU8::new(WARM_UP);
         Run {
             phase,
+            has_result: AtomicBool::new(false),
             issued: AtomicU64::new(0),
             total,
             schedule,
@@ -238,8 +249,13 @@ impl Run {
         }
     }
 
-    pub(crate) fn is_measuring(&self) -> bool {
-        self.phase.load(Ordering::Relaxed) == MEASURE
+    /// Whether a result that has just arrived counts.
+    pub(crate) fn takes_result(&self) -> bool {
+        let is_measuring = self.phase.load(Ordering::Relaxed) == MEASURE;
+        if is_measuring && !self.has_result.load(Ordering::Relaxed) {
+            self.has_result.store(true, Ordering::Relaxed);
+        }
+        is_measuring
     }
 
     fn is_done(&self) -> bool {
@@ -339,6 +355,9 @@ pub(crate) fn locked(tally: &Mutex<Tally>) -> std::sync::MutexGuard<'_, Tally> {
 /// The time limit for the last requests, after the end of the window.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// See [`Extent::For`]. Without a result there would be no latency to report.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
 /// The time between two checks for a failure of a background task.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -431,6 +450,12 @@ fn run_phases(
     match extent {
         Extent::For(duration) => {
             wait_for_threads(run, inbox, Some(duration), threads, &mut finished)?;
+            while !run.has_result.load(Ordering::Relaxed)
+                && finished.len() < threads
+                && before.at.elapsed() < duration + SILENCE_MAX
+            {
+                wait_for_threads(run, inbox, Some(FAILURE_POLL_INTERVAL), threads, &mut finished)?;
+            }
         }
         Extent::Total(_) => wait_for_threads(run, inbox, None, threads, &mut finished)?,
         Extent::While(at_least, job) => {
@@ -601,12 +626,15 @@ async fn client<W: Workload>(
         operation.begin(due);
         let result = operation.once(&mut channel).await;
         match result {
-            Ok(units) if W::MEASURES_OPERATIONS && run.is_measuring() => {
+            Ok(units) if W::MEASURES_OPERATIONS && run.takes_result() => {
                 locked(&tally).record(due.at.elapsed(), units);
             }
             Ok(_) => {}
             // Errors of the warm-up count, too, since the results of such a run are not valid.
-            Err(error) if error.is_response() => locked(&tally).record_error(&error),
+            Err(error) if error.is_response() => {
+                run.takes_result();
+                locked(&tally).record_error(&error);
+            }
             Err(error) => return Err(error),
         }
     }

@@ -13,7 +13,8 @@ use crate::workload::floor::FloorTimes;
 use crate::workload::idle_watches::IdleWatches;
 use crate::workload::kubernetes::{Faults, Kind, KindTally, Measured};
 use crate::workload::lists::Beside;
-use crate::workload::overload::{Overloaded, rate};
+use crate::workload::neighbour::Window;
+use crate::workload::overload::Overloaded;
 use crate::workload::restart::Restarted;
 
 /// Whether higher or lower values of a metric are better.
@@ -75,6 +76,11 @@ metrics! {
     BESIDE_P50 => "beside_p50_ms", Lower;
     BESIDE_P99 => "beside_p99_ms", Lower;
     BESIDE_MAX => "beside_max_ms", Lower;
+    WITHIN_P50 => "within_p50_ms", Lower;
+    WITHIN_P99 => "within_p99_ms", Lower;
+    BEYOND_P50 => "beyond_p50_ms", Lower;
+    BEYOND_P99 => "beyond_p99_ms", Lower;
+    ADMITTED => "beyond_admitted_per_s", Lower;
     LISTS => "lists_s", Lower;
     LISTED => "read_mib", Higher;
     PEAK => "peak_per_s", Higher;
@@ -163,7 +169,7 @@ impl Report {
     fn add_rates(&mut self, measured: &Measurement) {
         let seconds = measured.window.as_secs_f64();
         let tally = &measured.tally;
-        self.add(RATE, tally.units as f64 / seconds);
+        self.add(RATE, measured.rate());
         if tally.requests != tally.units {
             self.add(REQUESTS, tally.requests as f64 / seconds);
         }
@@ -280,10 +286,10 @@ impl Report {
         report.add_counts(peak);
         let tally = &overload.tally;
         let offered = (tally.requests + tally.errors) as f64 / overload.window.as_secs_f64();
-        report.add(PEAK, rate(peak));
+        report.add(PEAK, peak.rate());
         report.add(OFFERED, offered);
-        report.add(GOODPUT, rate(overload));
-        report.add(GOODPUT_SHARE, rate(overload) / rate(peak));
+        report.add(GOODPUT, overload.rate());
+        report.add(GOODPUT_SHARE, overload.rate() / peak.rate());
         if let Some(bytes) = growth_bytes {
             report.add(GROWTH, *bytes as f64 / f64::from(1 << 20));
         }
@@ -292,6 +298,31 @@ impl Report {
         if let Some(recovery) = recovery {
             report.add(RECOVERY, recovery.as_secs_f64());
         }
+        report
+    }
+
+    /// The neighbour's refusals are no errors.
+    pub(crate) fn of_neighbour([alone, within, beyond]: &[Vec<Window>; 3]) -> Report {
+        let mut report = Report { unit: "put", ..Report::empty("neighbour") };
+        let windows = [
+            (alone, [QUIET_P50, QUIET_P99]),
+            (within, [WITHIN_P50, WITHIN_P99]),
+            (beyond, [BEYOND_P50, BEYOND_P99]),
+        ];
+        let median = |windows: &[Window], of: &dyn Fn(&Window) -> f64| {
+            Spread::of(windows.iter().map(of).collect()).map_or(0.0, |spread| spread.median)
+        };
+        for (windows, [p50, p99]) in windows {
+            for window in windows {
+                report.add_counts(&window.others);
+            }
+            for (metric, quantile) in [(p50, 0.5), (p99, 0.99)] {
+                let at =
+                    |it: &Window| millis(it.others.tally.latencies.value_at_quantile(quantile));
+                report.add(metric, median(windows, &at));
+            }
+        }
+        report.add(ADMITTED, median(beyond, &|window| window.admitted));
         report
     }
 

@@ -4,7 +4,7 @@
 
 use std::process::{Command, Output};
 
-use retcd_testkit::{Port, real_etcd};
+use retcd_testkit::{Member, Port, binary, real_etcd};
 use serde_json::Value;
 
 fn server() -> Option<String> {
@@ -155,6 +155,34 @@ fn apiservers_of_a_small_cluster_get_all_their_answers_and_events() {
     // Leases, nodes and pods have a second page.
     let lists = |workload| figure(&comparison, workload, "first_list_answered");
     assert!((lists("paged") - lists("streamed") - 9.0).abs() < 0.5);
+}
+
+#[test]
+fn refusals_of_a_neighbour_are_no_errors() {
+    // Both come from one address, so the neighbour has a member of its own.
+    let [free, limited] = [(); 2].map(|()| Member::start(&binary("etcd"), &[]));
+    let set = Command::new(binary("etcdctl"))
+        .args([
+            "--endpoints",
+            &limited.endpoint(),
+            "limit",
+            "set",
+            "--user=127.0.0.1",
+            "--writes=5",
+        ])
+        .output();
+    assert!(set.unwrap().status.success());
+    let output = Command::new(env!("CARGO_BIN_EXE_etcd-bench"))
+        .args(["neighbour", "-o", "json", "--endpoints", &free.endpoint(), "--rate=100"])
+        .args(["--limited-endpoints", &limited.endpoint(), "--limit=5", "--factor=100"])
+        .args(["--turns=1", "--duration=300ms", "--warm-up=50ms"])
+        .output()
+        .unwrap();
+    let report = json(&output);
+    let figure = |name: &str| report["figures"][name].as_f64().unwrap();
+    assert!(["quiet_p99_ms", "within_p99_ms", "beyond_p99_ms"].iter().all(|it| figure(it) > 0.0));
+    assert!(figure("beyond_admitted_per_s") < 100.0, "{report}");
+    assert_eq!(report["errors"], 0);
 }
 
 #[test]

@@ -9,6 +9,7 @@ pub(crate) mod kubernetes;
 pub(crate) mod lease;
 pub(crate) mod lists;
 pub(crate) mod mixed;
+pub(crate) mod neighbour;
 pub(crate) mod overload;
 pub(crate) mod preload;
 pub(crate) mod put;

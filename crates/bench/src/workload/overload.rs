@@ -56,7 +56,7 @@ impl Overload {
     pub(crate) fn run(&self, load: &Load, window: Duration) -> Result<Overloaded> {
         ensure!(load.rate.is_none(), "the rate follows from the peak and --factor");
         let peak = drive(&Put {}, load, Extent::For(window))?;
-        let peak_rate = rate(&peak);
+        let peak_rate = peak.rate();
         ensure!(peak_rate > 0.0, "the server answers no puts");
 
         let term = term(load)?;
@@ -90,15 +90,10 @@ fn recovery(load: &Load, peak_rate: f64, ended: Instant) -> Result<Option<Durati
         if waited > RECOVERY_MAX {
             return Ok(None);
         }
-        if rate(&drive(&Put {}, &load, Extent::For(RECOVERY_WINDOW))?) >= peak_rate * RECOVERED {
+        if drive(&Put {}, &load, Extent::For(RECOVERY_WINDOW))?.rate() >= peak_rate * RECOVERED {
             return Ok(Some(waited));
         }
     }
-}
-
-/// Units per second.
-pub(crate) fn rate(measured: &Measurement) -> f64 {
-    measured.tally.units as f64 / measured.window.as_secs_f64()
 }
 
 fn term(load: &Load) -> Result<u64> {

@@ -195,7 +195,7 @@ impl EventReceiver {
     }
 
     fn record(&self, response: &WatchResponse) -> Result<(), CallError> {
-        if !self.run.is_measuring() {
+        if !self.run.takes_result() {
             return Ok(());
         }
         let now = timestamp(Instant::now());

@@ -322,7 +322,7 @@ impl Cluster {
 
     /// Has the watches account for the event of a write.
     fn expect_event(&self, of: usize, revision: i64) {
-        let is_measured = self.run().is_measuring();
+        let is_measured = self.run().takes_result();
         self.deliveries(of).answer(revision, Instant::now(), is_measured);
     }
 
