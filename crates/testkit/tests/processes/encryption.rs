@@ -123,10 +123,11 @@ async fn members_with_other_keys_and_without_give_each_other_their_databases() {
         return skip("etcd encrypts nothing");
     }
     let (one, other) = (KeyFile::new(&["1"]), KeyFile::new(&["2"]));
-    let plan = Plan::of(vec![one.member(), other.member(), MemberPlan::new()]);
-    let mut cluster = Cluster::start(plan.with_args(&["--snapshot-catchup-entries=1"])).await;
-    write_secrets(&etcdctl_of(&cluster, 0));
+    // A new cluster each time: a leader that has just sent its database keeps more of its log.
     for slot in [0, 2] {
+        let plan = Plan::of(vec![one.member(), other.member(), MemberPlan::new()]);
+        let mut cluster = Cluster::start(plan.with_args(&["--snapshot-catchup-entries=1"])).await;
+        write_secrets(&etcdctl_of(&cluster, 0));
         cluster.kill(slot);
         cluster.leader().await;
         let client = client_of(&cluster, 1);
@@ -139,12 +140,15 @@ async fn members_with_other_keys_and_without_give_each_other_their_databases() {
             .expect("the two members do not encrypt with the same key", CLUSTER_TIMEOUT);
         cluster.serving(slot).await;
         assert_secrets(&etcdctl_of(&cluster, slot));
-    }
-    let newcomer = cluster.add(one.member(), true).await;
-    cluster.process(newcomer).expect("fetching the database of another member", CLUSTER_TIMEOUT);
-    cluster.promote(newcomer).await;
-    for slot in [0, 1, newcomer] {
-        assert_eq!(files_with(&cluster.data_dir(slot), &SECRETS), [""; 0]);
+
+        let newcomer = cluster.add(one.member(), true).await;
+        cluster
+            .process(newcomer)
+            .expect("fetching the database of another member", CLUSTER_TIMEOUT);
+        cluster.promote(newcomer).await;
+        for slot in [0, 1, newcomer] {
+            assert_eq!(files_with(&cluster.data_dir(slot), &SECRETS), [""; 0]);
+        }
     }
 }
 
