@@ -26,7 +26,7 @@ test('only the lines around a change are shown', () => {
 });
 
 test('a refusal is explained by the rules of the members', async () => {
-  const { explain } = await import('../src/pages/access');
+  const { explain } = await import('../src/pages/access/access');
   const range = { key: fromText('app/'), range_end: fromText('app0') };
   const roles = [
     { name: 'reader', permissions: [{ ...range, role: 'reader' }] },

@@ -1,13 +1,13 @@
 // The tree of keys, and the one that is chosen.
 
 import { useCallback, useState } from 'preact/hooks';
-import { type Base64, keyOf, keyText } from '../api/bytes';
-import { go } from '../location';
-import { canEdit } from '../mode';
-import { Nothing } from '../parts/notes';
-import { KeyDetail } from './key-detail';
-import { DeletePrefix, NewKey } from './key-dialogs';
-import { KeyTree } from './key-tree';
+import { type Base64, keyOf, keyText } from '../../api/bytes';
+import { go } from '../../location';
+import { canEdit } from '../../mode';
+import { Nothing } from '../../parts/notes';
+import { KeyDetail } from './detail';
+import { DeletePrefix, NewKey } from './dialogs';
+import { KeyTree } from './tree';
 
 const SEPARATORS = ['/', '.', ':', '-'];
 

@@ -1,12 +1,12 @@
 // Users, their roles, and why a user may do something or not.
 
 import { useState } from 'preact/hooks';
-import { fromBytes, keyOf, keyText, prefixEnd, toBytes } from '../api/bytes';
-import { call, Refused, user } from '../api/client';
-import { useRead } from '../api/hooks';
-import type { Reply } from '../api/messages';
-import { allows, covers, type Granted, permissionsOf, rolesOf } from '../api/permissions';
-import { Nothing, Problem } from '../parts/notes';
+import { fromBytes, keyOf, keyText, prefixEnd, toBytes } from '../../api/bytes';
+import { call, Refused, user } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import type { Reply } from '../../api/messages';
+import { allows, covers, type Granted, permissionsOf, rolesOf } from '../../api/permissions';
+import { Nothing, Problem } from '../../parts/notes';
 import { Limits } from './limits';
 
 interface Users {

@@ -1,13 +1,13 @@
 // The members, how they are, and changes of the membership.
 
 import { useState } from 'preact/hooks';
-import { call } from '../api/client';
-import { useRead } from '../api/hooks';
-import { type Alarm, hex, type Kinds, type MemberState, type Members, number, type Reply } from '../api/messages';
-import { canEdit } from '../mode';
-import { Question } from '../parts/dialog';
-import { Problem } from '../parts/notes';
-import { count, duration, size } from '../parts/text';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { type Alarm, hex, type Kinds, type MemberState, type Members, number, type Reply } from '../../api/messages';
+import { canEdit } from '../../mode';
+import { Question } from '../../parts/dialog';
+import { Problem } from '../../parts/notes';
+import { count, duration, size } from '../../parts/text';
 
 type Change = { kind: 'lead' | 'promote' | 'remove'; of: MemberState } | { kind: 'add' };
 

@@ -1,12 +1,12 @@
 // A tree of any number of keys: names are read when their parent is opened, and only visible rows are in the page.
 
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { type Base64, fromBytes, keyText, prefixEnd, startsWith, toBytes } from '../api/bytes';
-import { call, Refused } from '../api/client';
-import { type Child, type Children, number } from '../api/messages';
-import { ownRanges } from '../api/permissions';
-import { Nothing, Problem } from '../parts/notes';
-import { count, size } from '../parts/text';
+import { type Base64, fromBytes, keyText, prefixEnd, startsWith, toBytes } from '../../api/bytes';
+import { call, Refused } from '../../api/client';
+import { type Child, type Children, number } from '../../api/messages';
+import { ownRanges } from '../../api/permissions';
+import { Nothing, Problem } from '../../parts/notes';
+import { count, size } from '../../parts/text';
 
 const ROW_HEIGHT = 26;
 const PAGE = 500;

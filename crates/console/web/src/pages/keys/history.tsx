@@ -1,18 +1,18 @@
 // The versions of a key: the differences between any two, and a restore of one.
 
 import { useState } from 'preact/hooks';
-import { type Base64, toBytes } from '../api/bytes';
-import { call } from '../api/client';
-import { useRead } from '../api/hooks';
-import { type Event, type History, number } from '../api/messages';
-import { canEdit } from '../mode';
-import { Question } from '../parts/dialog';
-import { Differences } from '../parts/differences';
-import { Nothing, Problem } from '../parts/notes';
-import { When, Who } from '../parts/stamp';
-import { size } from '../parts/text';
-import { comparable } from '../values/forms';
-import { putUnchanged } from './key-detail';
+import { type Base64, toBytes } from '../../api/bytes';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { type Event, type History, number } from '../../api/messages';
+import { canEdit } from '../../mode';
+import { Question } from '../../parts/dialog';
+import { Differences } from '../../parts/differences';
+import { Nothing, Problem } from '../../parts/notes';
+import { When, Who } from '../../parts/stamp';
+import { size } from '../../parts/text';
+import { comparable } from '../../values/forms';
+import { putUnchanged } from './detail';
 
 interface Props {
   name: Base64;

@@ -1,11 +1,11 @@
 // The limits of users and prefixes, and how much of them is used.
 
-import { keyText } from '../api/bytes';
-import { call } from '../api/client';
-import { useRead } from '../api/hooks';
-import { type Amounts, type Limits as Listed, number } from '../api/messages';
-import { Nothing, Problem } from '../parts/notes';
-import { count, size } from '../parts/text';
+import { keyText } from '../../api/bytes';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { type Amounts, type Limits as Listed, number } from '../../api/messages';
+import { Nothing, Problem } from '../../parts/notes';
+import { count, size } from '../../parts/text';
 
 const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
   ['writes', 'writes a second', count],

@@ -1,18 +1,18 @@
 // One key: its value in the forms that it has, its versions, and changes that lose nobody else's.
 
 import { useState } from 'preact/hooks';
-import { type Base64, fromText, keyText, textOf, toBytes } from '../api/bytes';
-import { call } from '../api/client';
-import { useRead } from '../api/hooks';
-import { hex, type KeyValue, number, type Range, type TimeToLive, type Txn } from '../api/messages';
-import { canEdit } from '../mode';
-import { Question } from '../parts/dialog';
-import { Differences } from '../parts/differences';
-import { Problem } from '../parts/notes';
-import { count, duration, size } from '../parts/text';
-import { ValueView } from '../parts/value-view';
-import { formsOf } from '../values/forms';
-import { Deletion, KeyHistory } from './key-history';
+import { type Base64, fromText, keyText, textOf, toBytes } from '../../api/bytes';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { hex, type KeyValue, number, type Range, type TimeToLive, type Txn } from '../../api/messages';
+import { canEdit } from '../../mode';
+import { Question } from '../../parts/dialog';
+import { Differences } from '../../parts/differences';
+import { Problem } from '../../parts/notes';
+import { count, duration, size } from '../../parts/text';
+import { ValueView } from '../../parts/value-view';
+import { formsOf } from '../../values/forms';
+import { Deletion, KeyHistory } from './history';
 
 interface Props {
   name: Base64;

@@ -1,14 +1,14 @@
 // A new key, and the deletion of all keys below a prefix.
 
 import { useState } from 'preact/hooks';
-import { type Base64, fromText, keyOf, keyText, prefixRange } from '../api/bytes';
-import { call } from '../api/client';
-import { useRead } from '../api/hooks';
-import { number, type Range, type Txn } from '../api/messages';
-import { Question } from '../parts/dialog';
-import { Problem } from '../parts/notes';
-import { count, things } from '../parts/text';
-import { putUnchanged } from './key-detail';
+import { type Base64, fromText, keyOf, keyText, prefixRange } from '../../api/bytes';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import { number, type Range, type Txn } from '../../api/messages';
+import { Question } from '../../parts/dialog';
+import { Problem } from '../../parts/notes';
+import { count, things } from '../../parts/text';
+import { putUnchanged } from './detail';
 
 export function NewKey({ beginning, onClose }: { beginning: string; onClose: (made?: Base64) => void }) {
   const [name, setName] = useState(beginning);
