@@ -1,91 +1,62 @@
-// The frame around all pages: navigation, state of the cluster, login.
+// The frame around all pages: header, login, and trouble of the member that affects every page.
 
 import { useEffect, useState } from 'preact/hooks';
-import { logOut, user, whenLoginNeeded } from './api/client';
+import { call, logOut, whenLoginNeeded } from './api/client';
+import { useRead } from './api/hooks';
+import { visible } from './api/invisible';
+import { alarmsOf, hex, type Reply, type Status } from './api/messages';
+import { readRights, RightsContext } from './api/rights';
+import { Header } from './header';
 import { linkTo, usePlace } from './location';
-import { canEdit } from './mode';
-import { Access } from './pages/access/access';
-import { Cluster } from './pages/cluster/cluster';
-import { Keys } from './pages/keys/keys';
-import { Leases } from './pages/leases';
-import { Load } from './pages/load';
 import { Login } from './pages/login';
-import { Space } from './pages/space';
-import { Watch } from './pages/watch';
-import { nextTheme, theme } from './parts/theme';
-
-const PAGES = {
-  cluster: { title: 'Cluster', content: Cluster },
-  keys: { title: 'Keys', content: Keys },
-  watch: { title: 'Watch', content: Watch },
-  space: { title: 'Space', content: Space },
-  leases: { title: 'Leases', content: Leases },
-  access: { title: 'Access', content: Access },
-  load: { title: 'Load', content: Load },
-};
+import { Page, type PageName, PAGES } from './pages/pages';
+import { clusterName } from './settings';
 
 export function App() {
   const { page, query } = usePlace();
+  const name = Object.hasOwn(PAGES, page) ? (page as PageName) : 'cluster';
   const [needsLogin, setNeedsLogin] = useState(false);
-  const [shownTheme, setShownTheme] = useState(theme);
   useEffect(() => whenLoginNeeded(() => setNeedsLogin(true)), []);
-  const name = page in PAGES ? (page as keyof typeof PAGES) : 'cluster';
-  const { title, content: Content } = PAGES[name];
-  useEffect(() => {
-    document.title = `${title} · etcd`;
-  }, [title]);
-  useEffect(() => {
-    const search = (event: KeyboardEvent) => {
-      const isTyping = event.target instanceof HTMLElement && event.target.matches('input, textarea, select');
-      if (event.key !== '/' || isTyping || event.ctrlKey || event.metaKey) return;
-      const field = document.querySelector<HTMLInputElement>('main input[type=search]');
-      if (!field) {
-        location.hash = linkTo('keys');
-        return;
-      }
-      event.preventDefault();
-      field.focus();
-      field.select();
-    };
-    addEventListener('keydown', search);
-    return () => removeEventListener('keydown', search);
-  }, []);
-  return (
-    <>
-      <header>
-        <a class="brand" href={linkTo('cluster')}>
-          etcd
-        </a>
-        <nav aria-label="Pages">
-          {Object.entries(PAGES).map(([path, { title: text }]) => (
-            <a key={path} href={linkTo(path)} aria-current={path === name ? 'page' : undefined}>
-              {text}
-            </a>
-          ))}
-        </nav>
-        <div class="who">
-          {!canEdit && (
-            <span class="tag" title="The member was started without --console=edit">
-              read only
-            </span>
-          )}
-          {user() && (
-            <button
-              type="button"
-              onClick={() => {
-                logOut();
-                setNeedsLogin(true);
-              }}
-            >
-              Log out {user()}
-            </button>
-          )}
-          <button type="button" onClick={() => setShownTheme(nextTheme())} title="Change the colors">
-            {{ system: 'Auto', light: 'Light', dark: 'Dark' }[shownTheme]}
-          </button>
-        </div>
-      </header>
-      <main class={name}>{needsLogin ? <Login onDone={() => setNeedsLogin(false)} /> : <Content query={query} />}</main>
-    </>
+  const status = useRead(
+    // The state of authentication is all that is told before a login. Asking for it writes to the log, so that is done once.
+    (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),
+    [needsLogin],
+    needsLogin ? {} : { interval: 2000 },
   );
+  const rights = useRead(readRights, [needsLogin]).data;
+  const id = status.data?.header?.cluster_id;
+  const cluster = visible(clusterName) || (id ? hex(id) : '');
+  useEffect(() => {
+    document.title = [PAGES[name].title, cluster, 'etcd'].filter((part) => part !== '').join(' · ');
+  }, [name, cluster]);
+  useEffect(() => scrollTo(0, 0), [name]);
+  const trouble = !needsLogin && name !== 'cluster' && troubleOf(status.data, status.error);
+  return (
+    <RightsContext.Provider value={rights}>
+      <Header
+        cluster={cluster}
+        page={name}
+        onLogOut={() => {
+          logOut();
+          setNeedsLogin(true);
+        }}
+      />
+      <main class={needsLogin ? undefined : name}>
+        {trouble && (
+          <p class="notice bad trouble" role="alert">
+            {trouble} <a href={linkTo('cluster')}>What to do</a>
+          </p>
+        )}
+        {needsLogin ? <Login trouble={status.error} onDone={() => setNeedsLogin(false)} /> : <Page key={name} name={name} query={query} />}
+      </main>
+    </RightsContext.Provider>
+  );
+}
+
+function troubleOf(status: Status | undefined, error: Error | undefined): string | undefined {
+  if (!status) return undefined;
+  if (error) return 'This member has stopped answering. What you see may be old.';
+  if (!status.leader) return 'This member has no leader. You see its own copy of the data, which may be old, and nothing can be changed.';
+  const [first] = alarmsOf(status);
+  return first && `The alarm ${first.alarm} is raised, and writes are refused.`;
 }

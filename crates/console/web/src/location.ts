@@ -8,8 +8,8 @@ export interface Place {
 }
 
 function here(): Place {
-  const [page = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?');
-  return { page, query: new URLSearchParams(query) };
+  const [page = '', ...query] = location.hash.replace(/^#\/?/, '').split('?');
+  return { page, query: new URLSearchParams(query.join('?')) };
 }
 
 export function usePlace(): Place {
@@ -32,4 +32,10 @@ export function linkTo(page: string, settings: Record<string, string> = {}): str
 
 export function go(page: string, settings: Record<string, string> = {}): void {
   location.hash = linkTo(page, settings);
+}
+
+/** Like `go` for what is typed: takes effect at once, and adds nothing to the browser's history. */
+export function replace(page: string, settings: Record<string, string>): void {
+  history.replaceState(null, '', linkTo(page, settings));
+  dispatchEvent(new HashChangeEvent('hashchange'));
 }

@@ -8,7 +8,9 @@ import { count, duration, short, size } from '../src/parts/text';
 vi.stubGlobal('location', { hash: '' });
 
 test('numbers are short', () => {
-  expect([0, 999, 1000, 1536, 150 * 1024, 3 * 2 ** 30].map(size)).toEqual(['0 B', '999 B', '1.0 KB', '1.5 KB', '150 KB', '3.0 GB']);
+  // As in the test of the commands' format.
+  const sizes = { 0: '0 B', 9: '9 B', 999: '999 B', 1000: '1.0 kB', 9960: '10 kB', 10_500: '10 kB', 11_500: '12 kB', 24_576: '25 kB', 82_854_982: '83 MB', 2_147_483_648: '2.1 GB' };
+  expect(Object.keys(sizes).map(Number).map(size)).toEqual(Object.values(sizes));
   expect([0, 0.5, 12, 1234, 2_500_000].map(short)).toEqual(['0', '0.50', '12', '1.2k', '2.5M']);
   expect([0, 0.00025, 0.0042, 0.25, 7, 600, 90_000, 400_000].map(duration)).toEqual(['0', '250 µs', '4.2 ms', '250 ms', '7.0 s', '10 min', '25 h', '4 days']);
   expect(count(1234567)).toBe('1\u202f234\u202f567');

@@ -1,13 +1,25 @@
 // Keys and values are bytes. The gateway sends them in base64, which also identifies them here; people see text.
 
-const decoder = new TextDecoder('utf-8', { fatal: true });
+import { codeOf, visible } from './invisible';
+
+// A byte order mark is part of what is stored.
+const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const encoder = new TextEncoder();
 
 /** Bytes in base64, as the gateway's JSON has them. */
 export type Base64 = string;
 
-export function toBytes(base64: Base64): Uint8Array {
-  return Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
+/** One key, or the keys from it up to `range_end`, as etcd's requests name them. */
+export interface KeyRange {
+  key: Base64;
+  range_end?: Base64;
+}
+
+export function toBytes(base64: Base64): Uint8Array<ArrayBuffer> {
+  const letters = atob(base64);
+  const bytes = new Uint8Array(letters.length);
+  for (let at = 0; at < bytes.length; at += 1) bytes[at] = letters.charCodeAt(at);
+  return bytes;
 }
 
 export function fromBytes(bytes: Uint8Array): Base64 {
@@ -31,28 +43,22 @@ export function textOf(bytes: Uint8Array): string | undefined {
   }
 }
 
-function isControl(code: number): boolean {
-  return code < 0x20 || (code >= 0x7f && code < 0xa0);
-}
-
-/** A key as people read and type it: bytes that are no text, and backslashes, are written as `\xff`. */
+/**
+ * A key as people read and type it. Bytes that are no text, backslashes, and spaces at its ends are written as `\xff`, invisible
+ * characters as `\u{202e}`.
+ */
 export function keyText(key: Base64): string {
-  const bytes = toBytes(key);
-  const text = textOf(bytes);
-  const escaped = (code: number) => `\\x${code.toString(16).padStart(2, '0')}`;
-  if (text === undefined) {
-    return Array.from(bytes, (byte) => (byte < 0x7f && !isControl(byte) && byte !== 0x5c ? String.fromCharCode(byte) : escaped(byte))).join('');
-  }
-  return Array.from(text, (letter) => {
-    const code = letter.codePointAt(0) ?? 0;
-    return isControl(code) && code < 0x80 ? escaped(code) : letter === '\\' ? '\\x5c' : letter;
-  }).join('');
+  const escaped = (letter: string) => `\\x${codeOf(letter, 2)}`;
+  const text = textOf(toBytes(key));
+  return text === undefined ? atob(key).replace(/[^ -~]|\\|^ | $/g, escaped) : visible(text.replace(/\\|^ | $/g, escaped));
 }
 
 /** The key that `keyText` shows as this text. */
 export function keyOf(text: string): Base64 {
-  const parts = text.split(/\\x([0-9a-fA-F]{2})/);
-  const bytes = parts.flatMap((part, at) => (at % 2 === 1 ? [parseInt(part, 16)] : [...encoder.encode(part)]));
+  const bytes = text.split(/(\\x[\da-fA-F]{2}|\\u\{(?:10[\da-fA-F]{4}|[\da-fA-F]{1,5})\})/).flatMap((part, at) => {
+    if (at % 2 === 0) return [...encoder.encode(part)];
+    return part[1] === 'x' ? [parseInt(part.slice(2), 16)] : [...encoder.encode(String.fromCodePoint(parseInt(part.slice(3), 16)))];
+  });
   return fromBytes(Uint8Array.from(bytes));
 }
 
@@ -70,7 +76,7 @@ export function prefixEnd(prefix: Uint8Array): Uint8Array {
 }
 
 /** The range of all keys with this prefix; the empty one has all keys. */
-export function prefixRange(prefix: Base64): { key: Base64; range_end: Base64 } {
+export function prefixRange(prefix: Base64): Required<KeyRange> {
   const bytes = toBytes(prefix);
   return { key: bytes.length === 0 ? 'AA==' : prefix, range_end: fromBytes(prefixEnd(bytes)) };
 }

@@ -22,6 +22,19 @@ export class Refused extends Error {
   get isForbidden(): boolean {
     return this.code === 7;
   }
+
+  /** The same request may succeed later. */
+  get isUnavailable(): boolean {
+    return this.code === 14;
+  }
+
+  get needsLeader(): boolean {
+    return this.message === 'etcdserver: no leader';
+  }
+
+  get needsSpace(): boolean {
+    return this.message.includes('database space exceeded');
+  }
 }
 
 let onLoginNeeded = (): void => undefined;
@@ -41,15 +54,20 @@ export async function logIn(name: string, password: string): Promise<void> {
   sessionStorage.setItem(USER, name);
 }
 
+/** Forgets the login, and all that is kept with it. */
 export function logOut(): void {
-  sessionStorage.removeItem(TOKEN);
-  sessionStorage.removeItem(USER);
+  for (const name of Object.keys(sessionStorage)) if (name.startsWith('retcd-')) sessionStorage.removeItem(name);
 }
 
-async function send(path: string, body: unknown, signal?: AbortSignal): Promise<Response> {
+/** Calls that a member answers from what it has itself. */
+const LOCAL = /^(inspection\/|watch$|maintenance\/(status|defragment)$)/;
+
+async function send(path: string, body: object, signal?: AbortSignal): Promise<Response> {
   const headers: Record<string, string> = { 'Content-Type': 'application/json' };
   const token = sessionStorage.getItem(TOKEN);
   if (token) headers['Authorization'] = token;
+  // Without a leader the others would wait until they time out, and take up the few connections that a browser opens.
+  if (!LOCAL.test(path) && !('serializable' in body)) headers['Grpc-Metadata-Hasleader'] = 'true';
   const init: RequestInit = { method: 'POST', headers, body: JSON.stringify(body) };
   if (signal) init.signal = signal;
   let response;

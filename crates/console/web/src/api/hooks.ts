@@ -1,6 +1,7 @@
 // Hooks that read from the member.
 
-import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
+import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { Refused } from './client';
 
 export interface Read<T> {
   data: T | undefined;
@@ -9,37 +10,52 @@ export interface Read<T> {
   refresh: () => void;
 }
 
-/**
- * Reads when something in `inputs` changes, and every `interval` milliseconds while the page is visible. What was read stays until
- * the next answer. `share` is the part of the time that a read may take.
- */
-export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], interval?: number, share = 1): Read<T> {
-  const [state, setState] = useState<{ data?: T; error?: Error }>({});
+interface Repetition {
+  /** Reads again after so many milliseconds, while the page is visible. */
+  interval?: number;
+  /** The part of the time that these reads may take. */
+  share?: number;
+  /** Reads again when this changes. */
+  version?: unknown;
+}
+
+/** How soon a read is repeated that has failed for want of a leader or of the member. */
+const RETRY_MS = 2000;
+
+/** Reads when something in `inputs` changes. What was read for the same inputs stays until the next answer. */
+export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { interval, share = 1, version }: Repetition = {}): Read<T> {
+  const question = useMemo(() => Symbol(), inputs);
+  const [state, setState] = useState<{ question?: symbol; data?: T; error?: Error }>({});
   const [round, setRound] = useState(0);
   const latest = useRef(read);
   latest.current = read;
-  useEffect(() => setState({}), inputs);
   useEffect(() => {
     const stop = new AbortController();
     let timer: number | undefined;
+    const runAfter = (pause: number) => {
+      timer = window.setTimeout(() => (document.hidden ? runAfter(pause) : void run()), pause);
+    };
     const run = async () => {
       const start = performance.now();
-      if (document.visibilityState === 'visible') {
-        try {
-          const data = await latest.current(stop.signal);
-          if (!stop.signal.aborted) setState({ data });
-        } catch (error) {
-          if (!stop.signal.aborted) setState((before) => ({ ...before, error: error as Error }));
-        }
+      let pause = interval;
+      try {
+        const data = await latest.current(stop.signal);
+        if (stop.signal.aborted) return;
+        setState({ question, data });
+      } catch (error) {
+        if (stop.signal.aborted) return;
+        setState((before) => ({ ...(before.question === question && before), question, error: error as Error }));
+        if (error instanceof Refused && error.isUnavailable) pause ??= RETRY_MS;
       }
-      if (interval && !stop.signal.aborted) timer = window.setTimeout(run, Math.max(interval, (performance.now() - start) / share));
+      if (pause) runAfter(Math.max(pause, (performance.now() - start) / share));
     };
     void run();
     return () => {
       stop.abort();
       clearTimeout(timer);
     };
-  }, [...inputs, round, interval]);
+  }, [question, round, interval, version]);
   const refresh = useCallback(() => setRound((number) => number + 1), []);
-  return { data: state.data, error: state.error, refresh };
+  const { data, error } = state.question === question ? state : {};
+  return { data, error, refresh };
 }

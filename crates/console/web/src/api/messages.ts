@@ -136,8 +136,8 @@ export interface Kinds extends Reply {
 }
 
 export interface Alarm {
-  memberID?: Int64;
-  alarm?: 'NOSPACE' | 'CORRUPT';
+  memberID: Int64;
+  alarm: 'NOSPACE' | 'CORRUPT';
 }
 
 export interface Lock {
@@ -175,4 +175,17 @@ export function number(text: Int64 | number | undefined): number {
 /** An id as etcd writes it. Leases have a sign in JSON and none in hexadecimal. */
 export function hex(id: Int64 | undefined): string {
   return BigInt.asUintN(64, BigInt(id ?? 0)).toString(16);
+}
+
+const ALARM = /^(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)\s*$/;
+
+/** Whether one of the errors of a status is an alarm. */
+export const isAlarmText = (text: string) => ALARM.test(text);
+
+/** The alarms of the cluster as a member knows them. Unlike a call of Alarm, a status needs no leader. */
+export function alarmsOf(status: Status | undefined): Alarm[] {
+  return (status?.errors ?? []).flatMap((text) => {
+    const [, memberID = '0', alarm] = ALARM.exec(text) ?? [];
+    return alarm ? [{ memberID, alarm } as Alarm] : [];
+  });
 }

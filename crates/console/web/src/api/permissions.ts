@@ -1,8 +1,10 @@
 // Who may read and write what, by the rules that the members apply.
 
-import { type Base64, compareBytes, toBytes } from './bytes';
-import { call, user } from './client';
+import { type Base64, compareBytes, type KeyRange, prefixRange, toBytes } from './bytes';
+import { call } from './client';
 import type { Permission, Reply } from './messages';
+
+export type Action = 'READ' | 'WRITE';
 
 export interface Granted extends Permission {
   key: Base64;
@@ -19,26 +21,37 @@ export async function permissionsOf(role: string): Promise<Granted[]> {
   return perm.map((permission) => ({ ...permission, key: permission.key ?? '', range_end: permission.range_end ?? '', role }));
 }
 
-export function allows(permission: Permission, action: 'READ' | 'WRITE'): boolean {
+export function allows(permission: Permission, action: Action): boolean {
   // The first kind of the protocol is absent in JSON.
   const kind = permission.permType ?? 'READ';
   return kind === 'READWRITE' || kind === action;
 }
 
-/** The ranges that the user who is logged in may read or write. */
-export async function ownRanges(action: 'READ' | 'WRITE'): Promise<Granted[] | undefined> {
-  const name = user();
-  if (name === undefined) return undefined;
-  const all = await Promise.all((await rolesOf(name)).map(permissionsOf));
-  return all.flat().filter((permission) => allows(permission, action));
+/** The prefix whose keys are exactly this range, if there is one. */
+export function prefixOf({ key, range_end }: KeyRange): Base64 | undefined {
+  return [key, ''].find((prefix) => prefixRange(prefix).key === key && prefixRange(prefix).range_end === range_end);
 }
 
-/** Whether a permission covers a key. */
-export function covers(permission: Permission, key: Base64): boolean {
-  const wanted = toBytes(key);
-  const start = toBytes(permission.key ?? '');
-  const end = toBytes(permission.range_end ?? '');
-  if (end.length === 0) return compareBytes(start, wanted) === 0;
-  const isOpen = end.length === 1 && end[0] === 0;
-  return compareBytes(start, wanted) <= 0 && (isOpen || compareBytes(wanted, end) < 0);
+/** The first key behind a range; undefined if it has no end. */
+function endOf({ key, range_end }: KeyRange): Uint8Array | undefined {
+  if (range_end === 'AA==') return undefined;
+  return range_end ? toBytes(range_end) : Uint8Array.from([...toBytes(key), 0]);
+}
+
+/** Those of the permissions that together cover a range without a gap; undefined if they do not. */
+export function covering(permissions: Granted[], range: KeyRange): Granted[] | undefined {
+  const end = endOf(range);
+  const used: Granted[] = [];
+  let from: Uint8Array = toBytes(range.key);
+  for (;;) {
+    const next = permissions.find((permission) => {
+      const to = endOf(permission);
+      return compareBytes(toBytes(permission.key), from) <= 0 && (!to || compareBytes(from, to) < 0);
+    });
+    if (!next) return undefined;
+    used.push(next);
+    const to = endOf(next);
+    if (!to || (end && compareBytes(end, to) <= 0)) return used;
+    from = to;
+  }
 }

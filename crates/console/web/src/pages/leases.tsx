@@ -6,7 +6,7 @@ import { call } from '../api/client';
 import { useRead } from '../api/hooks';
 import { hex, type Locks, number, type Reply, type TimeToLive } from '../api/messages';
 import { go, linkTo } from '../location';
-import { canEdit } from '../mode';
+import { canEdit } from '../settings';
 import { Question } from '../parts/dialog';
 import { Nothing, Problem } from '../parts/notes';
 import { count, duration, things } from '../parts/text';
@@ -33,7 +33,7 @@ function Claims({ prefix }: { prefix: string }) {
   const { data, error } = useRead(
     (signal) => call<Locks>('inspection/locks', { prefix: keyOf(prefix) }, signal),
     [prefix],
-    INTERVAL_MS,
+    { interval: INTERVAL_MS },
   );
   return (
     <section>
@@ -110,7 +110,7 @@ function LeaseList() {
       return { all: leases.length, leases: await Promise.all(asked) };
     },
     [shown],
-    INTERVAL_MS,
+    { interval: INTERVAL_MS },
   );
   return (
     <section>

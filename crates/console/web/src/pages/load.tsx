@@ -32,7 +32,7 @@ const PLOTS: PlotOf[] = [
 ];
 
 export function Load() {
-  const { data, error } = useRead((signal) => call<Measured>('inspection/load', {}, signal), [], 5000);
+  const { data, error } = useRead((signal) => call<Measured>('inspection/load', {}, signal), [], { interval: 5000 });
   const times = (data?.times ?? []).map(number);
   const line = (name: string, label: string, isRate: boolean): Line => {
     const values = data?.series?.find((series) => series.name === name)?.values ?? [];

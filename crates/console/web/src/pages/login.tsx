@@ -1,11 +1,13 @@
 // Login as an etcd user: the console may do what that user may.
 
 import { useState } from 'preact/hooks';
-import { logIn } from '../api/client';
+import { logIn, Refused } from '../api/client';
 import { Problem } from '../parts/notes';
 
-export function Login({ onDone }: { onDone: () => void }) {
+/** `trouble` is why a login would fail now, whatever the password. */
+export function Login({ trouble, onDone }: { trouble: Error | undefined; onDone: () => void }) {
   const [error, setError] = useState<Error>();
+  const problem = error ?? trouble;
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget as HTMLFormElement);
@@ -28,7 +30,13 @@ export function Login({ onDone }: { onDone: () => void }) {
         Password
         <input name="password" type="password" autocomplete="current-password" />
       </label>
-      {error && <Problem error={error} />}
+      {problem && <Problem error={problem} what="Logging in" />}
+      {problem instanceof Refused && problem.needsLeader && (
+        <p>
+          If this lasts, most members are down or this one is cut off from them. Try the console of another member, and start those that are
+          down. A tab in which you are logged in already shows who is missing.
+        </p>
+      )}
       <button type="submit" class="primary">
         Log in
       </button>

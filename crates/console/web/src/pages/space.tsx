@@ -50,8 +50,7 @@ export function Space({ query }: { query: URLSearchParams }) {
       return { total: reply.total ?? {}, parts, names: number(reply.count), hasRates: seconds > 0 };
     },
     [prefix],
-    INTERVAL_MS,
-    SHARE,
+    { interval: INTERVAL_MS, share: SHARE },
   );
   const parts = [...(data?.parts ?? [])].sort((a, b) =>
     order === 'writes' ? b.writes - a.writes : bytesOf(b.usage) - bytesOf(a.usage),

@@ -1,7 +1,7 @@
 // A question before something is changed.
 
 import type { ComponentChildren } from 'preact';
-import { useEffect, useId, useRef, useState } from 'preact/hooks';
+import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Problem } from './notes';
 
 interface Props {
@@ -10,7 +10,7 @@ interface Props {
   action: string;
   isDangerous?: boolean;
   isReady?: boolean;
-  onConfirm: () => Promise<void>;
+  onConfirm: () => Promise<unknown>;
   onClose: () => void;
   children?: ComponentChildren;
 }
@@ -20,9 +20,15 @@ export function Question({ title, action, isDangerous, isReady = true, onConfirm
   const heading = useId();
   const [error, setError] = useState<Error>();
   const [isBusy, setBusy] = useState(false);
-  useEffect(() => dialog.current?.showModal(), []);
+  useLayoutEffect(() => {
+    const opener = document.activeElement;
+    dialog.current?.showModal();
+    // A browser gives the focus back when a dialog is closed, but not when it is removed.
+    return () => queueMicrotask(() => opener instanceof HTMLElement && opener.focus());
+  }, []);
   const confirm = async (event: Event) => {
     event.preventDefault();
+    if (isBusy || !isReady) return;
     setBusy(true);
     setError(undefined);
     try {

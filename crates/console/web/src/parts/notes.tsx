@@ -2,14 +2,25 @@
 
 import type { ComponentChildren } from 'preact';
 import { Refused } from '../api/client';
+import { Text } from './name';
 
-/** An error in the member's words. */
-export function Problem({ error }: { error: Error }) {
-  const text =
-    error instanceof Refused && error.isForbidden ? 'You have no permission for this.' : error.message;
+interface Props {
+  error: Error;
+  /** What has failed, as the subject of a sentence: "Listing leases". */
+  what?: string;
+}
+
+/** An error: the usual ones with their reason, others in the member's words. */
+export function Problem({ error, what = 'This' }: Props) {
+  let text = error.message;
+  if (error instanceof Refused) {
+    if (error.isForbidden) text = 'You have no permission for this.';
+    if (error.needsLeader) text = `${what} needs a leader, and this member has none.`;
+    if (error.needsSpace) text = 'The database or its disk is full. The Cluster page says what to do.';
+  }
   return (
-    <p class="problem" role="alert">
-      {text}
+    <p class="notice bad" role="alert">
+      <Text text={text} />
     </p>
   );
 }
@@ -17,4 +28,14 @@ export function Problem({ error }: { error: Error }) {
 /** Says that there is nothing, and what to do about it. */
 export function Nothing({ children }: { children: ComponentChildren }) {
   return <p class="nothing">{children}</p>;
+}
+
+/** An entry of a `dl` with the class `facts`. */
+export function Fact({ name, children }: { name: string; children: ComponentChildren }) {
+  return (
+    <div>
+      <dt>{name}</dt>
+      <dd>{children}</dd>
+    </div>
+  );
 }

@@ -1,5 +1,6 @@
 // When and by whom a revision was written.
 
+import { visible } from '../api/invisible';
 import { number, type Stamp } from '../api/messages';
 
 export function When({ stamp }: { stamp: Stamp | undefined }) {
@@ -17,7 +18,7 @@ export function Who({ stamp }: { stamp: Stamp | undefined }) {
   if (stamp.kind === 'LEASE_EXPIRY') return <>the expiry of its lease</>;
   return (
     <>
-      <span class="dim">{stamp.kind.toLowerCase()}</span> <bdi>{stamp.name}</bdi>
+      <span class="dim">{stamp.kind.toLowerCase()}</span> <bdi>{visible(stamp.name ?? '')}</bdi>
     </>
   );
 }

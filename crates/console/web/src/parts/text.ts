@@ -1,15 +1,21 @@
-// Numbers as people read them.
+// Numbers and lists as people read them.
 
-const UNITS = ['B', 'KB', 'MB', 'GB', 'TB'];
+const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'];
 
+/** A size as etcdctl writes it: in powers of 1000, with at least two digits. */
 export function size(bytes: number): string {
-  let value = bytes;
+  const whole = Math.round(bytes);
   let unit = 0;
-  while (value >= 1000 && unit < UNITS.length - 1) {
-    value /= 1024;
-    unit += 1;
-  }
-  return `${unit === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${UNITS[unit] ?? ''}`;
+  while (whole >= 1000 ** (unit + 1) && unit < UNITS.length - 1) unit += 1;
+  const tenths = Math.round((whole * 10) / 1000 ** unit);
+  if (unit > 0 && tenths < 100) return `${(tenths / 10).toFixed(1)} ${UNITS[unit]}`;
+  // A half goes to the even number.
+  return `${tenths % 20 === 5 ? Math.floor(tenths / 10) : Math.round(tenths / 10)} ${UNITS[unit]}`;
+}
+
+/** Names as in a sentence: "a, b and c". */
+export function listed(names: string[]): string {
+  return new Intl.ListFormat('en-GB').format(names);
 }
 
 export function count(value: number): string {

@@ -5,7 +5,7 @@ import { fromBytes, keyOf, keyText, prefixEnd, toBytes } from '../../api/bytes';
 import { call, Refused, user } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import type { Reply } from '../../api/messages';
-import { allows, covers, type Granted, permissionsOf, rolesOf } from '../../api/permissions';
+import { allows, covering, type Granted, permissionsOf, rolesOf } from '../../api/permissions';
 import { Nothing, Problem } from '../../parts/notes';
 import { Limits } from './limits';
 
@@ -124,7 +124,7 @@ export function explain({ users, roles, isEnabled }: Users, name: string, action
   if (own.includes('root')) return [true, 'the role root may do everything'];
   if (own.length === 0) return [false, `${name} has no role`];
   const granted = roles.filter((role) => own.includes(role.name)).flatMap(({ permissions }) => permissions);
-  const there = granted.filter((permission) => covers(permission, keyOf(key)));
+  const there = granted.filter((permission) => covering([permission], { key: keyOf(key) }));
   const found = there.find((permission) => allows(permission, action));
   if (found) return [true, `the role ${found.role} may ${described(found)}`];
   const [other] = there;

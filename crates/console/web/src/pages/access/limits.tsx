@@ -17,7 +17,7 @@ const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
 ];
 
 export function Limits() {
-  const { data, error } = useRead((signal) => call<Listed>('inspection/limits', {}, signal), [], 2000);
+  const { data, error } = useRead((signal) => call<Listed>('inspection/limits', {}, signal), [], { interval: 2000 });
   return (
     <section aria-label="Limits">
       <h2>Limits</h2>

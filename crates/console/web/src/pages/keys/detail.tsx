@@ -5,7 +5,7 @@ import { type Base64, fromText, keyText, textOf, toBytes } from '../../api/bytes
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { hex, type KeyValue, number, type Range, type TimeToLive, type Txn } from '../../api/messages';
-import { canEdit } from '../../mode';
+import { canEdit } from '../../settings';
 import { Question } from '../../parts/dialog';
 import { Differences } from '../../parts/differences';
 import { Problem } from '../../parts/notes';
@@ -32,7 +32,7 @@ export async function putUnchanged(key: Base64, value: Base64, lease: string | u
 }
 
 export function KeyDetail({ name, onBack, onChange }: Props) {
-  const { data, error, refresh } = useRead((signal) => call<Range>('kv/range', { key: name, serializable: true }, signal), [name], 3000);
+  const { data, error, refresh } = useRead((signal) => call<Range>('kv/range', { key: name, serializable: true }, signal), [name], { interval: 3000 });
   const [tab, setTab] = useState<'value' | 'history'>('value');
   const [edited, setEdited] = useState<KeyValue>();
   const [deleted, setDeleted] = useState<KeyValue>();
@@ -123,7 +123,7 @@ function Fact({ name, children }: { name: string; children: preact.ComponentChil
 }
 
 function Lease({ id }: { id: string }) {
-  const { data } = useRead((signal) => call<TimeToLive>('lease/timetolive', { ID: id }, signal), [id], 3000);
+  const { data } = useRead((signal) => call<TimeToLive>('lease/timetolive', { ID: id }, signal), [id], { interval: 3000 });
   return (
     <Fact name="Lease">
       {hex(id)}
@@ -163,7 +163,7 @@ function Editor({ kv, onClose }: { kv: KeyValue; onClose: () => void }) {
       />
       {error && <Problem error={error} />}
       {theirs && (
-        <div class="alarm" role="alert">
+        <div class="notice bad" role="alert">
           <strong>This key has changed in the meantime.</strong> From theirs to yours:
           <Differences before={textOf(toBytes(theirs.value ?? '')) ?? ''} after={text} />
           <button

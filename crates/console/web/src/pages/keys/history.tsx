@@ -5,7 +5,7 @@ import { type Base64, toBytes } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { type Event, type History, number } from '../../api/messages';
-import { canEdit } from '../../mode';
+import { canEdit } from '../../settings';
 import { Question } from '../../parts/dialog';
 import { Differences } from '../../parts/differences';
 import { Nothing, Problem } from '../../parts/notes';

@@ -3,7 +3,7 @@
 import { useCallback, useState } from 'preact/hooks';
 import { type Base64, keyOf, keyText } from '../../api/bytes';
 import { go } from '../../location';
-import { canEdit } from '../../mode';
+import { canEdit } from '../../settings';
 import { Nothing } from '../../parts/notes';
 import { KeyDetail } from './detail';
 import { DeletePrefix, NewKey } from './dialogs';

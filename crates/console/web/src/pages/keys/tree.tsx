@@ -1,10 +1,10 @@
 // A tree of any number of keys: names are read when their parent is opened, and only visible rows are in the page.
 
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { type Base64, fromBytes, keyText, prefixEnd, startsWith, toBytes } from '../../api/bytes';
+import { type Base64, keyText, startsWith, toBytes } from '../../api/bytes';
 import { call, Refused } from '../../api/client';
 import { type Child, type Children, number } from '../../api/messages';
-import { ownRanges } from '../../api/permissions';
+import { readableBelow } from '../../api/rights';
 import { Nothing, Problem } from '../../parts/notes';
 import { count, size } from '../../parts/text';
 
@@ -48,14 +48,8 @@ async function top(prefix: Base64, separator: string): Promise<Pick<Node, 'below
   try {
     return await namesBelow(prefix, separator, '', 0);
   } catch (error) {
-    const ranges = error instanceof Refused && error.isForbidden ? await ownRanges('READ') : undefined;
-    if (!ranges) throw error;
-    const below = ranges
-      .filter(({ key }) => keyText(key).startsWith(keyText(prefix)))
-      .map(({ key, range_end }) => {
-        const isPrefix = range_end === fromBytes(prefixEnd(toBytes(key)));
-        return node({ name: key, keys: isPrefix ? '1' : '0' }, keyText(key), 0);
-      });
+    if (!(error instanceof Refused && error.isForbidden)) throw error;
+    const below = (await readableBelow(prefix)).map(({ name, isPrefix }) => node({ name, keys: isPrefix ? '1' : '0' }, keyText(name), 0));
     return { below };
   }
 }

@@ -1,0 +1,129 @@
+// The tables of members and of the times between them.
+
+import { visible } from '../../api/invisible';
+import { hex, isAlarmText, type Kinds, type MemberState, number } from '../../api/messages';
+import { Table } from '../../parts/table';
+import { count, duration, size } from '../../parts/text';
+import type { Change } from './changes';
+import { answers, nameOf } from './health';
+import { Quota } from './quota';
+
+interface Props {
+  members: MemberState[];
+  own: MemberState;
+  kinds: Kinds;
+  /** Undefined if no changes are offered. */
+  onChange: ((change: Change) => void) | undefined;
+}
+
+export function MemberTable(props: Props) {
+  return (
+    <Table
+      label="Members"
+      kind="cards"
+      hasButtons={props.onChange !== undefined}
+      head={
+        <>
+          <th>Member</th>
+          <th>Role</th>
+          <th>Version</th>
+          <th class="number">Term</th>
+          <th class="number">Applied</th>
+          <th class="number">Behind</th>
+          <th class="number">Database and quota</th>
+          <th class="number">Free in the file</th>
+        </>
+      }
+    >
+      {props.members.map((state) => (
+        <MemberRow key={state.member.ID} state={state} {...props} />
+      ))}
+    </Table>
+  );
+}
+
+function MemberRow({ state, members, own, kinds, onChange }: Props & { state: MemberState }) {
+  const { member, status, error } = state;
+  const committed = Math.max(...members.map((other) => number(other.status?.raftIndex)));
+  const applied = number(status?.raftAppliedIndex);
+  const kind = kinds.observers?.includes(member.ID) ? 'observer' : kinds.arbiters?.includes(member.ID) ? 'arbiter' : undefined;
+  const isLeader = (status ?? own.status)?.leader === member.ID;
+  const role = kind ?? (isLeader ? 'leader' : member.isLearner ? 'learner' : 'follower');
+  // Alarms are the same at all members, and are explained above the table.
+  const errors = error ? [error] : (status?.errors ?? []).filter((text) => !isAlarmText(text));
+  const cell = (label: string, content: preact.ComponentChildren) => (
+    <td data-label={label} class="number">
+      {status && content}
+    </td>
+  );
+  return (
+    <tr>
+      <th scope="row">
+        <span class={`dot ${!answers(state) ? 'bad' : status?.errors?.length ? 'warn' : 'good'}`} />
+        {nameOf(state)} {state === own && <span class="tag dim">this one</span>}
+        <small>
+          {hex(member.ID)} {visible((member.clientURLs ?? []).join(' '))}
+        </small>
+        {errors.map((text) => (
+          <small key={text} class="bad">
+            {visible(text)}
+          </small>
+        ))}
+      </th>
+      <td data-label="Role">{answers(state) ? role : <span class="bad">no answer{(kind || member.isLearner) && ` (${role})`}</span>}</td>
+      <td data-label="Version">{status?.version}</td>
+      {cell('Term', count(number(status?.raftTerm)))}
+      {cell('Applied', count(applied))}
+      {cell('Behind', count(committed - Math.min(committed, applied)))}
+      <td data-label="Database" class="number wide">
+        {status && <Quota status={status} />}
+      </td>
+      {cell('Free in the file', size(Math.max(0, number(status?.dbSize) - number(status?.dbSizeInUse))))}
+      {onChange && (
+        <td class="buttons">
+          {role === 'learner' && (
+            <button type="button" onClick={() => onChange({ kind: 'promote', of: state })}>
+              Promote
+            </button>
+          )}
+          {role === 'follower' && answers(state) && (
+            <button type="button" onClick={() => onChange({ kind: 'lead', of: state })}>
+              Make leader
+            </button>
+          )}
+          <button type="button" class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
+            Remove
+          </button>
+        </td>
+      )}
+    </tr>
+  );
+}
+
+export function RoundTrips({ members }: { members: MemberState[] }) {
+  const head = members.map((to) => (
+    <th key={to.member.ID} class="number">
+      {nameOf(to)}
+    </th>
+  ));
+  return (
+    <section>
+      <h2>Time to another member and back</h2>
+      <Table label="Round trips" kind="matrix" head={[<th key="from">From</th>, ...head]}>
+        {members.map((from) => (
+          <tr key={from.member.ID}>
+            <th scope="row">{nameOf(from)}</th>
+            {members.map((to) => {
+              const trip = from.round_trips?.find((other) => other.member === to.member.ID);
+              return (
+                <td key={to.member.ID} class="number">
+                  {trip ? duration(trip.seconds ?? 0) : from === to ? '' : '–'}
+                </td>
+              );
+            })}
+          </tr>
+        ))}
+      </Table>
+    </section>
+  );
+}

@@ -1,0 +1,61 @@
+// The first thing on the Cluster page: whether writes go on, who is missing, and what to do.
+
+import type { MemberState } from '../../api/messages';
+import { listed } from '../../parts/text';
+import { type Health, nameOf, verdictOf } from './health';
+
+export function Verdict({ health, hasLeader }: { health: Health; hasLeader: boolean }) {
+  const { voters, majority, answering, missing, spare } = health;
+  const { level, text } = verdictOf(health, hasLeader);
+  const names = listed(missing.map(nameOf));
+  const needed = Math.max(1, majority - answering);
+  return (
+    <div class={`notice ${level}`} role="status">
+      <h2>{text}</h2>
+      <p>
+        {missing.length > 0 && <strong>{`${names} ${missing.length === 1 ? 'does' : 'do'} not answer. `}</strong>}
+        {answering} of {voters} voting {voters === 1 ? 'member' : 'members'} {answering === 1 ? 'answers' : 'answer'}; writes need {majority}.
+        {spare >= 0 && missing.length > 0 && ` Start ${names} again, or remove and replace what is gone for good.`}
+      </p>
+      {spare >= 0 && !hasLeader && <p>An election takes a few seconds. If this lasts, check the network between the members, and their disks.</p>}
+      {spare < 0 && (
+        <>
+          <p>
+            {hasLeader ? 'Unless the leader reaches more members, writes' : 'Writes'}, linearizable reads, lease renewals, logins and changes of
+            members fail until a majority is back. This console shows this member's copy of the data, which may be old.
+          </p>
+          <ol>
+            <li>
+              Start {needed < missing.length ? `at least ${needed} of ${names}` : names} again with the same data directory, or repair the network.
+              The cluster then goes on by itself and loses nothing.
+            </li>
+            <li>
+              If only this member is cut off, the others may still work. Look at their consoles: <Consoles members={missing} />.
+            </li>
+            <li>
+              Only if they are gone for good: stop the remaining members and make a new cluster from their data with{' '}
+              <code>etcdutl recover DATA_DIR… --data-dir new.etcd</code>. Writes that only the missing members had are lost.
+            </li>
+          </ol>
+        </>
+      )}
+    </div>
+  );
+}
+
+/** The names of members, as links to their consoles. */
+export function Consoles({ members }: { members: MemberState[] }) {
+  return (
+    <>
+      {members.map((state, at) => {
+        const url = state.member.clientURLs?.find((other) => /^https?:\/\//.test(other));
+        return (
+          <>
+            {at > 0 && ', '}
+            {url ? <a href={`${url.replace(/\/$/, '')}/console/`}>{nameOf(state)}</a> : nameOf(state)}
+          </>
+        );
+      })}
+    </>
+  );
+}
