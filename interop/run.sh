@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs clients of etcd against a server, one suite per client, and counts what passed. See README.md.
-# usage: [INTEROP_ALL=1] [ETCD_BIN=path] [ETCDCTL_BIN=path] run.sh [go|python|python-upstream|etcd3gw|openapi|node|java|rust|object-store|minio|etcd|etcd-proxy|etcd-robustness ...]
+# usage: [INTEROP_ALL=1] [ETCD_BIN=path] [ETCDCTL_BIN=path] run.sh [go|kubernetes|python|python-upstream|etcd3gw|openapi|node|java|rust|object-store|minio|etcd|etcd-proxy|etcd-robustness ...]
 set -uo pipefail
 cd "$(dirname "$0")"
 for candidate in ../target/release/etcd ../target/debug/etcd; do
@@ -49,6 +49,15 @@ compiler() { command -v protoc || { venv >&2 && echo "$cache/venv/bin/protoc"; }
 
 # Go prints the reason for skipping a test on the line before; join both.
 run_go() { (cd go && go test -v -count=1 ./... | awk '/^--- SKIP/ { $0 = $0 last } { last = $0; print }'); }
+# The table of Kubernetes' fields must be what its types say, and random objects must read as in kubectl. The types compile slowly
+# with optimization.
+run_kubernetes() (
+  quick='-gcflags=k8s.io/...=-N -l -dwarf=false'
+  export ETCDCTL_BIN=${ETCDCTL_BIN:-$(dirname "$ETCD_BIN")/etcdctl}
+  cd kubernetes && diff /dev/null <(gofmt -l .) && go vet "$quick" ./... &&
+    go run "$quick" ./fields | diff ../../crates/values/src/kubernetes/fields.txt - &&
+    python3 ../gateway/with_server.py go test "$quick" -v -count=1 . -args -endpoint '{url}'
+)
 # etcd's own tests, except those in left_out.tsv. They need fixed ports and half an hour, so they run only when named. A server that
 # was built with the feature `failpoints` can do more of them. Those in stopped_members.txt open the data of a stopped member.
 run_etcd() {
@@ -153,7 +162,7 @@ run_minio() {
 pytest='-q -rap --no-fold-skipped' # Prints one line for each test at the end.
 if [ $# = 0 ]; then
   # Two at a time, since they wait much. Suites that share Python's packages run one after the other.
-  ./run.sh java etcd3gw openapi node >"$cache/second-half.log" 2>&1 &
+  ./run.sh java etcd3gw openapi node kubernetes >"$cache/second-half.log" 2>&1 &
   ./run.sh go python python-upstream rust object-store || bad=1
   wait $! || bad=1
   cat "$cache/second-half.log"
@@ -161,7 +170,7 @@ if [ $# = 0 ]; then
 fi
 for name in "$@"; do
   case $name in
-    go | etcd | etcd-proxy | etcd-robustness) suite "$name" go '^--- PASS' '^--- FAIL' '^--- SKIP' ;;
+    go | kubernetes | etcd | etcd-proxy | etcd-robustness) suite "$name" go '^--- PASS' '^--- FAIL' '^--- SKIP' ;;
     openapi) suite openapi python3 ' [0-9]+ generated' '(❌.*: [0-9]+$|, [0-9]+ found)' '^ *Skipped' ;;
     python | python-upstream | etcd3gw) suite "$name" python3 '^PASSED ' '^(FAILED|ERROR) ' '^SKIPPED ' ;;
     node) suite node npm '^ok [^#]*$' '^not ok ' '^ok .*# SKIP' ;;

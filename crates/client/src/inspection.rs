@@ -1,10 +1,10 @@
 //! Inspection: what lies in the store, and what the members do. Only members of retcd have this service.
 
 use retcd_api::retcdpb::{
-    ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, KindsRequest,
-    KindsResponse, LimitsRequest, LimitsResponse, LoadRequest, LoadResponse, LocksRequest,
-    LocksResponse, MembersRequest, MembersResponse, RulesRequest, RulesResponse, UsageRequest,
-    UsageResponse,
+    ChildrenRequest, ChildrenResponse, DecodeRequest, DecodeResponse, HistoryRequest,
+    HistoryResponse, KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest,
+    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, RulesRequest,
+    RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -62,6 +62,25 @@ impl Inspection {
         let mut reply: UsageResponse = self.ask("/retcdpb.Inspection/Usage", &request).await?;
         reply.names.iter_mut().for_each(|usage| strip(namespace, &mut usage.name));
         Ok(reply)
+    }
+
+    /// The keys whose names contain a text, also deleted ones, page by page.
+    pub async fn search(&self, request: SearchRequest) -> Result<SearchResponse, Error> {
+        let namespace = &self.client.namespace;
+        let mut request = request;
+        request.prefix = joined(namespace, &request.prefix);
+        if !request.after.is_empty() {
+            request.after = joined(namespace, &request.after);
+        }
+        let mut reply: SearchResponse = self.ask("/retcdpb.Inspection/Search", &request).await?;
+        reply.keys.iter_mut().for_each(|found| strip(namespace, &mut found.key));
+        strip(namespace, &mut reply.next);
+        Ok(reply)
+    }
+
+    /// A value in readable form, such as a Kubernetes object as YAML, and its differences from an earlier one.
+    pub async fn decode(&self, request: DecodeRequest) -> Result<DecodeResponse, Error> {
+        self.ask("/retcdpb.Inspection/Decode", &request).await
     }
 
     /// The versions of a key that are still stored, the newest first.

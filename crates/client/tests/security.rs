@@ -18,6 +18,7 @@ use retcd_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
 };
+use retcd_api::retcdpb::{DecodeRequest, SearchRequest};
 use retcd_client::{Client, Error, Get, Put, Tls, Watch};
 use retcd_testkit::{Member, Relay};
 use tokio_rustls::TlsAcceptor;
@@ -309,4 +310,27 @@ async fn credentials_do_no_harm_without_authentication() {
         let me = client(&member).with_credentials("me", "pw");
         me.put(Put::new("k", "v")).await.expect("the login is not needed");
     }
+}
+
+#[tokio::test]
+async fn searches_need_permission_and_decoding_needs_a_user() {
+    let member = member_with_auth(&retcd_testkit::binary("etcd")).await;
+    let anonymous = client(&member);
+    let me = anonymous.with_credentials("me", "pw");
+    let mine = me.namespaced("mine/");
+    for key in ["a-Key", "b-key", "other"] {
+        mine.put(Put::new(key, "1")).await.unwrap();
+    }
+    let request = SearchRequest { text: "key".into(), limit: 1, ..Default::default() };
+    let denied = me.inspection().search(request.clone()).await.unwrap_err();
+    assert_eq!(denied.rpc(), Some(&RpcError::PermissionDenied));
+    let first = mine.inspection().search(request.clone()).await.unwrap();
+    let second = mine.inspection().search(SearchRequest { after: first.next, ..request }).await;
+    assert_eq!([&first.keys[0].key, &second.unwrap().keys[0].key], ["a-Key", "b-key"]);
+
+    let request =
+        DecodeRequest { value: "[2]".into(), previous: "[1]".into(), ..Default::default() };
+    let refused = anonymous.inspection().decode(request.clone()).await.unwrap_err();
+    assert_eq!(refused.rpc(), Some(&RpcError::UserEmpty));
+    assert_eq!(me.inspection().decode(request).await.unwrap().changes, ["~ [0]: 1 → 2"]);
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use retcd_console::Mode;
+use retcd_console::{Color, Mode};
 use retcd_go_format::{duration, quote::quote_list};
 use retcd_net::{InitialCluster, Url, UrlList};
 use retcd_tokens::AuthToken;
@@ -177,11 +177,7 @@ pub(super) fn check(
             .filter(|after| !after.is_zero()),
         self_heal: settings.bool("self-heal"),
         compress_values: settings.bool("compress-values"),
-        console: match settings.text("console").as_str() {
-            "off" => Mode::Off,
-            "edit" => Mode::Edit,
-            _ => Mode::Read,
-        },
+        console: console(&settings)?,
         value_cache_bytes: settings.uint("experimental-value-cache-bytes"),
         request_memory_bytes: settings.uint("experimental-request-memory-bytes"),
         client_threads: settings.uint("experimental-client-threads"),
@@ -259,6 +255,20 @@ fn discovery(settings: &Settings) -> Option<Discovery> {
         keepalive_timeout: settings.duration("discovery-keepalive-timeout"),
         user: discovery_user(settings),
     })))
+}
+
+fn console(settings: &Settings) -> Result<retcd_console::Settings, Error> {
+    let color = match settings.text("console-color") {
+        text if text.is_empty() => None,
+        text => Some(Color::parse(&text).ok_or(Error::ConsoleColor(text))?),
+    };
+    let mode = match settings.text("console").as_str() {
+        "off" => Mode::Off,
+        "edit" => Mode::Edit,
+        _ => Mode::Read,
+    };
+    let (cluster, member) = (settings.text("console-name"), settings.text("name"));
+    Ok(retcd_console::Settings { mode, cluster, member, color })
 }
 
 fn backup(settings: &Settings) -> Option<Backup> {

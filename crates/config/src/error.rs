@@ -101,6 +101,10 @@ pub enum Error {
     NoCompactionMode,
     #[error("unknown auto-compaction-mode {0:?}")]
     CompactionMode(String),
+    #[error(
+        "--console-color {0:?} is not red, orange, yellow, green, blue, purple, gray or #rrggbb"
+    )]
+    ConsoleColor(String),
     #[error("error parsing CompactionRetention: invalid value {0:?}")]
     CompactionRetention(String),
     #[error("--logger=capnslog is removed in v3.5")]

@@ -183,6 +183,8 @@ pub static FLAGS: &[Flag] = &[
     flag("encryption-key-file", "", Text, Own, "encryption-key-file", "file with keys of 32 bytes, one per line as hexadecimal digits or base64; the first one encrypts the data directory, or is `none`; read again while the member runs"),
     flag("encryption-key-command", "", Text, Own, "encryption-key-command", "command that prints these keys, such as the client of a vault; run again every minute"),
     flag("console", "read", OneOf(&["off", "read", "edit"]), Own, "console", "the pages for people under /console/: off, read, or edit, which allows changes"),
+    flag("console-name", "", Text, Own, "console-name", "name of the cluster in the console's header; without it, the cluster's id"),
+    flag("console-color", "", Text, Own, "console-color", "color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb"),
     flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "RAM that current values may take, the recently read ones first; 0 = 128 MiB or a quarter of the machine's, 1 = as little as possible"),
     flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "RAM that requests may make the member hold: answers, queued and unwritten changes, watch events; 0 = an eighth of the machine's"),
     flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, less one from four cores up"),

@@ -129,8 +129,8 @@ pub struct Config {
     pub self_heal: bool,
     /// See [`compresses_values`](Self::compresses_values).
     pub compress_values: bool,
-    /// What the pages under `/console/` offer.
-    pub console: retcd_console::Mode,
+    /// The pages under `/console/`.
+    pub console: retcd_console::Settings,
 
     /// RAM for current values; see [`Config::value_cache_bytes`].
     pub(super) value_cache_bytes: u64,

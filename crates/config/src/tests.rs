@@ -265,6 +265,10 @@ fn values_are_refused_in_go_s_words() {
         ),
         ("--auto-compaction-mode=x", "unknown auto-compaction-mode \"x\""),
         ("--log-outputs=default,stdout", "multi logoutput for \"default\" is not supported yet"),
+        (
+            "--console-color=pink",
+            "--console-color \"pink\" is not red, orange, yellow, green, blue, purple, gray or #rrggbb",
+        ),
         ("--log-format=xml", "unknown log format: xml, supported values json, console"),
         ("--logger=capnslog", "--logger=capnslog is removed in v3.5"),
         (

@@ -3,7 +3,9 @@
 //! The pages are made from `web/` and kept in `dist/`, so that a build needs no Node; `just console` rebuilds them. They use the JSON
 //! gateway like any other client: whoever opens them may do what their etcd user may, and nothing else.
 //!
-//! Nothing is done before the first page is asked for. Then the files are compressed, once.
+//! A file is compressed once, when it is first asked for.
+
+mod page;
 
 use std::io::Write;
 use std::sync::OnceLock;
@@ -16,50 +18,17 @@ use http::header::{
 };
 use http::{Method, Request, Response, StatusCode};
 
-/// What the pages offer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// There are no pages.
-    Off,
-    /// They show, and change nothing.
-    Read,
-    Edit,
-}
+pub use self::page::{Color, Mode, Settings};
 
-struct File {
-    path: &'static str,
-    content_type: &'static str,
-    content: &'static [u8],
-}
-
-const INDEX: &str = include_str!("../dist/index.html");
-/// The mode, as the built page has it.
-const EDIT: &str = r#"<meta name="console" content="edit""#;
-const READ: &str = r#"<meta name="console" content="read""#;
-
-const FILES: [File; 3] = [
-    File {
-        path: "console.js",
-        content_type: "text/javascript; charset=utf-8",
-        content: include_bytes!("../dist/console.js"),
-    },
-    File {
-        path: "console.css",
-        content_type: "text/css; charset=utf-8",
-        content: include_bytes!("../dist/console.css"),
-    },
-    File {
-        path: "licenses.md",
-        content_type: "text/plain; charset=utf-8",
-        content: include_bytes!("../dist/licenses.md"),
-    },
-];
+/// Name and content of each file beside the page.
+const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// Scripts, styles and calls come from this member only, and no other page may show these in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// A file as it is sent.
+#[derive(Clone)]
 struct Ready {
     plain: Bytes,
     compressed: Bytes,
@@ -67,9 +36,9 @@ struct Ready {
 }
 
 /// Answers requests below `/console`. `None` for other paths, and while there is no console.
-pub fn answer<B>(request: &Request<B>, mode: Mode) -> Option<Response<Bytes>> {
+pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<Bytes>> {
     let rest = request.uri().path().strip_prefix("/console")?;
-    if mode == Mode::Off || !(rest.is_empty() || rest.starts_with('/')) {
+    if settings.mode == Mode::Off || !(rest.is_empty() || rest.starts_with('/')) {
         return None;
     }
     let mut response = if !matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -81,8 +50,8 @@ pub fn answer<B>(request: &Request<B>, mode: Mode) -> Option<Response<Bytes>> {
         response.headers_mut().insert(LOCATION, HeaderValue::from_static("/console/"));
         response
     } else {
-        match file(&rest[1..], mode) {
-            Some((content_type, ready)) => content(request.headers(), content_type, ready),
+        match file(&rest[1..], settings) {
+            Some((content_type, ready)) => content(request.headers(), content_type, &ready),
             None => plain(StatusCode::NOT_FOUND, "404 page not found\n"),
         }
     };
@@ -107,22 +76,21 @@ fn plain(status: StatusCode, text: &'static str) -> Response<Bytes> {
     response
 }
 
-fn file(path: &str, mode: Mode) -> Option<(&'static str, &'static Ready)> {
-    static PAGES: [OnceLock<Ready>; 2] = [OnceLock::new(), OnceLock::new()];
-    static OTHERS: [OnceLock<Ready>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+fn file(path: &str, settings: &Settings) -> Option<(&'static str, Ready)> {
+    static READY: [OnceLock<Ready>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
     if path.is_empty() || path == "index.html" {
-        let is_editable = mode == Mode::Edit;
-        let page = || {
-            let text = if is_editable { INDEX.to_owned() } else { INDEX.replace(EDIT, READ) };
-            Ready::new(text.into())
-        };
-        let page = PAGES[usize::from(is_editable)].get_or_init(page);
-        return Some(("text/html; charset=utf-8", page));
+        return Some(("text/html; charset=utf-8", Ready::new(settings.page().into())));
     }
-    let at = FILES.iter().position(|file| file.path == path)?;
-    let file = &FILES[at];
-    let ready = OTHERS[at].get_or_init(|| Ready::new(Bytes::from_static(file.content)));
-    Some((file.content_type, ready))
+    let at = FILES.iter().position(|(name, _)| *name == path)?;
+    let content_type = match path.rsplit('.').next() {
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        _ => "text/plain; charset=utf-8",
+    };
+    Some((
+        content_type,
+        READY[at].get_or_init(|| Ready::new(Bytes::from_static(FILES[at].1))).clone(),
+    ))
 }
 
 fn content(headers: &HeaderMap, content_type: &'static str, ready: &Ready) -> Response<Bytes> {
@@ -174,7 +142,11 @@ mod tests {
         for (name, value) in headers {
             request = request.header(name, *value);
         }
-        answer(&request.body(()).unwrap(), mode)
+        answer(&request.body(()).unwrap(), &settings(mode))
+    }
+
+    fn settings(mode: Mode) -> Settings {
+        Settings { mode, cluster: String::new(), member: "m1".to_owned(), color: None }
     }
 
     fn text(response: &Response<Bytes>) -> &str {
@@ -183,7 +155,7 @@ mod tests {
 
     #[test]
     fn the_page_says_whether_it_may_change_something() {
-        for (mode, meta) in [(Mode::Edit, EDIT), (Mode::Read, READ)] {
+        for (mode, meta) in [(Mode::Edit, "content=\"edit\""), (Mode::Read, "content=\"read\"")] {
             let page = get("/console/", mode, &[]).unwrap();
             assert!(text(&page).contains(meta), "{mode:?}");
             assert_eq!(page.headers()[CONTENT_TYPE], "text/html; charset=utf-8");
@@ -220,7 +192,6 @@ mod tests {
                 (&HeaderValue::from_static("DENY"), &HeaderValue::from_static("nosniff"))
             );
         }
-        assert!(!INDEX.contains("<style") && !INDEX.contains("http"));
     }
 
     #[test]
@@ -230,7 +201,7 @@ mod tests {
         assert_eq!(first.headers()[CONTENT_ENCODING], "gzip");
         let mut content = Vec::new();
         flate2::read::GzDecoder::new(&first.body()[..]).read_to_end(&mut content).unwrap();
-        assert_eq!(content, FILES[0].content);
+        assert_eq!(content, include_bytes!("../dist/console.js"));
         let tag = first.headers()[ETAG].to_str().unwrap();
         let again = get("/console/console.js", Mode::Read, &[(IF_NONE_MATCH, tag)]).unwrap();
         assert_eq!((again.status(), again.body().len()), (StatusCode::NOT_MODIFIED, 0));
@@ -239,12 +210,12 @@ mod tests {
     }
 
     #[test]
-    fn the_console_is_small() {
+    fn the_first_page_is_small() {
         let bytes =
             |path| get(path, Mode::Edit, &[(ACCEPT_ENCODING, "gzip")]).unwrap().body().len();
         let all: usize =
             ["/console/", "/console/console.js", "/console/console.css"].map(bytes).iter().sum();
-        assert!(all < 150_000, "{all} bytes");
+        assert!(all < 30_000, "{all} bytes");
     }
 
     #[test]
@@ -255,6 +226,9 @@ mod tests {
         assert_eq!(status("/console/../v3"), StatusCode::NOT_FOUND);
         assert_eq!(status("/console"), StatusCode::MOVED_PERMANENTLY);
         let post = Request::post("/console/").body(()).unwrap();
-        assert_eq!(answer(&post, Mode::Edit).unwrap().status(), StatusCode::METHOD_NOT_ALLOWED);
+        assert_eq!(
+            answer(&post, &settings(Mode::Edit)).unwrap().status(),
+            StatusCode::METHOD_NOT_ALLOWED
+        );
     }
 }

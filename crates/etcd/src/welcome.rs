@@ -13,7 +13,7 @@ pub(crate) fn print(config: &Config) {
     let has_kind = std::env::var_os("TERM").is_some_and(|kind| !kind.is_empty() && kind != "dumb");
     if has_kind && stderr.is_terminal() {
         let clients = &config.advertise_client_urls;
-        let has_console = config.console != Mode::Off && config.enable_grpc_gateway;
+        let has_console = config.console.mode != Mode::Off && config.enable_grpc_gateway;
         let pages = config.listen_client_http_urls.iter().chain(clients.iter()).next();
         let line = line(clients, pages.filter(|_| has_console));
         // Whoever has closed the terminal does not read it.

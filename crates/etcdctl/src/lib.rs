@@ -24,7 +24,6 @@ mod arguments;
 mod columns;
 mod commands;
 mod decode;
-mod diff;
 mod failure;
 mod http;
 mod input;

@@ -11,6 +11,7 @@ mod files;
 mod members;
 mod network;
 mod texts;
+mod values;
 
 /// A decoder, or several that read the same input one after the other.
 #[derive(Debug)]
@@ -47,6 +48,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder { name: "config", decode: texts::config, examples: texts::config_examples },
     Decoder { name: "go_format", decode: texts::go_format, examples: texts::go_format_examples },
     Decoder { name: "urls", decode: texts::urls, examples: texts::url_examples },
+    Decoder { name: "values", decode: values::readable, examples: values::examples },
 ];
 
 /// Splits input with several parts: each has its length in the byte before it. The last one may be shorter.

@@ -90,5 +90,5 @@ macro_rules! test_each {
 }
 
 test_each! {
-    grpc http1 http2 json websocket peer_streams raft requests wal snapshot bbolt record certificate config go_format urls
+    grpc http1 http2 json websocket peer_streams raft requests wal snapshot bbolt record certificate config go_format urls values
 }

@@ -87,6 +87,8 @@ routes! {
     "inspection/load" => "retcdpb.Inspection/Load";
     "inspection/rules" => "retcdpb.Inspection/Rules";
     "inspection/kinds" => "retcdpb.Inspection/Kinds";
+    "inspection/search" => "retcdpb.Inspection/Search";
+    "inspection/decode" => "retcdpb.Inspection/Decode";
     "inspection/limits" => "retcdpb.Inspection/Limits";
     "operations/transfer-leadership" => "retcdpb.Operations/TransferLeadership";
     "operations/add-observer" => "retcdpb.Operations/AddObserver";

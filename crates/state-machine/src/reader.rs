@@ -5,6 +5,8 @@
 
 mod inspection;
 mod limits;
+mod locks;
+mod search;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

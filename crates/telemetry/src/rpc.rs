@@ -119,6 +119,8 @@ rpcs! {
     Rules: "retcdpb.Inspection" "Rules" Unary;
     Kinds: "retcdpb.Inspection" "Kinds" Unary;
     Limits: "retcdpb.Inspection" "Limits" Unary;
+    Search: "retcdpb.Inspection" "Search" Unary;
+    Decode: "retcdpb.Inspection" "Decode" Unary;
     TransferLeadership: "retcdpb.Operations" "TransferLeadership" Unary;
     AddObserver: "retcdpb.Operations" "AddObserver" Unary;
     JoinToken: "retcdpb.Operations" "JoinToken" Unary;

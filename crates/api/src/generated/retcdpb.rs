@@ -385,6 +385,12 @@ pub struct Lock {
     /// Who has it, and then those who wait, in their order. Only the first has its value, cut after 256 bytes.
     #[prost(message, repeated, tag = "2")]
     pub claims: ::prost::alloc::vec::Vec<super::mvccpb::KeyValue>,
+    /// When and by whom the first of the keys was created.
+    #[prost(message, optional, tag = "3")]
+    pub holder: ::core::option::Option<Stamp>,
+    /// When the holder got the lock: when the last one before it left, or else when it asked. Absent if that is compacted.
+    #[prost(message, optional, tag = "4")]
+    pub since: ::core::option::Option<Stamp>,
 }
 impl ::prost::Name for Lock {
     const NAME: &'static str = "Lock";
@@ -832,6 +838,211 @@ impl ::prost::Name for SetLimitResponse {
         "/retcdpb.SetLimitResponse".into()
     }
 }
+/// Asks for the keys whose names contain a text.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SearchRequest {
+    /// What the keys begin with. Empty means all keys.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// What the rest of their names contains, in upper or lower case for ASCII letters. Empty matches all.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub text: ::prost::bytes::Bytes,
+    /// The `next` of the page before; empty for the first page.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub after: ::prost::bytes::Bytes,
+    /// How many keys to return: 100 if it is 0, at most 10000.
+    #[prost(int64, tag = "4")]
+    pub limit: i64,
+    /// Leaves out keys that exist.
+    #[prost(bool, tag = "5")]
+    pub only_deleted: bool,
+}
+impl ::prost::Name for SearchRequest {
+    const NAME: &'static str = "SearchRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.SearchRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.SearchRequest".into()
+    }
+}
+/// Keys whose names contain a text.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SearchResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// The keys in their order.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<FoundKey>,
+    /// Where to continue; empty if all keys were searched. One call searches a limited number, so it may return this and no keys.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub next: ::prost::bytes::Bytes,
+}
+impl ::prost::Name for SearchResponse {
+    const NAME: &'static str = "SearchResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.SearchResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.SearchResponse".into()
+    }
+}
+/// A key that exists, or whose deletion is not compacted.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FoundKey {
+    /// The key.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The revision of its last change.
+    #[prost(int64, tag = "2")]
+    pub mod_revision: i64,
+    /// Whether that change has deleted it.
+    #[prost(bool, tag = "3")]
+    pub deleted: bool,
+}
+impl ::prost::Name for FoundKey {
+    const NAME: &'static str = "FoundKey";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.FoundKey".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.FoundKey".into()
+    }
+}
+/// Asks for the readable form of a value.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DecodeRequest {
+    /// The value.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: ::prost::bytes::Bytes,
+    /// A value to compare it with; empty for none.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub previous: ::prost::bytes::Bytes,
+    /// Shown as the resource version of a Kubernetes object; 0 for none.
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    /// Keeps the managedFields of a Kubernetes object.
+    #[prost(bool, tag = "4")]
+    pub managed_fields: bool,
+    /// Shows the data of a Kubernetes Secret.
+    #[prost(bool, tag = "5")]
+    pub show_secrets: bool,
+}
+impl ::prost::Name for DecodeRequest {
+    const NAME: &'static str = "DecodeRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.DecodeRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.DecodeRequest".into()
+    }
+}
+/// A value in readable form.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DecodeResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// What the value is.
+    #[prost(enumeration = "decode_response::Format", tag = "2")]
+    pub format: i32,
+    /// The text, indented JSON, the YAML of `kubectl get -o yaml`, or "encrypted by ...". Empty for a binary value.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    /// A Kubernetes object as JSON.
+    #[prost(string, tag = "4")]
+    pub json: ::prost::alloc::string::String,
+    /// One line: which object it is, who has encrypted it, or why it cannot be decoded.
+    #[prost(string, tag = "5")]
+    pub summary: ::prost::alloc::string::String,
+    /// The differences from the previous value. Each line begins with "~" (changed), "+" (added), "-" (removed) or "=" (none).
+    #[prost(string, repeated, tag = "6")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the data of a Secret is replaced by "(hidden)".
+    #[prost(bool, tag = "7")]
+    pub hidden: bool,
+    /// Whether the value is compressed with gzip or zstd.
+    #[prost(bool, tag = "8")]
+    pub compressed: bool,
+    /// Whether the Kubernetes object is a custom resource.
+    #[prost(bool, tag = "9")]
+    pub custom_resource: bool,
+}
+/// Nested message and enum types in `DecodeResponse`.
+pub mod decode_response {
+    /// What a value is, after decompression.
+    #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Format {
+        /// UTF-8 without control characters.
+        Text = 0,
+        /// A JSON object or array.
+        Json = 1,
+        /// None of the others.
+        Binary = 2,
+        /// An object as Kubernetes stores it.
+        Kubernetes = 3,
+        /// Encrypted by Kubernetes.
+        Encrypted = 4,
+    }
+    impl Format {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Text => "TEXT",
+                Self::Json => "JSON",
+                Self::Binary => "BINARY",
+                Self::Kubernetes => "KUBERNETES",
+                Self::Encrypted => "ENCRYPTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "TEXT" => Some(Self::Text),
+                "JSON" => Some(Self::Json),
+                "BINARY" => Some(Self::Binary),
+                "KUBERNETES" => Some(Self::Kubernetes),
+                "ENCRYPTED" => Some(Self::Encrypted),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for DecodeResponse {
+    const NAME: &'static str = "DecodeResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.DecodeResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.DecodeResponse".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -1104,6 +1315,48 @@ pub mod inspection_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Limits"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Finds keys by any part of their names, also deleted ones.
+        pub async fn search(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SearchRequest>,
+        ) -> std::result::Result<tonic::Response<super::SearchResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Search",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Search"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a value readable, and compares it with an earlier one. It reads nothing from the store.
+        pub async fn decode(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DecodeRequest>,
+        ) -> std::result::Result<tonic::Response<super::DecodeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Decode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Decode"));
             self.inner.unary(req, path, codec).await
         }
     }

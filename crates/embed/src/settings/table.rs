@@ -232,6 +232,10 @@ settings! {
     encryption_key_command(text) = "encryption-key-command";
     /// `--console`: the pages for people under /console/: off, read, or edit, which allows changes. Default: `read`.
     console(choice Console) = "console";
+    /// `--console-name`: name of the cluster in the console's header; without it, the cluster's id.
+    console_name(text) = "console-name";
+    /// `--console-color`: color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb.
+    console_color(text) = "console-color";
     /// `--experimental-value-cache-bytes`: RAM that current values may take, the recently read ones first; 0 = 128 MiB or a quarter of the machine's, 1 = as little as possible. Default: `0`.
     experimental_value_cache_bytes(u64) = "experimental-value-cache-bytes";
     /// `--experimental-request-memory-bytes`: RAM that requests may make the member hold: answers, queued and unwritten changes, watch events; 0 = an eighth of the machine's. Default: `0`.

@@ -28,7 +28,14 @@ pub(super) const COMMAND: Command = Command {
         Flag::bool("keys-only", "get keys without values"),
         Flag::bool("count-only", "get only the number of keys"),
         Flag::bool("print-value-only", "print values without keys (simple format only)"),
-        Flag::bool("decode", "lay out JSON, and dump values that are no text (simple format only)"),
+        Flag::bool(
+            "decode",
+            "show Kubernetes objects as YAML, indent JSON, unpack gzip and zstd, and dump other bytes (simple format only)",
+        ),
+        Flag::bool(
+            "show-managed-fields",
+            "with --decode: keep managedFields of Kubernetes objects",
+        ),
         Flag::bool("stream", "receive the results in pieces (RangeStream)"),
         Flag::int("min-create-rev", "lowest create revision"),
         Flag::int("max-create-rev", "highest create revision"),
@@ -53,21 +60,31 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let reply = reply.map_err(|error| failure::request(&error))?;
     let printer = printer(flags, session.printer)?;
     if flags.bool("decode") {
-        return print_decoded(&reply, printer);
+        return print_decoded(&reply, printer, flags.bool("show-managed-fields"));
     }
     printer.print(&Reply::Range(&reply))
 }
 
 /// The simple format, with readable values.
-fn print_decoded(reply: &RangeResponse, printer: Printer) -> Result<(), Failure> {
+fn print_decoded(
+    reply: &RangeResponse,
+    printer: Printer,
+    shows_managed_fields: bool,
+) -> Result<(), Failure> {
     let Format::Simple { values_only } = printer.format else {
         return Err(Failure::bad_args("--decode is only for `--write-out=simple`"));
     };
+    let mut is_after_object = false;
     for kv in &reply.kvs {
+        let (text, format) = decode::text(kv, shows_managed_fields);
+        let is_object = format == retcd_values::Format::Kubernetes;
         if !values_only {
             write_out(format!("{}\n", printable(&kv.key)).as_bytes())?;
+        } else if is_object && is_after_object {
+            write_out(b"---\n")?;
         }
-        write_out(format!("{}\n", decode::readable(&kv.value)).as_bytes())?;
+        write_out(format!("{text}\n").as_bytes())?;
+        is_after_object = is_object;
     }
     Ok(())
 }

@@ -11,14 +11,14 @@ use retcd_go_format::time::DateTime;
 
 use crate::print::{printable, size};
 use crate::session::Session;
-use crate::{decode, diff, failure};
+use crate::{decode, failure};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <key>",
     short: "Shows the versions of a key: when, by whom, and what changed",
     long: "Shows the versions of a key that are not compacted, the newest first, also after its deletion: when and by whom each \
-           was written, and what changed: JSON field by field, other text line by line.\n\n\
+           was written, and what changed: JSON and Kubernetes objects field by field, other text line by line.\n\n\
            Members of etcd do not tell this; `etcdctl watch --rev` shows the changes there.\n\n\
            --restore writes the value that the key had at a revision again, byte for byte. For the revision of a deletion \
            that is the value before it. The key gets no lease. Nothing is written if another client changes the key at the \
@@ -160,9 +160,9 @@ fn describe(event: &Event, stamp: &str, before: Option<&Event>, shows_values: bo
     let old =
         before.filter(|event| event.r#type() == EventType::Put).and_then(|event| event.kv.as_ref());
     let lines = match old {
-        _ if shows_values => decode::readable(&kv.value).lines().map(str::to_owned).collect(),
+        _ if shows_values => decode::text(kv, false).0.lines().map(str::to_owned).collect(),
         None if kv.version > 1 => vec!["(the version before is compacted)".to_owned()],
-        old => diff::describe(old.map(|old| &old.value[..]), &kv.value),
+        old => decode::changes(old, kv),
     };
     for line in lines {
         text.push_str("    ");

@@ -15,7 +15,7 @@ use crate::interrupts::Interrupts;
 use crate::print::{Printer, Reply, printable, write_out};
 use crate::session::Session;
 use crate::terminal::is_interactive;
-use crate::{arguments, diff};
+use crate::{arguments, decode};
 use retcd_command_line::{Action, Command, Flag, Flags, Invocation, parse};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::{quote, quote_list};
@@ -31,6 +31,7 @@ pub(super) const COMMAND: Command = Command {
         Flag::bool("prev-kv", "show key and value from before each event, too"),
         Flag::bool("progress-notify", "let the server report its progress now and then"),
         Flag::bool("diff", "show what changed in values (simple format only)"),
+        Flag::bool("decode", "show values as `get --decode` does (simple format only)"),
     ],
     ..Command::new("watch", "kv", Action::Run(run))
 };
@@ -49,10 +50,19 @@ struct Plan {
 
 #[derive(Debug, Default, PartialEq)]
 struct Handler {
-    /// Shows what changed, instead of keys and values.
-    shows_diff: bool,
+    values: Values,
     /// The program to run for each event, with its arguments; may be empty.
     program: Vec<Vec<u8>>,
+}
+
+/// How values are shown.
+#[derive(Debug, Default, Clone, Copy, PartialEq)]
+enum Values {
+    #[default]
+    Raw,
+    Decoded,
+    /// Only what changed.
+    Changes,
 }
 
 /// An error of a watch that was typed or given as arguments.
@@ -83,7 +93,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         },
     )?;
     let session = Session::open(invocation)?;
-    if plan.handler.shows_diff {
+    if plan.handler.values != Values::Raw {
         session.printer.simple_only()?;
     }
     session.block_on(single(&session, plan))
@@ -143,7 +153,12 @@ fn plan(
         prev_kv: flags.bool("prev-kv") || flags.bool("diff"),
         ..Default::default()
     };
-    let handler = Handler { shows_diff: flags.bool("diff"), program: program.to_vec() };
+    let values = match (flags.bool("diff"), flags.bool("decode")) {
+        (true, _) => Values::Changes,
+        (false, true) => Values::Decoded,
+        (false, false) => Values::Raw,
+    };
+    let handler = Handler { values, program: program.to_vec() };
     Ok(Plan { request, handler })
 }
 
@@ -269,15 +284,27 @@ async fn show_shared(
 
 /// Prints a reply, and runs the program for each event.
 async fn handle(printer: Printer, handler: &Handler, reply: &WatchResponse) -> Result<(), Failure> {
-    if handler.shows_diff && !reply.events.is_empty() {
-        write_out(reply.events.iter().map(changes).collect::<String>().as_bytes())?;
-    } else {
-        show(printer, reply)?;
+    let write = |text: fn(&Event) -> String| {
+        reply.events.iter().try_for_each(|event| write_out(text(event).as_bytes()))
+    };
+    match handler.values {
+        Values::Changes if !reply.events.is_empty() => write(changes)?,
+        Values::Decoded if !reply.events.is_empty() => write(decoded)?,
+        Values::Raw | Values::Changes | Values::Decoded => show(printer, reply)?,
     }
     for event in &reply.events {
         run_program(&handler.program, reply, event).await?;
     }
     Ok(())
+}
+
+/// An event in the simple format, with readable values.
+fn decoded(event: &Event) -> String {
+    let mut out = format!("{}\n", event.r#type().as_str_name());
+    for kv in event.prev_kv.iter().chain(&event.kv) {
+        out.extend([&printable(&kv.key), "\n", &decode::text(kv, false).0, "\n"]);
+    }
+    out
 }
 
 /// The change of an event, in readable form.
@@ -286,8 +313,7 @@ fn changes(event: &Event) -> String {
     let (kind, key) = (event.r#type(), printable(&kv.key));
     let mut out = format!("{} {key} at revision {}\n", kind.as_str_name(), kv.mod_revision);
     if kind == EventType::Put {
-        let before = event.prev_kv.as_ref().map(|kv| kv.value.as_ref());
-        for line in diff::describe(before, &kv.value) {
+        for line in decode::changes(event.prev_kv.as_ref(), &kv) {
             out.extend(["  ", &line, "\n"]);
         }
     }

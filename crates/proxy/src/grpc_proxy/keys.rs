@@ -168,6 +168,8 @@ fn is_read(rpc: Rpc) -> bool {
             | Rpc::Usage
             | Rpc::History
             | Rpc::Locks
+            | Rpc::Search
+            | Rpc::Decode
             | Rpc::Members
             | Rpc::Load
             | Rpc::Rules

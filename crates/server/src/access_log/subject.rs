@@ -84,6 +84,8 @@ pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
         | Rpc::Load
         | Rpc::Rules
         | Rpc::Kinds
+        | Rpc::Search
+        | Rpc::Decode
         | Rpc::Limits => Class::Read,
         Rpc::LeaseKeepAlive | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => Class::Probe,
     }
@@ -123,6 +125,7 @@ impl<'a> Subject<'a> {
             | Rpc::Observe
             | Rpc::Children
             | Rpc::Usage
+            | Rpc::Search
             | Rpc::Locks => {
                 Subject { is_prefix: true, ..Subject::of_range(bytes(request, 1), b"") }
             }

@@ -40,7 +40,7 @@ where
         return refusal.map(Body::Plain);
     }
     // Without permission for other origins: these pages are not for scripts.
-    if let Some(page) = retcd_console::answer(&request, config.console) {
+    if let Some(page) = retcd_console::answer(&request, &config.console) {
         return page.map(Body::Plain);
     }
     let mut allowed = HeaderMap::new();

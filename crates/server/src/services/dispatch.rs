@@ -12,7 +12,7 @@ use retcd_telemetry::rpc::Rpc;
 
 use super::{
     Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
-    limits, lock, maintenance, slow_calls, snapshot, watch,
+    limits, lock, maintenance, slow_calls, snapshot, values, watch,
 };
 use crate::access_log::{self, Entry};
 
@@ -88,6 +88,8 @@ async fn unary(
         Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
         Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
         Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
+        Rpc::Search => Box::pin(inspection::search(services, metadata, message)).await,
+        Rpc::Decode => Box::pin(values::decode(services, metadata, message)).await,
         Rpc::Limits => Box::pin(limits::list(services, metadata)).await,
         Rpc::SetLimit => Box::pin(limits::set(services, metadata, message)).await,
         Rpc::MemberRemove => Box::pin(cluster::member_remove(services, metadata, message)).await,

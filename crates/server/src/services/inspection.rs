@@ -49,6 +49,19 @@ pub(super) async fn usage(
     Ok(answer(services, &usage))
 }
 
+pub(super) async fn search(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let request: pb::SearchRequest = decode(message)?;
+    let caller = authorize_prefix(services, metadata, &request.prefix).await?;
+    let read = move |reader: &Reader| reader.search(&request);
+    let found = services.large_answers.run(&services.reader, true, read).await?;
+    guard::check_auth_revision(services, caller.as_ref())?;
+    Ok(answer(services, &found))
+}
+
 pub(super) async fn history(
     services: &Services,
     metadata: &Metadata,
@@ -70,9 +83,8 @@ pub(super) async fn locks(
 ) -> Result<Answer, RpcError> {
     let request: pb::LocksRequest = decode(message)?;
     let caller = authorize_prefix(services, metadata, &request.prefix).await?;
-    let is_long = services.reader.is_long_locks();
     let read = move |reader: &Reader| reader.locks(&request);
-    let locks = services.large_answers.run(&services.reader, is_long, read).await?;
+    let locks = services.large_answers.run(&services.reader, true, read).await?;
     guard::check_auth_revision(services, caller.as_ref())?;
     Ok(answer(services, &locks.map_err(|error| services.node.read_error(error))?))
 }

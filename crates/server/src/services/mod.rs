@@ -25,6 +25,7 @@ mod maintenance;
 pub(crate) mod peer_requests;
 mod slow_calls;
 mod snapshot;
+mod values;
 pub(crate) mod watch;
 mod watch_counts;
 
@@ -67,6 +68,8 @@ pub(crate) struct Services {
     password_hasher: PasswordHasher,
     health: Health,
     large_answers: LargeAnswers,
+    /// One permit: decoding a value may take tens of megabytes.
+    decoding: Arc<Semaphore>,
     load: Load,
     join_tokens: JoinTokens,
     replacements: replacement::History,
@@ -101,6 +104,7 @@ impl Services {
             password_hasher,
             health: Health::default(),
             large_answers,
+            decoding: Arc::new(Semaphore::new(1)),
             load: Load::default(),
             join_tokens: JoinTokens::default(),
             replacements,

@@ -3,17 +3,16 @@
 //! The index knows the size of every version, so only [`Reader::history`] reads values. Long walks go in slices, between which others
 //! get the lock: their sums are those of a few milliseconds, not of one revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
-use bytes::Bytes;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
 use retcd_api::mvccpb::{self, event::EventType};
 use retcd_api::prefix_end;
 use retcd_api::retcdpb::{
-    Child, ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, Lock, LocksRequest,
-    LocksResponse, NameUsage, Stamp, Usage, UsageRequest, UsageResponse,
+    Child, ChildrenRequest, ChildrenResponse, HistoryRequest, HistoryResponse, NameUsage, Stamp,
+    Usage, UsageRequest, UsageResponse,
 };
 
 use super::{Pinned, ReadError, Reader};
@@ -28,9 +27,7 @@ const NAMES_MAX: usize = 10_000;
 /// Names that are looked for under one lock: each takes two lookups.
 const NAMES_SLICE: usize = 32;
 /// The names or values of one answer take about this much, if it is more than one.
-const ANSWER_BYTES: usize = 1 << 20;
-/// At most this much of a lock owner's value is returned.
-const OWNER_BYTES: usize = 256;
+pub(super) const ANSWER_BYTES: usize = 1 << 20;
 
 /// # Inspection
 impl Reader {
@@ -106,64 +103,6 @@ impl Reader {
         keys + old_versions(&store) > super::LONG_KEYS
     }
 
-    /// Locks and elections. In the store they are keys that end with the hexadecimal id of their lease, as etcd's clients and
-    /// services make them; the oldest key is the owner's.
-    ///
-    /// # Errors
-    /// The database cannot be read.
-    pub fn locks(&self, request: &LocksRequest) -> Result<LocksResponse, ReadError> {
-        let mut names: BTreeMap<Vec<u8>, Vec<(i64, Vec<u8>)>> = BTreeMap::new();
-        let limit = limit(request.limit, 100);
-        let leases = self.lessor().leases();
-        for lease in leases {
-            let end = format!("/{lease:x}").into_bytes();
-            let is_claim = |key: &&[u8]| key.starts_with(&request.prefix) && key.ends_with(&end);
-            let lessor = self.lessor();
-            let keys = lessor.keys(lease).into_iter().flatten().filter(is_claim);
-            for key in keys {
-                let name = key[..key.len() - end.len()].to_vec();
-                names.entry(name).or_default().push((lease, key.to_vec()));
-                if names.len() > limit + 1 {
-                    names.pop_last();
-                }
-            }
-        }
-        let more = names.len() > limit;
-        let locks = names.into_iter().take(limit).map(|(name, claims)| self.lock(name, claims));
-        let locks: Vec<_> = locks.collect::<Result<_, _>>()?;
-        // A lock may have ended meanwhile.
-        let locks = locks.into_iter().filter(|lock| !lock.claims.is_empty()).collect();
-        Ok(LocksResponse { header: None, locks, more })
-    }
-
-    fn lock(&self, name: Vec<u8>, keys: Vec<(i64, Vec<u8>)>) -> Result<Lock, ReadError> {
-        let store = self.shared.store.read();
-        let mut claims: Vec<_> = keys
-            .into_iter()
-            .filter_map(|(lease, key)| {
-                let entry = store.index.get(&key).filter(|entry| entry.is_live())?;
-                let (create_revision, mod_revision) = (entry.create, entry.newest.main);
-                let (key, version) = (key.into(), entry.version);
-                let value = Bytes::new();
-                Some(mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease })
-            })
-            .collect();
-        drop(store);
-        claims.sort_by_key(|claim| claim.create_revision);
-        if let Some(owner) = claims.first_mut() {
-            let request = HistoryRequest { key: owner.key.clone(), limit: 1, ..Default::default() };
-            let newest = self.history(&request)?.versions.pop().and_then(|event| event.kv);
-            owner.value = newest.map(|kv| kv.value).unwrap_or_default();
-            owner.value.truncate(OWNER_BYTES);
-        }
-        Ok(Lock { name: name.into(), claims })
-    }
-
-    /// Whether [`Reader::locks`] visits so many leases that it should not run on a thread that others wait for.
-    pub fn is_long_locks(&self) -> bool {
-        self.lessor().len() as u64 > super::LONG_KEYS
-    }
-
     /// The last revision above `after` that has deleted a key. Also a compacted one, until its trace is removed.
     pub fn last_deletion(&self, key: &[u8], after: i64) -> Option<i64> {
         let store = self.shared.store.read();
@@ -218,19 +157,19 @@ impl Reader {
 impl Pinned {
     /// The stamps of the revisions of these versions.
     fn stamps(&self, versions: &[Version]) -> Result<Vec<Stamp>, Failure> {
-        let mut found = Vec::new();
-        for revision in
-            versions.chunk_by(|one, next| one.main == next.main).map(|same| same[0].main)
-        {
-            // In this order: a stamp leaves the memory after it is on the disk.
-            let store = self.shared.store.read();
-            let (unflushed, backend) = (store.stamps.get(revision).cloned(), store.backend.clone());
-            drop(store);
-            let stamp =
-                if unflushed.is_some() { unflushed } else { stamps::read(&*backend, revision)? };
-            found.extend(stamp.as_ref().map(Stamp::from));
-        }
-        Ok(found)
+        let revisions =
+            versions.chunk_by(|one, next| one.main == next.main).map(|same| same[0].main);
+        revisions.filter_map(|revision| self.stamp(revision).transpose()).collect()
+    }
+
+    pub(super) fn stamp(&self, revision: i64) -> Result<Option<Stamp>, Failure> {
+        // In this order: a stamp leaves the memory after it is on the disk.
+        let store = self.shared.store.read();
+        let (unflushed, backend) = (store.stamps.get(revision).cloned(), store.backend.clone());
+        drop(store);
+        let stamp =
+            if unflushed.is_some() { unflushed } else { stamps::read(&*backend, revision)? };
+        Ok(stamp.as_ref().map(Stamp::from))
     }
 
     /// The wanted versions of a key, the newest first, and whether there are more.
@@ -261,7 +200,7 @@ fn old_versions(store: &Store) -> u64 {
 }
 
 /// How many to return, as a request says it.
-fn limit(requested: i64, default: usize) -> usize {
+pub(super) fn limit(requested: i64, default: usize) -> usize {
     match usize::try_from(requested) {
         Ok(0) | Err(_) => default,
         Ok(limit) => limit.min(NAMES_MAX),

@@ -13,7 +13,9 @@ use retcd_api::etcdserverpb::response_op::Response as OpResponse;
 use retcd_api::membershippb;
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
-use retcd_api::retcdpb::{ChildrenRequest, HistoryRequest, LocksRequest, Usage, UsageRequest};
+use retcd_api::retcdpb::{
+    ChildrenRequest, HistoryRequest, LocksRequest, SearchRequest, Usage, UsageRequest,
+};
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::backend::{Backend, Batch, Change};
 use retcd_state_machine::cluster::Member as ClusterMember;
@@ -155,6 +157,18 @@ pub(crate) enum Command {
         prefix: String,
         #[arg(key, optional)]
         limit: i64,
+    },
+    /// Keys whose names contain a text.
+    Search {
+        text: String,
+        #[arg(key, optional)]
+        prefix: String,
+        #[arg(key, optional)]
+        after: String,
+        #[arg(key, optional)]
+        limit: i64,
+        #[arg(key, optional)]
+        deleted: bool,
     },
     Grant {
         id: i64,
@@ -525,9 +539,33 @@ impl goldenscript::Runner for Runner {
                 for lock in answer.locks {
                     let claim = |kv: &KeyValue| format!("{:x} {}", kv.lease, text(&kv.value));
                     let claims: Vec<_> = lock.claims.iter().map(claim).collect();
-                    writeln!(out, "{}: {}", text(&lock.name), claims.join(", "))?;
+                    let [asked, since] =
+                        [lock.holder, lock.since].map(|it| it.map(|it| it.revision));
+                    writeln!(
+                        out,
+                        "{} asked={asked:?} since={since:?}: {}",
+                        text(&lock.name),
+                        claims.join(", ")
+                    )?;
                 }
                 writeln!(out, "more={}", answer.more)?;
+            }
+            Command::Search { text: part, prefix, after, limit, deleted } => {
+                let [prefix, part, after] =
+                    [prefix, part, after].map(|it| it.clone().into_bytes().into());
+                let request = SearchRequest {
+                    prefix,
+                    text: part,
+                    after,
+                    limit: *limit,
+                    only_deleted: *deleted,
+                };
+                let answer = self.member.reader().search(&request);
+                for found in answer.keys {
+                    let state = if found.deleted { "deleted" } else { "put" };
+                    writeln!(out, "{} {state} at {}", text(&found.key), found.mod_revision)?;
+                }
+                writeln!(out, "next={:?}", text(&answer.next))?;
             }
             Command::Grant { id, ttl } => {
                 let grant = pb::LeaseGrantRequest { id: *id, ttl: *ttl };

@@ -1,0 +1,50 @@
+//! Differences between two texts, line by line.
+
+/// Cells of the table that finds common lines; texts that would need more are shown as replaced.
+const TABLE_MAX: usize = 4_000_000;
+
+/// The removed and added lines, each after its sign and the `gap`.
+pub(super) fn between(old: &str, new: &str, gap: &str) -> Vec<String> {
+    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
+    let start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
+    let (old, new) = (&old[start..], &new[start..]);
+    let end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
+    let (old, new) = (&old[..old.len() - end], &new[..new.len() - end]);
+    fewest(old, new, gap)
+}
+
+/// The fewest changes from one list of lines to the other: keeps a longest common subsequence.
+fn fewest(old: &[&str], new: &[&str], gap: &str) -> Vec<String> {
+    let removed = |line: &&str| format!("-{gap}{line}");
+    let added = |line: &&str| format!("+{gap}{line}");
+    let width = new.len() + 1;
+    if (old.len() + 1).saturating_mul(width) > TABLE_MAX {
+        return old.iter().map(removed).chain(new.iter().map(added)).collect();
+    }
+    // common[i * width + j]: how many lines old[i..] and new[j..] can have in common.
+    let mut common = vec![0_u32; (old.len() + 1) * width];
+    for i in (0..old.len()).rev() {
+        for j in (0..new.len()).rev() {
+            common[i * width + j] = if old[i] == new[j] {
+                common[(i + 1) * width + j + 1] + 1
+            } else {
+                common[(i + 1) * width + j].max(common[i * width + j + 1])
+            };
+        }
+    }
+    let (mut i, mut j, mut lines) = (0, 0, Vec::new());
+    while i < old.len() || j < new.len() {
+        if i < old.len() && j < new.len() && old[i] == new[j] {
+            (i, j) = (i + 1, j + 1);
+        } else if j == new.len()
+            || i < old.len() && common[(i + 1) * width + j] >= common[i * width + j + 1]
+        {
+            lines.push(removed(&old[i]));
+            i += 1;
+        } else {
+            lines.push(added(&new[j]));
+            j += 1;
+        }
+    }
+    lines
+}
