@@ -1,11 +1,8 @@
-// @vitest-environment node
-import { expect, test, vi } from 'vitest';
-import { fromText } from '../src/api/bytes';
+import { expect, test } from 'vitest';
+import { textColorOn } from '../src/parts/color';
 import { linesOf } from '../src/parts/differences';
 import { roundUp } from '../src/parts/plot';
 import { count, duration, short, size } from '../src/parts/text';
-
-vi.stubGlobal('location', { hash: '' });
 
 test('numbers are short', () => {
   // As in the test of the commands' format.
@@ -27,20 +24,7 @@ test('only the lines around a change are shown', () => {
   expect(shown[0]).toBe('… 12 equal lines');
 });
 
-test('a refusal is explained by the rules of the members', async () => {
-  const { explain } = await import('../src/pages/access/access');
-  const range = { key: fromText('app/'), range_end: fromText('app0') };
-  const roles = [
-    { name: 'reader', permissions: [{ ...range, role: 'reader' }] },
-    { name: 'writer', permissions: [{ key: fromText('one'), range_end: '', permType: 'WRITE' as const, role: 'writer' }] },
-  ];
-  const users = [{ name: 'billing', roles: ['reader', 'writer'] }, { name: 'guest', roles: [] }, { name: 'root', roles: ['root'] }];
-  const all = { isEnabled: true, users, roles };
-  expect(explain(all, 'billing', 'READ', 'app/x')).toEqual([true, 'the role reader may read all that begins with app/']);
-  expect(explain(all, 'billing', 'WRITE', 'app/x')).toEqual([false, 'the role reader may only read all that begins with app/']);
-  expect(explain(all, 'billing', 'WRITE', 'one')[0]).toBe(true);
-  expect(explain(all, 'billing', 'WRITE', 'one/more')[0]).toBe(false);
-  expect(explain(all, 'guest', 'READ', 'one')).toEqual([false, 'guest has no role']);
-  expect(explain(all, 'root', 'WRITE', 'x')[0]).toBe(true);
-  expect(explain({ ...all, isEnabled: false }, 'guest', 'READ', 'one')[0]).toBe(true);
+test('text is black on light colors and white on dark ones', () => {
+  expect(['#ffffff', '#ffff00', '#ff0000', '#777777'].map(textColorOn)).toEqual(Array(4).fill('#000'));
+  expect(['#000000', '#0000ff', '#c00000', '#747474'].map(textColorOn)).toEqual(Array(4).fill('#fff'));
 });

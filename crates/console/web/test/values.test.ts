@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { pod } from '../browser/data';
-import { formsOf, summary, written } from '../src/values/forms';
+import { fromBytes, fromText } from '../src/api/bytes';
+import { hexForm, plainForms } from '../src/values/forms';
 import { parseJson, prettyJson, yamlOf } from '../src/values/json';
-import { decodeKubernetes, decodeMessage } from '../src/values/protobuf';
+import { isSecret, summary } from '../src/values/recognize';
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 
@@ -22,29 +22,27 @@ test('YAML quotes what could be read as something else', () => {
 });
 
 test('a value is shown in the form that tells the most', () => {
-  expect(formsOf(bytes('{"a":1}'))[0]).toBe('JSON');
-  expect(formsOf(bytes('17'))[0]).toBe('Text');
-  expect(formsOf(bytes(''))).toEqual(['Text', 'Hex']);
-  expect(formsOf(Uint8Array.of(0xff))).toEqual(['Hex']);
-  expect(formsOf(pod('web', 'default'))[0]).toBe('Kubernetes');
-  expect(written(bytes('etcd\n'), 'Hex')).toMatch(/^000000 {2}65 74 63 64 0a +etcd\.$/);
-  expect(summary(bytes('a\n  b'))).toBe('a b');
-  expect(summary(pod('web', 'default'))).toBe('Pod default web');
+  const forms = (value: Uint8Array) => plainForms(value).map(({ name }) => name);
+  expect(forms(bytes('{"a":1}'))).toEqual(['JSON', 'YAML', 'Text', 'Hex']);
+  expect(forms(bytes('17'))).toEqual(['Text', 'Hex']);
+  expect(forms(bytes(''))).toEqual(['Text', 'Hex']);
+  expect(forms(Uint8Array.of(0xff))).toEqual(['Hex']);
+  expect(hexForm(bytes('etcd\n')).text()).toMatch(/^000000 {2}65 74 63 64 0a +etcd\.$/);
 });
 
-test('objects of Kubernetes tell their type, name and namespace', () => {
-  const object = decodeKubernetes(pod('web-1', 'shop'));
-  expect(object).toMatchObject({ apiVersion: 'v1', kind: 'Pod', name: 'web-1', namespace: 'shop', labels: [['app', 'web']] });
-  expect(decodeKubernetes(bytes('k8s is a word'))).toBeUndefined();
+test('a summary is one line, and gives no secret away', () => {
+  const line = (key: string, value: string) => summary(fromText(key), fromText(value));
+  expect(line('k', 'a\n  b')).toBe('a b');
+  expect(line('k', `x${'€'.repeat(1000)}`)).toBe(`x${'€'.repeat(199)}`);
+  expect(line('k', 'k8s\0abc')).toBe('(Kubernetes object, 7 B)');
+  expect(line('db/password', 'abc')).toBe('(hidden)');
+  expect(line('k', `{"data":{"a":"${'x'.repeat(5000)}"}, "kind": "Secret"}`)).toBe('(hidden)');
+  expect(line('k', 'apiVersion: v1\nkind: Secret\n')).toBe('(hidden)');
+  expect(summary('', fromBytes(Uint8Array.of(0, 0xff)))).toBe('00 ff');
 });
 
-test('damaged messages are no messages', () => {
-  const whole = pod('web-1', 'shop').subarray(4);
-  for (let length = 1; length < whole.length; length += 1) {
-    const fields = decodeMessage(whole.subarray(0, length));
-    expect(fields === undefined || fields.length > 0).toBe(true);
-  }
-  for (const wrong of [[0], [7], [0x0a, 5, 1], [0x08, 0x80], Array<number>(12).fill(0xff)]) {
-    expect(decodeMessage(Uint8Array.from(wrong))).toBeUndefined();
-  }
+test('a name says secret by whole words', () => {
+  const secret = ['/registry/secrets/a/b', 'db/PASSWORD', 'dbpasswd', 'ci/authToken', 'tokenFile', 'tls/private_key', 'privateKey', 'API-KEY', 'aws/credentials'];
+  const plain = ['tokenizer/model', 'secretary', 'passwordless', 'public-key', 'private/notes'];
+  expect([...secret, ...plain].filter((name) => isSecret(fromText(name), ''))).toEqual(secret);
 });

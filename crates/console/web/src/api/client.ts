@@ -20,7 +20,8 @@ export class Refused extends Error {
   }
 
   get isForbidden(): boolean {
-    return this.code === 7;
+    // A watch is refused in an answer, which has no code.
+    return this.code === 7 || this.message.endsWith('etcdserver: permission denied');
   }
 
   /** The same request may succeed later. */

@@ -63,6 +63,30 @@ export interface Children extends Reply {
   keys?: Int64;
 }
 
+export interface Found {
+  key: Base64;
+  mod_revision?: Int64;
+  deleted?: boolean;
+}
+
+export interface Search extends Reply {
+  keys?: Found[];
+  /** The key behind which the search is to go on. */
+  next?: Base64;
+}
+
+export interface Decoded extends Reply {
+  /** Absent for text. */
+  format?: 'JSON' | 'BINARY' | 'KUBERNETES' | 'ENCRYPTED';
+  compressed?: boolean;
+  text?: string;
+  json?: string;
+  summary?: string;
+  changes?: string[];
+  hidden?: boolean;
+  custom_resource?: boolean;
+}
+
 export interface Usage {
   keys?: Int64;
   bytes?: Int64;
@@ -143,6 +167,10 @@ export interface Alarm {
 export interface Lock {
   name: Base64;
   claims?: KeyValue[];
+  /** Who has created the key of the owner, and when. */
+  holder?: Stamp;
+  /** When the owner has got the lock; absent if that is compacted. */
+  since?: Stamp;
 }
 
 export interface Locks extends Reply {

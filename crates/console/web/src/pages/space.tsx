@@ -7,7 +7,10 @@ import { call } from '../api/client';
 import { useRead } from '../api/hooks';
 import { number, type Usage, type Usages } from '../api/messages';
 import { linkTo } from '../location';
-import { Nothing, Problem } from '../parts/notes';
+import { KeyName } from '../parts/name';
+import { Fact, Nothing, Problem } from '../parts/notes';
+import { ReadablePrefixes } from '../parts/readable-prefixes';
+import { Table } from '../parts/table';
 import { count, short, size, things } from '../parts/text';
 
 interface Part {
@@ -61,65 +64,58 @@ export function Space({ query }: { query: URLSearchParams }) {
       <div class="title">
         <h1>Space</h1>
         <Path prefix={prefix} />
+        {prefix !== '' && <a href={linkTo('keys', { prefix })}>Open on the Keys page</a>}
       </div>
       {error && <Problem error={error} />}
+      {error && <ReadablePrefixes page="space" error={error} />}
       {data && (
         <dl class="facts">
-          <div>
-            <dt>Keys</dt>
-            <dd>{count(number(total.keys))}</dd>
-          </div>
-          <div>
-            <dt>Present versions</dt>
-            <dd>{size(number(total.bytes))}</dd>
-          </div>
-          <div>
-            <dt>History, until compaction</dt>
-            <dd>
-              {size(number(total.old_bytes))} in {things(number(total.old_versions), 'version')}
-            </dd>
-          </div>
+          <Fact name="Keys">{count(number(total.keys))}</Fact>
+          <Fact name="Present versions, stored with their keys">{size(number(total.bytes))}</Fact>
+          <Fact name="History, until compaction">
+            {size(number(total.old_bytes))} in {things(number(total.old_versions), 'version')}
+          </Fact>
         </dl>
       )}
       {data && parts.length === 0 && <Nothing>There are no keys.</Nothing>}
       {parts.length > 0 && (
         <>
           <Areas parts={parts} all={bytesOf(total)} />
-          {number(total.old_bytes) > 0 && <p class="dim">The darker part of an area is history.</p>}
-          <div class="scroll">
-            <table>
-              <thead>
-                <tr>
-                  <th>Begins with</th>
-                  <th class="number">Keys</th>
-                  <th class="number" aria-sort={order === 'size' ? 'descending' : undefined}>
-                    <button type="button" class="quiet" onClick={() => setOrder('size')}>
-                      Present
-                    </button>
-                  </th>
-                  <th class="number">History</th>
-                  <th class="number" aria-sort={order === 'writes' ? 'descending' : undefined}>
-                    <button type="button" class="quiet" onClick={() => setOrder('writes')}>
-                      Writes/s
-                    </button>
-                  </th>
-                </tr>
-              </thead>
-              <tbody>
-                {parts.map(({ name, usage, isFolder, writes }) => (
-                  <tr key={name}>
-                    <th scope="row" class="key">
-                      <a href={isFolder ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name })}>{name}</a>
-                    </th>
-                    <td class="number">{count(number(usage.keys))}</td>
-                    <td class="number">{size(number(usage.bytes))}</td>
-                    <td class="number">{size(number(usage.old_bytes))}</td>
-                    <td class="number">{data?.hasRates ? short(writes) : '…'}</td>
-                  </tr>
-                ))}
-              </tbody>
-            </table>
-          </div>
+          {number(total.old_bytes) > 0 && <p class="dim">The gray part of an area is history.</p>}
+          <Table
+            label="Prefixes"
+            head={
+              <>
+                <th>Begins with</th>
+                <th class="number">Keys</th>
+                <th class="number" aria-sort={order === 'size' ? 'descending' : undefined}>
+                  <button type="button" class="quiet" onClick={() => setOrder('size')}>
+                    Present
+                  </button>
+                </th>
+                <th class="number">History</th>
+                <th class="number" aria-sort={order === 'writes' ? 'descending' : undefined}>
+                  <button type="button" class="quiet" onClick={() => setOrder('writes')}>
+                    Writes/s
+                  </button>
+                </th>
+              </>
+            }
+          >
+            {parts.map(({ name, usage, isFolder, writes }) => (
+              <tr key={name}>
+                <th scope="row">
+                  <a href={isFolder ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name })}>
+                    <KeyName name={keyOf(name)} />
+                  </a>
+                </th>
+                <td class="number">{count(number(usage.keys))}</td>
+                <td class="number">{size(number(usage.bytes))}</td>
+                <td class="number">{size(number(usage.old_bytes))}</td>
+                <td class="number">{data?.hasRates ? short(writes) : '…'}</td>
+              </tr>
+            ))}
+          </Table>
           {data && data.names > parts.length && <p class="dim">and {count(data.names - parts.length)} smaller ones</p>}
         </>
       )}
@@ -135,7 +131,7 @@ function Path({ prefix }: { prefix: string }) {
       {prefix !== '' &&
         parts.map((part, at) => (
           <a key={at} href={linkTo('space', { prefix: parts.slice(0, at + 1).join('') })}>
-            {part}
+            <KeyName name={keyOf(part)} />
           </a>
         ))}
     </nav>
@@ -156,7 +152,8 @@ function Areas({ parts, all }: { parts: Part[]; all: number }) {
   }).sum(({ bytes = 0 }) => bytes);
   const laid = treemap<typeof root.data>().size([WIDTH, HEIGHT]).tile(treemapSquarify).paddingInner(2)(root);
   return (
-    <div class="areas" role="img" aria-label="The larger the area, the more space the keys take; the table has the numbers">
+    // The table has the same numbers and links for keyboards and screen readers.
+    <div class="areas" aria-hidden="true">
       {laid.leaves().map(({ data: { part, bytes = 0 }, x0, x1, y0, y1 }) => {
         const name = part?.name ?? 'others';
         const style = {

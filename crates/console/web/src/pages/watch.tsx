@@ -1,13 +1,16 @@
 // Changes as they happen.
 
-import { useEffect, useRef, useState } from 'preact/hooks';
-import { keyOf, keyText, prefixRange, toBytes } from '../api/bytes';
-import { watch } from '../api/client';
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { keyOf, keyText, prefixRange } from '../api/bytes';
+import { Refused, watch } from '../api/client';
 import type { Event } from '../api/messages';
 import { go, linkTo } from '../location';
 import { Differences } from '../parts/differences';
+import { KeyName, Text } from '../parts/name';
 import { Nothing, Problem } from '../parts/notes';
-import { comparable, summary } from '../values/forms';
+import { ReadablePrefixes } from '../parts/readable-prefixes';
+import { useSecrets } from '../parts/secrets';
+import { summary } from '../values/recognize';
 
 interface Seen {
   id: number;
@@ -22,11 +25,15 @@ const REDRAW_MS = 200;
 
 export function Watch({ query }: { query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
+  // The watch begins again only when the typing is done.
+  const [typed, setTyped] = useState(prefix);
+  useEffect(() => setTyped(prefix), [prefix]);
   const [filter, setFilter] = useState('');
   const [kind, setKind] = useState('');
   const [isPaused, setPaused] = useState(false);
   const [shown, setShown] = useState<Seen[]>([]);
   const [error, setError] = useState<Error>();
+  const [isWatching, setWatching] = useState(false);
   const seen = useRef<Seen[]>([]);
   const nextId = useRef(0);
 
@@ -35,13 +42,15 @@ export function Watch({ query }: { query: URLSearchParams }) {
     let revision = 0n;
     seen.current = [];
     setShown([]);
+    setWatching(false);
     const follow = async () => {
       while (!stop.signal.aborted) {
         try {
           const request = { ...prefixRange(keyOf(prefix)), prev_kv: true, start_revision: revision.toString() };
           await watch(request, stop.signal, (reply) => {
-            if (reply.canceled) throw new Error(reply.cancel_reason ?? 'The member has ended the watch.');
+            if (reply.canceled) throw new Refused(reply.cancel_reason ?? 'The member has ended the watch.', 1);
             setError(undefined);
+            setWatching(true);
             // A new watch goes on behind what was seen.
             revision = BigInt(reply.header?.revision ?? 0) + 1n;
             const events = (reply.events ?? []).map((event) => {
@@ -73,7 +82,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
   const wanted = shown.filter(({ event }) => {
     const isDelete = event.type === 'DELETE';
     if (kind !== '' && isDelete !== (kind === 'deletes')) return false;
-    return filter === '' || `${keyText(event.kv.key)} ${summary(toBytes(event.kv.value ?? ''), 2000)}`.includes(filter);
+    return filter === '' || `${keyText(event.kv.key)} ${summary(event.kv.key, event.kv.value ?? '', 2000)}`.includes(filter);
   });
   return (
     <>
@@ -84,7 +93,8 @@ export function Watch({ query }: { query: URLSearchParams }) {
             type="search"
             aria-label="Keys that begin with"
             placeholder="Keys that begin with…"
-            value={prefix}
+            value={typed}
+            onInput={(event) => setTyped(event.currentTarget.value)}
             onChange={(event) => go('watch', { prefix: event.currentTarget.value })}
           />
           <input
@@ -113,7 +123,8 @@ export function Watch({ query }: { query: URLSearchParams }) {
         </div>
       </div>
       {error && <Problem error={error} />}
-      {wanted.length === 0 && <Nothing>{shown.length > 0 ? 'No change fits.' : 'Nothing has changed since this page was opened.'}</Nothing>}
+      {error && <ReadablePrefixes page="watch" error={error} />}
+      {isWatching && wanted.length === 0 && <Nothing>{shown.length > 0 ? 'No change fits.' : 'Nothing has changed since this page was opened.'}</Nothing>}
       <ol class="events" aria-live="off">
         {wanted.map((one) => (
           <Change key={one.id} seen={one} />
@@ -127,21 +138,24 @@ function Change({ seen: { at, event } }: { seen: Seen }) {
   const [isOpen, setOpen] = useState(false);
   const key = keyText(event.kv.key);
   const isDelete = event.type === 'DELETE';
-  const text = (kv: Event['prev_kv']) => (kv?.value ? comparable(toBytes(kv.value)) : '');
+  const secrets = useSecrets();
+  const line = useMemo(() => summary(event.kv.key, event.kv.value ?? ''), [event]);
   return (
     <li>
       <button type="button" class="quiet" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
         <time dateTime={at.toISOString()}>{at.toTimeString().slice(0, 8)}</time>
         <span class={isDelete ? 'tag bad' : 'tag good'}>{isDelete ? 'delete' : 'put'}</span>
-        <span class="key">{key}</span>
-        <span class="dim">{isDelete ? '' : summary(toBytes(event.kv.value ?? ''))}</span>
+        <KeyName name={event.kv.key} />
+        <span class="dim">
+          <Text text={line} />
+        </span>
       </button>
       {isOpen && (
         <>
           <p>
             Revision {event.kv.mod_revision} · <a href={linkTo('keys', { key })}>Open the key</a>
           </p>
-          <Differences before={text(event.prev_kv)} after={isDelete ? '' : text(event.kv)} />
+          <Differences name={event.kv.key} before={event.prev_kv?.value} after={event.kv.value} secrets={secrets} />
         </>
       )}
     </li>

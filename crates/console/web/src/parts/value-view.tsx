@@ -1,127 +1,109 @@
 // A value in one of its forms.
 
-import { useMemo, useState } from 'preact/hooks';
-import { textOf } from '../api/bytes';
-import { type Form, formsOf, written } from '../values/forms';
-import { isContainer, type Json, parseJson, scalarText } from '../values/json';
-import { decodeKubernetes } from '../values/protobuf';
+import { useEffect, useMemo, useState } from 'preact/hooks';
+import { type Base64, keyText, toBytes } from '../api/bytes';
+import { useRead } from '../api/hooks';
+import type { KeyValue } from '../api/messages';
+import type { Form } from '../values/forms';
+import { readValue, storedText } from '../values/reading';
+import { copy, download } from './clipboard';
+import { JsonTree } from './json-tree';
+import { Text } from './name';
+import { Problem } from './notes';
+import { Hidden, type Secrets, SecretsButton } from './secrets';
+import { size } from './text';
 
-export function ValueView({ value }: { value: Uint8Array }) {
-  const forms = useMemo(() => formsOf(value), [value]);
-  const [wanted, setWanted] = useState<Form>();
-  const form = forms.find((name) => name === wanted) ?? forms[0] ?? 'Hex';
+export function ValueView({ kv, secrets }: { kv: KeyValue; secrets: Secrets }) {
+  const [wanted, setWanted] = useState<Form['name']>();
+  const [showsManagedFields, setShowsManagedFields] = useState(false);
+  const [said, setSaid] = useState('');
+  const { data, error } = useRead(
+    (signal) => readValue(kv.key, kv.value ?? '', { showsSecrets: secrets.areShown, showsManagedFields, revision: kv.mod_revision }, signal),
+    [kv.key, secrets.areShown],
+    { version: `${kv.mod_revision} ${showsManagedFields}` },
+  );
+  useEffect(() => setSaid(''), [data?.value]);
+  if (error) return <Problem error={error} />;
+  if (!data) return null;
+  const { value, forms, hidden, note } = data;
+  const form = forms.find(({ name }) => name === wanted) ?? forms[0];
+  const isHidden = hidden.includes(form);
   return (
     <div class="value">
-      <div class="bar" role="group" aria-label="Form">
-        {forms.map((name) => (
-          <button key={name} type="button" aria-pressed={name === form} onClick={() => setWanted(name)}>
-            {name}
-          </button>
-        ))}
-        <button type="button" class="end" onClick={() => void navigator.clipboard.writeText(written(value, form))}>
-          Copy
-        </button>
+      {note && (
+        <p>
+          <Text text={note} />
+        </p>
+      )}
+      <div class="bar">
+        <div class="bar" role="group" aria-label="Form">
+          {forms.map(({ name }) => (
+            <button key={name} type="button" aria-pressed={name === form.name} onClick={() => setWanted(name)}>
+              {name}
+            </button>
+          ))}
+        </div>
+        {!isHidden && (hidden.length > 0 || secrets.areShown) && <SecretsButton secrets={secrets} />}
+        {form.isLikeKubectl && !isHidden && (
+          <label class="check">
+            <input type="checkbox" checked={showsManagedFields} onChange={(event) => setShowsManagedFields(event.currentTarget.checked)} />
+            Managed fields
+          </label>
+        )}
+        <Exports name={kv.key} value={value} shown={form.isStored || isHidden || form.name === 'Summary' ? undefined : form} onDone={setSaid} />
       </div>
-      <Content value={value} form={form} />
+      <p role="status">{said}</p>
+      {isHidden ? <Hidden secrets={secrets} /> : <Content key={form.name} form={form} />}
     </div>
   );
 }
 
-function Content({ value, form }: { value: Uint8Array; form: Form }) {
-  if (form === 'Kubernetes') return <Kubernetes value={value} />;
-  const json = form === 'JSON' ? parseJson(textOf(value) ?? '') : undefined;
-  if (json) {
-    return (
-      <div class="json" tabIndex={0} role="region" aria-label="Value">
-        <Branch json={json} depth={0} />
-      </div>
-    );
-  }
+function Content({ form }: { form: Form }) {
+  const text = useMemo(form.text, [form]);
+  const content = useMemo(() => (form.json ? <JsonTree json={form.json} bytes={text.length} /> : <Text text={text} />), [form]);
+  if (form.json) return content;
   return (
-    <pre tabIndex={0} role="region" aria-label="Value">
-      {written(value, form)}
+    <pre class={form.name === 'Hex' ? 'hex' : undefined} tabIndex={0} role="region" aria-label="Value">
+      {text === '' ? <span class="dim">(empty)</span> : content}
     </pre>
   );
 }
 
-function Kubernetes({ value }: { value: Uint8Array }) {
-  const object = decodeKubernetes(value);
-  if (!object) return null;
-  const facts = [
-    ['Type', `${object.apiVersion} ${object.kind}`],
-    ['Name', object.name],
-    ['Namespace', object.namespace],
-    ['UID', object.uid],
-    ...object.labels.map(([name, text]) => [`Label ${name}`, text]),
-  ];
-  return (
-    <>
-      <dl class="facts">
-        {facts
-          .filter(([, text]) => text !== '')
-          .map(([name, text]) => (
-            <div key={name}>
-              <dt>{name}</dt>
-              <dd>{text}</dd>
-            </div>
-          ))}
-      </dl>
-      <pre tabIndex={0} role="region" aria-label="Fields by their numbers">
-        {written(value, 'Kubernetes')}
-      </pre>
-    </>
-  );
+interface ExportProps {
+  name: Base64;
+  value: Base64;
+  /** The form that is shown, if it is not what is stored. */
+  shown: Form | undefined;
+  onDone: (message: string) => void;
 }
 
-/** Levels that are open at first. */
-const OPEN_DEPTH = 3;
-/** Entries that are shown at once. */
-const PAGE = 200;
-
-function Branch({ json, depth, name }: { json: Json; depth: number; name?: string }) {
-  const [isOpen, setOpen] = useState(depth < OPEN_DEPTH);
-  const [limit, setLimit] = useState(PAGE);
-  const label = name !== undefined && <span class="name">{name}: </span>;
-  if (!isContainer(json)) {
-    return (
-      <div>
-        {label}
-        <span class={json.kind}>{scalarText(json)}</span>
-      </div>
-    );
-  }
-  const entries: [string | undefined, Json][] = json.kind === 'object' ? json.entries : json.items.map((item) => [undefined, item]);
-  const [open, close] = json.kind === 'object' ? '{}' : '[]';
-  if (entries.length === 0) {
-    return (
-      <div>
-        {label}
-        {open}
-        {close}
-      </div>
-    );
-  }
+function Exports({ name, value, shown, onDone }: ExportProps) {
+  const text = useMemo(() => storedText(value), [value]);
+  const stored = `the value as it is stored, ${size(atob(value).length)}`;
+  const copyAs = async (content: string, what: string) =>
+    onDone((await copy(content)) ? `Copied ${what}.` : 'The browser does not allow copying. Download the value instead.');
   return (
-    <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
-      <summary>
-        {label}
-        {isOpen ? open : `${open} ${entries.length} ${close}`}
-      </summary>
-      {isOpen && (
-        <>
-          <div class="below">
-            {entries.slice(0, limit).map(([key, item], at) => (
-              <Branch key={at} json={item} depth={depth + 1} {...(key === undefined ? {} : { name: key })} />
-            ))}
-            {entries.length > limit && (
-              <button type="button" onClick={() => setLimit(limit + 10 * PAGE)}>
-                {entries.length - limit} more
-              </button>
-            )}
-          </div>
-          {close}
-        </>
+    <div class="bar end">
+      {shown && (
+        <button type="button" onClick={() => void copyAs(shown.text(), `the ${shown.name} that is shown, which is not what is stored`)}>
+          Copy as {shown.name}
+        </button>
       )}
-    </details>
+      {text && (
+        <button type="button" title="The value as it is stored" onClick={() => void copyAs(text, stored)}>
+          Copy
+        </button>
+      )}
+      <button
+        type="button"
+        title={text === undefined ? 'The value as it is stored. The clipboard cannot carry these bytes.' : 'The value as it is stored'}
+        onClick={() => {
+          download(toBytes(value), keyText(name).replace(/[^\w.-]+/g, '_').slice(-100).replace(/^[_.]+/, '') || 'value');
+          onDone(`Downloaded ${stored}.`);
+        }}
+      >
+        Download
+      </button>
+    </div>
   );
 }

@@ -1,53 +1,30 @@
 // The forms in which a value can be read.
 
 import { textOf } from '../api/bytes';
-import { type Json, parseJson, prettyJson, yamlOf } from './json';
-import { decodeKubernetes, fieldsText } from './protobuf';
+import { isContainer, type Json, parseJson, prettyJson, yamlOf } from './json';
 
-export type Form = 'Text' | 'JSON' | 'YAML' | 'Kubernetes' | 'Hex';
+export interface Form {
+  name: 'Text' | 'JSON' | 'YAML' | 'Hex' | 'Summary';
+  text: () => string;
+  /** The document, for a form that is shown as a tree. */
+  json?: Json;
+  /** Whether it shows the stored bytes themselves, rather than what was made of them. */
+  isStored?: boolean;
+  /** Whether it leaves out the managed fields of a Kubernetes object unless they are asked for, as kubectl does. */
+  isLikeKubectl?: boolean;
+}
 
-/** The forms that a value has, the most telling one first. */
-export function formsOf(value: Uint8Array): Form[] {
-  if (decodeKubernetes(value)) return ['Kubernetes', 'Hex'];
+export const hexForm = (value: Uint8Array): Form => ({ name: 'Hex', text: () => dump(value), isStored: true });
+
+export const jsonForm = (json: Json): Form => ({ name: 'JSON', text: () => prettyJson(json), json });
+
+/** The forms that need no decoding, the most telling one first. */
+export function plainForms(value: Uint8Array): [Form, ...Form[]] {
   const text = textOf(value);
-  if (text === undefined || text.includes('\0')) return ['Hex'];
+  if (text === undefined || text.includes('\0')) return [hexForm(value)];
+  const stored: [Form, Form] = [{ name: 'Text', text: () => text, isStored: true }, hexForm(value)];
   const json = parseJson(text);
-  const isDocument = json?.kind === 'object' || json?.kind === 'array';
-  return isDocument ? ['JSON', 'YAML', 'Text', 'Hex'] : ['Text', 'Hex'];
-}
-
-/** A value in one form, as text. */
-export function written(value: Uint8Array, form: Form): string {
-  const json = (): Json => parseJson(textOf(value) ?? '') ?? { kind: 'string', text: '' };
-  switch (form) {
-    case 'Text':
-      return textOf(value) ?? '';
-    case 'JSON':
-      return prettyJson(json());
-    case 'YAML':
-      return yamlOf(json());
-    case 'Kubernetes':
-      return fieldsText(decodeKubernetes(value)?.fields ?? []);
-    case 'Hex':
-      return dump(value);
-  }
-}
-
-/** A value as text that two versions can be compared by. */
-export function comparable(value: Uint8Array): string {
-  return written(value, formsOf(value)[0] ?? 'Hex');
-}
-
-/** The beginning of a value in one line. */
-export function summary(value: Uint8Array, length = 200): string {
-  const object = decodeKubernetes(value);
-  if (object) return [object.kind, object.namespace, object.name].filter((part) => part !== '').join(' ');
-  const text = textOf(value.length > 4 * length ? value.subarray(0, 4 * length) : value);
-  if (text === undefined || text.includes('\0')) {
-    const bytes = Array.from(value.subarray(0, length / 4), (byte) => byte.toString(16).padStart(2, '0'));
-    return bytes.join(' ');
-  }
-  return text.replace(/\s+/g, ' ').slice(0, length);
+  return json && isContainer(json) ? [jsonForm(json), { name: 'YAML', text: () => yamlOf(json) }, ...stored] : stored;
 }
 
 const DUMP_MAX = 64 * 1024;

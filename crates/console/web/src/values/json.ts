@@ -21,6 +21,16 @@ export function parseJson(text: string): Json | undefined {
   }
 }
 
+/** Why a text is no JSON; undefined if it is. */
+export function jsonError(text: string): string | undefined {
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
 /** Reads the shape of a text that is known to be JSON. */
 function readValid(text: string): Json {
   TOKEN.lastIndex = 0;

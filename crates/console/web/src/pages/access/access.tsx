@@ -1,19 +1,16 @@
 // Users, their roles, and why a user may do something or not.
 
-import { useState } from 'preact/hooks';
-import { fromBytes, keyOf, keyText, prefixEnd, toBytes } from '../../api/bytes';
 import { call, Refused, user } from '../../api/client';
 import { useRead } from '../../api/hooks';
+import { visible } from '../../api/invisible';
 import type { Reply } from '../../api/messages';
-import { allows, covering, type Granted, permissionsOf, rolesOf } from '../../api/permissions';
+import { permissionsOf, rolesOf } from '../../api/permissions';
 import { Nothing, Problem } from '../../parts/notes';
+import { Table } from '../../parts/table';
+import { listed } from '../../parts/text';
+import { described, type Users } from './explain';
 import { Limits } from './limits';
-
-interface Users {
-  isEnabled: boolean;
-  users: { name: string; roles: string[] }[];
-  roles: { name: string; permissions: Granted[] }[];
-}
+import { Trial } from './trial';
 
 /** All users, or only the one who is logged in if more is not permitted. */
 async function readUsers(): Promise<Users> {
@@ -43,62 +40,62 @@ export function Access() {
           <p>{data.isEnabled ? 'Authentication is on.' : 'Authentication is off: everybody who reaches a member may do everything.'}</p>
         )}
       </div>
-      {error && <Problem error={error} />}
+      {error && <Problem error={error} what="Reading users and roles" />}
       {data && data.users.length === 0 && (
         <Nothing>
-          There are no users. <code>etcdctl user add root</code> makes the first one.
+          There are no users. <code>etcdctl user add root</code> makes the first one. Once there are users and roles, you can try their
+          permissions here before you switch authentication on.
         </Nothing>
       )}
       {data && data.users.length > 0 && (
         <>
-          <Why data={data} />
+          <Trial data={data} />
+          {!data.isEnabled && <BeforeEnabling {...data} />}
           <section>
             <h2>Users</h2>
-            <div class="scroll">
-              <table>
-                <thead>
-                  <tr>
-                    <th>User</th>
-                    <th>Roles</th>
-                  </tr>
-                </thead>
-                <tbody>
-                  {data.users.map(({ name, roles }) => (
-                    <tr key={name}>
-                      <th scope="row">{name}</th>
-                      <td>{roles.join(', ') || <span class="dim">none</span>}</td>
-                    </tr>
-                  ))}
-                </tbody>
-              </table>
-            </div>
+            <Table
+              label="Users"
+              head={
+                <>
+                  <th>User</th>
+                  <th>Roles</th>
+                </>
+              }
+            >
+              {data.users.map(({ name, roles }) => (
+                <tr key={name}>
+                  <th scope="row">{visible(name)}</th>
+                  <td>{visible(roles.join(', ')) || <span class="dim">none</span>}</td>
+                </tr>
+              ))}
+            </Table>
           </section>
           <section>
             <h2>Roles</h2>
-            <div class="scroll">
-              <table>
-                <thead>
-                  <tr>
-                    <th>Role</th>
-                    <th>May</th>
-                  </tr>
-                </thead>
-                <tbody>
-                  {data.roles.map(({ name, permissions }) => (
-                    <tr key={name}>
-                      <th scope="row">{name}</th>
-                      <td>
-                        {name === 'root' && 'do everything'}
-                        {name !== 'root' && permissions.length === 0 && <span class="dim">do nothing</span>}
-                        {permissions.map((permission, at) => (
-                          <div key={at}>{described(permission)}</div>
-                        ))}
-                      </td>
-                    </tr>
-                  ))}
-                </tbody>
-              </table>
-            </div>
+            <Table
+              label="Roles"
+              head={
+                <>
+                  <th>Role</th>
+                  <th>May</th>
+                </>
+              }
+            >
+              {data.roles.map(({ name, permissions }) => (
+                <tr key={name}>
+                  <th scope="row">{visible(name)}</th>
+                  <td>
+                    {name === 'root' && 'do everything'}
+                    {name !== 'root' && permissions.length === 0 && <span class="dim">do nothing</span>}
+                    {permissions.map((permission, at) => (
+                      <div key={at} class="anywhere">
+                        {described(permission)}
+                      </div>
+                    ))}
+                  </td>
+                </tr>
+              ))}
+            </Table>
           </section>
         </>
       )}
@@ -107,56 +104,25 @@ export function Access() {
   );
 }
 
-function described({ permType, key, range_end }: Granted): string {
-  const action = { READ: 'read', WRITE: 'write', READWRITE: 'read and write' }[permType ?? 'READ'];
-  const from = keyText(key);
-  if (range_end === '') return `${action} the key ${from}`;
-  if (key === 'AA==' && range_end === 'AA==') return `${action} all keys`;
-  if (range_end === fromBytes(prefixEnd(toBytes(key)))) return `${action} all that begins with ${from}`;
-  return range_end === 'AA==' ? `${action} all from ${from} on` : `${action} from ${from} up to ${keyText(range_end)}`;
-}
-
-/** The answer to "why was this refused?". */
-export function explain({ users, roles, isEnabled }: Users, name: string, action: 'READ' | 'WRITE', key: string): [boolean, string] {
-  const verb = action === 'READ' ? 'read' : 'write';
-  if (!isEnabled) return [true, 'authentication is off'];
-  const own = users.find((other) => other.name === name)?.roles ?? [];
-  if (own.includes('root')) return [true, 'the role root may do everything'];
-  if (own.length === 0) return [false, `${name} has no role`];
-  const granted = roles.filter((role) => own.includes(role.name)).flatMap(({ permissions }) => permissions);
-  const there = granted.filter((permission) => covering([permission], { key: keyOf(key) }));
-  const found = there.find((permission) => allows(permission, action));
-  if (found) return [true, `the role ${found.role} may ${described(found)}`];
-  const [other] = there;
-  if (other) return [false, `the role ${other.role} may only ${described(other)}`];
-  return [false, `no role of ${name} (${own.join(', ')}) may ${verb} this key`];
-}
-
-function Why({ data }: { data: Users }) {
-  const [name, setName] = useState(data.users.find((other) => other.name !== 'root')?.name ?? data.users[0]?.name ?? '');
-  const [action, setAction] = useState<'READ' | 'WRITE'>('READ');
-  const [key, setKey] = useState('');
-  const [isAllowed, reason] = explain(data, name, action, key);
+/** What switching authentication on would do. */
+function BeforeEnabling({ users }: Users) {
+  const hasRoot = users.some(({ name, roles }) => name === 'root' && roles.includes('root'));
+  const roleless = users.filter(({ roles }) => roles.length === 0).map(({ name }) => visible(name));
   return (
     <section>
-      <h2>Who may do what?</h2>
-      <div class="bar">
-        <select aria-label="User" value={name} onChange={(event) => setName(event.currentTarget.value)}>
-          {data.users.map((other) => (
-            <option key={other.name}>{other.name}</option>
-          ))}
-        </select>
-        <select aria-label="Action" value={action} onChange={(event) => setAction(event.currentTarget.value as 'READ' | 'WRITE')}>
-          <option value="READ">reads</option>
-          <option value="WRITE">writes</option>
-        </select>
-        <input class="key" aria-label="Key" placeholder="key" value={key} onInput={(event) => setKey(event.currentTarget.value)} />
-      </div>
-      {key !== '' && (
-        <p role="status">
-          <strong class={isAllowed ? 'good' : 'bad'}>{isAllowed ? 'Allowed' : 'Refused'}</strong>: {reason}.
-        </p>
-      )}
+      <h2>Before you switch it on</h2>
+      <ul class="points">
+        {!hasRoot && (
+          <li>
+            It needs the user root with the role root: <code>etcdctl user add root</code>, <code>etcdctl user grant-role root root</code>.
+          </li>
+        )}
+        {roleless.length > 0 && <li>Without a role, {listed(roleless)} could read and write nothing.</li>}
+        <li>Clients that have neither a password nor a certificate with a user's name will be refused.</li>
+        <li>
+          <code>etcdctl auth enable</code> switches it on.
+        </li>
+      </ul>
     </section>
   );
 }

@@ -1,10 +1,12 @@
 // The limits of users and prefixes, and how much of them is used.
 
-import { keyText } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
+import { visible } from '../../api/invisible';
 import { type Amounts, type Limits as Listed, number } from '../../api/messages';
+import { KeyName } from '../../parts/name';
 import { Nothing, Problem } from '../../parts/notes';
+import { Table } from '../../parts/table';
 import { count, size } from '../../parts/text';
 
 const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
@@ -28,38 +30,36 @@ export function Limits() {
         </Nothing>
       )}
       {data?.limits && (
-        <div class="scroll">
-          <table>
-            <thead>
-              <tr>
-                <th>For</th>
-                <th>Used, as this member sees it</th>
-                <th class="number">Refused</th>
-              </tr>
-            </thead>
-            <tbody>
-              {data.limits.map(({ limit, used, refused }) => (
-                <tr key={`${limit.user} ${limit.prefix}`}>
-                  <th scope="row">
-                    <span class="dim">{limit.user ? 'user' : limit.prefix ? 'prefix' : 'all keys'}</span>{' '}
-                    <bdi>{limit.user ?? keyText(limit.prefix ?? '')}</bdi>
-                  </th>
-                  <td>
-                    {AMOUNTS.filter(([name]) => limit.allowed[name]).map(([name, unit, text]) => {
-                      const [value, max] = [number(used?.[name]), number(limit.allowed[name])];
-                      return (
-                        <div key={name}>
-                          <meter aria-hidden="true" value={value} max={max} high={max * 0.9} optimum={0} /> {text(value)} of {text(max)} {unit}
-                        </div>
-                      );
-                    })}
-                  </td>
-                  <td class="number">{count(number(refused))}</td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
-        </div>
+        <Table
+          label="Use of limits"
+          head={
+            <>
+              <th>For</th>
+              <th>Used, as this member sees it</th>
+              <th class="number">Refused</th>
+            </>
+          }
+        >
+          {data.limits.map(({ limit, used, refused }) => (
+            <tr key={`${limit.user} ${limit.prefix}`}>
+              <th scope="row">
+                <span class="dim">{limit.user ? 'user' : limit.prefix ? 'prefix' : 'all keys'}</span>{' '}
+                {limit.user ? <bdi>{visible(limit.user)}</bdi> : <KeyName name={limit.prefix ?? ''} />}
+              </th>
+              <td>
+                {AMOUNTS.filter(([name]) => limit.allowed[name]).map(([name, unit, text]) => {
+                  const [value, max] = [number(used?.[name]), number(limit.allowed[name])];
+                  return (
+                    <div key={name}>
+                      <meter aria-hidden="true" value={value} max={max} high={max * 0.9} optimum={0} /> {text(value)} of {text(max)} {unit}
+                    </div>
+                  );
+                })}
+              </td>
+              <td class="number">{count(number(refused))}</td>
+            </tr>
+          ))}
+        </Table>
       )}
     </section>
   );

@@ -91,9 +91,11 @@ function MemberRow({ state, members, own, kinds, onChange }: Props & { state: Me
               Make leader
             </button>
           )}
-          <button type="button" class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
-            Remove
-          </button>
+          {members.some((other) => other !== state && !other.member.isLearner) && (
+            <button type="button" class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
+              Remove
+            </button>
+          )}
         </td>
       )}
     </tr>

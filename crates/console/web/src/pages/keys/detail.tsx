@@ -1,193 +1,164 @@
-// One key: its value in the forms that it has, its versions, and changes that lose nobody else's.
+// One key: its facts, its value and its versions.
 
-import { useState } from 'preact/hooks';
-import { type Base64, fromText, keyText, textOf, toBytes } from '../../api/bytes';
+import { useContext, useEffect, useState } from 'preact/hooks';
+import { type Base64, keyText } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
-import { hex, type KeyValue, number, type Range, type TimeToLive, type Txn } from '../../api/messages';
-import { canEdit } from '../../settings';
+import { type Child, type Children, hex, type KeyValue, number, type Range, type TimeToLive } from '../../api/messages';
+import { RightsContext, useMayWrite } from '../../api/rights';
 import { Question } from '../../parts/dialog';
-import { Differences } from '../../parts/differences';
-import { Problem } from '../../parts/notes';
+import { KeyName, NAME_MAX } from '../../parts/name';
+import { Fact, Problem } from '../../parts/notes';
+import { useSecrets } from '../../parts/secrets';
 import { count, duration, size } from '../../parts/text';
 import { ValueView } from '../../parts/value-view';
-import { formsOf } from '../../values/forms';
-import { Deletion, KeyHistory } from './history';
+import { canEdit } from '../../settings';
+import { storedText } from '../../values/reading';
+import { envelopeOf, isSecret } from '../../values/recognize';
+import { DeletedKey } from './deleted';
+import { Editor } from './editor';
+import { KeyHistory } from './history';
+import { PutBack } from './put-back';
+import { deleteUnchanged } from './writes';
 
 interface Props {
   name: Base64;
   onBack: () => void;
   /** Keys have come or gone. */
   onChange: () => void;
+  /** The key as the tree would list it now. */
+  onListed: (child: Child) => void;
 }
 
-/** Writes a value only if the key has not changed since `revision`; 0 means that it must not exist. */
-export async function putUnchanged(key: Base64, value: Base64, lease: string | undefined, revision: string): Promise<KeyValue | undefined> {
-  const reply = await call<Txn>('kv/txn', {
-    compare: [{ key, target: 'MOD', result: 'EQUAL', mod_revision: revision }],
-    success: [{ request_put: { key, value, lease: lease ?? '0' } }],
-    failure: [{ request_range: { key } }],
-  });
-  return reply.succeeded ? undefined : (reply.responses?.[0]?.response_range?.kvs?.[0] ?? { key });
-}
+const INTERVAL_MS = 3000;
 
-export function KeyDetail({ name, onBack, onChange }: Props) {
-  const { data, error, refresh } = useRead((signal) => call<Range>('kv/range', { key: name, serializable: true }, signal), [name], { interval: 3000 });
-  const [tab, setTab] = useState<'value' | 'history'>('value');
+export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
+  const { data, error, refresh } = useRead((signal) => call<Range>('kv/range', { key: name, serializable: true }, signal), [name], { interval: INTERVAL_MS });
+  const rights = useContext(RightsContext);
+  const mayWrite = useMayWrite()({ key: name });
+  const secrets = useSecrets();
+  const [tab, setTab] = useState<'Value' | 'History'>('Value');
+  const [isWhole, setWhole] = useState(false);
   const [edited, setEdited] = useState<KeyValue>();
   const [deleted, setDeleted] = useState<KeyValue>();
+  const [restored, setRestored] = useState<{ version: KeyValue; present: KeyValue }>();
   const kv = data?.kvs?.[0];
-  const changed = () => {
-    refresh();
-    onChange();
-  };
+  const value = kv?.value ?? '';
+  const length = [...keyText(name)].length;
+  const isText = storedText(value) !== undefined && !envelopeOf(value);
+  const hasHiddenSecret = !secrets.areShown && isSecret(name, value);
+  const putBack = mayWrite ? (version: KeyValue) => setRestored({ version, present: kv ?? { key: name } }) : undefined;
   return (
     <>
       <div class="title">
-        <button type="button" class="back" onClick={onBack} aria-label="Back to the tree">
+        <button type="button" class="back" onClick={onBack} aria-label="Back to the keys">
           ‹
         </button>
-        <h1 class="key">{keyText(name)}</h1>
-        {canEdit && kv && !edited && (
-          <>
-            <button type="button" onClick={() => setEdited(kv)} disabled={!formsOf(toBytes(kv.value ?? '')).includes('Text')}>
-              Edit
-            </button>
+        <h1>
+          <KeyName name={name} max={isWhole ? Infinity : NAME_MAX} />
+        </h1>
+        {mayWrite && kv && !edited && (
+          <div class="bar">
+            {isText && (
+              <button
+                type="button"
+                onClick={() => {
+                  if (hasHiddenSecret) secrets.show(true);
+                  setTab('Value');
+                  setEdited(kv);
+                }}
+              >
+                {hasHiddenSecret ? 'Show and edit' : 'Edit'}
+              </button>
+            )}
             <button type="button" class="danger" onClick={() => setDeleted(kv)}>
               Delete
             </button>
-          </>
+          </div>
         )}
       </div>
-      {error && <Problem error={error} />}
-      {kv && (
-        <dl class="facts">
-          <Fact name="Size">{size(toBytes(kv.value ?? '').length)}</Fact>
-          <Fact name="Version">{count(number(kv.version))}</Fact>
-          <Fact name="Created at">{kv.create_revision}</Fact>
-          <Fact name="Changed at">{kv.mod_revision}</Fact>
-          {kv.lease && kv.lease !== '0' && <Lease id={kv.lease} />}
-        </dl>
+      {length > NAME_MAX && (
+        <button type="button" class="link" onClick={() => setWhole(!isWhole)}>
+          {isWhole ? 'Shorten the name' : `Show all ${count(length)} characters of the name`}
+        </button>
       )}
-      <div class="tabs" role="tablist">
-        {(['value', 'history'] as const).map((title) => (
-          <button key={title} type="button" role="tab" aria-selected={tab === title} onClick={() => setTab(title)}>
-            {title === 'value' ? 'Value' : 'History'}
-          </button>
-        ))}
-      </div>
-      {tab === 'history' ? (
-        <KeyHistory name={name} revision={kv?.mod_revision ?? '0'} onChange={changed} />
-      ) : edited ? (
+      {error && <Problem error={error} />}
+      {kv && <Facts kv={kv} onListed={onListed} />}
+      {data && canEdit && rights && !mayWrite && <p class="dim">Your roles do not allow changing this key.</p>}
+      {data && (
+        <div class="tabs" role="tablist">
+          {(['Value', 'History'] as const).map((title) => (
+            <button key={title} type="button" role="tab" aria-selected={tab === title} onClick={() => setTab(title)}>
+              {title}
+            </button>
+          ))}
+        </div>
+      )}
+      {edited && (
         <Editor
           kv={edited}
+          isHidden={tab !== 'Value'}
           onClose={() => {
             setEdited(undefined);
             refresh();
           }}
         />
-      ) : kv ? (
-        <ValueView value={toBytes(kv.value ?? '')} />
-      ) : (
-        data && <Deletion name={name} />
       )}
+      {data && tab === 'History' && <KeyHistory name={name} revision={kv?.mod_revision} secrets={secrets} onPutBack={putBack} />}
+      {data && tab === 'Value' && !edited && (kv ? <ValueView kv={kv} secrets={secrets} /> : <DeletedKey name={name} secrets={secrets} onPutBack={putBack} />)}
       {deleted && (
         <Question
           title="Delete this key?"
           action="Delete"
           isDangerous
-          onConfirm={async () => {
-            const reply = await call<Txn>('kv/txn', {
-              compare: [{ key: name, target: 'MOD', result: 'EQUAL', mod_revision: deleted.mod_revision }],
-              success: [{ request_delete_range: { key: name } }],
-            });
-            if (!reply.succeeded) throw new Error('The key has changed in the meantime. Reload it and try again.');
-            changed();
+          onConfirm={() => deleteUnchanged(deleted).then(onChange)}
+          onClose={() => {
+            setDeleted(undefined);
+            refresh();
           }}
-          onClose={() => setDeleted(undefined)}
         >
-          <p class="key">{keyText(name)}</p>
+          <KeyName name={name} />
+          <p>It can be put back until the next compaction.</p>
         </Question>
+      )}
+      {restored && (
+        <PutBack
+          {...restored}
+          secrets={secrets}
+          onDone={onChange}
+          onClose={() => {
+            setRestored(undefined);
+            refresh();
+          }}
+        />
       )}
     </>
   );
 }
 
-function Fact({ name, children }: { name: string; children: preact.ComponentChildren }) {
+function Facts({ kv, onListed }: { kv: KeyValue } & Pick<Props, 'onListed'>) {
+  // The size that the tree and the Space page count. A user who may read only this key does not get it.
+  const { data } = useRead((signal) => call<Children>('inspection/children', { prefix: kv.key, limit: 1 }, signal), [kv.key], { version: kv.mod_revision });
+  const child = data?.children?.find(({ name }) => name === kv.key);
+  useEffect(() => child && onListed(child), [child]);
   return (
-    <div>
-      <dt>{name}</dt>
-      <dd>{children}</dd>
-    </div>
+    <dl class="facts">
+      <Fact name="Size of the value">{size(atob(kv.value ?? '').length)}</Fact>
+      {child && <Fact name="Stored, with the key">{size(number(child.bytes))}</Fact>}
+      <Fact name="Version">{count(number(kv.version))}</Fact>
+      <Fact name="Create revision">{kv.create_revision}</Fact>
+      <Fact name="Mod revision">{kv.mod_revision}</Fact>
+      {kv.lease && <Lease id={kv.lease} />}
+    </dl>
   );
 }
 
 function Lease({ id }: { id: string }) {
-  const { data } = useRead((signal) => call<TimeToLive>('lease/timetolive', { ID: id }, signal), [id], { interval: 3000 });
+  const { data, error } = useRead((signal) => call<TimeToLive>('lease/timetolive', { ID: id }, signal), [id], { interval: INTERVAL_MS });
   return (
     <Fact name="Lease">
       {hex(id)}
-      {data && `, ends in ${duration(number(data.TTL))}`}
+      {data && !error && `, ends in ${duration(Math.max(0, number(data.TTL)))}`}
     </Fact>
-  );
-}
-
-function Editor({ kv, onClose }: { kv: KeyValue; onClose: () => void }) {
-  const [text, setText] = useState(textOf(toBytes(kv.value ?? '')) ?? '');
-  const [base, setBase] = useState(kv);
-  const [theirs, setTheirs] = useState<KeyValue>();
-  const [error, setError] = useState<Error>();
-  const save = async (event: Event) => {
-    event.preventDefault();
-    try {
-      const other = await putUnchanged(kv.key, fromText(text), base.lease, base.mod_revision ?? '0');
-      setError(undefined);
-      setTheirs(other);
-      if (!other) onClose();
-    } catch (failure) {
-      setError(failure as Error);
-    }
-  };
-  return (
-    <form class="editor" onSubmit={save}>
-      <textarea
-        aria-label="Value"
-        spellcheck={false}
-        autofocus
-        value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
-        onKeyDown={(event) => {
-          if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) void save(event);
-          if (event.key === 'Escape') onClose();
-        }}
-      />
-      {error && <Problem error={error} />}
-      {theirs && (
-        <div class="notice bad" role="alert">
-          <strong>This key has changed in the meantime.</strong> From theirs to yours:
-          <Differences before={textOf(toBytes(theirs.value ?? '')) ?? ''} after={text} />
-          <button
-            type="button"
-            onClick={() => {
-              setBase({ ...theirs, lease: theirs.lease ?? '0' });
-              setTheirs(undefined);
-            }}
-          >
-            Go on with mine
-          </button>
-          <button type="button" onClick={() => setText(textOf(toBytes(theirs.value ?? '')) ?? '')}>
-            Take theirs
-          </button>
-        </div>
-      )}
-      <div class="actions">
-        <button type="button" onClick={onClose}>
-          Cancel
-        </button>
-        <button type="submit" class="primary" disabled={theirs !== undefined} title="Ctrl+Enter">
-          Save
-        </button>
-      </div>
-    </form>
   );
 }

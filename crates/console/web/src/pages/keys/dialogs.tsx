@@ -1,19 +1,19 @@
 // A new key, and the deletion of all keys below a prefix.
 
 import { useState } from 'preact/hooks';
-import { type Base64, fromText, keyOf, keyText, prefixRange } from '../../api/bytes';
+import { type Base64, fromText, keyOf, prefixRange } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { number, type Range, type Txn } from '../../api/messages';
 import { Question } from '../../parts/dialog';
+import { KeyName } from '../../parts/name';
 import { Problem } from '../../parts/notes';
 import { count, things } from '../../parts/text';
-import { putUnchanged } from './detail';
+import { putUnchanged } from './writes';
 
-export function NewKey({ beginning, onClose }: { beginning: string; onClose: (made?: Base64) => void }) {
+export function NewKey({ beginning, onDone, onClose }: { beginning: string; onDone: (key: Base64) => void; onClose: () => void }) {
   const [name, setName] = useState(beginning);
   const [value, setValue] = useState('');
-  const [made, setMade] = useState<Base64>();
   return (
     <Question
       title="New key"
@@ -21,11 +21,10 @@ export function NewKey({ beginning, onClose }: { beginning: string; onClose: (ma
       isReady={name !== ''}
       onConfirm={async () => {
         const key = keyOf(name);
-        if (await putUnchanged(key, fromText(value), undefined, '0')) throw new Error('This key exists already.');
-        setMade(key);
-        onClose(key);
+        if (await putUnchanged({ key }, fromText(value))) throw new Error('This key exists already.');
+        onDone(key);
       }}
-      onClose={() => made === undefined && onClose()}
+      onClose={onClose}
     >
       <label>
         Key
@@ -39,20 +38,20 @@ export function NewKey({ beginning, onClose }: { beginning: string; onClose: (ma
   );
 }
 
-const PREVIEW = 12;
+const PREVIEW = 8;
 
-/** Deletes what the preview has shown, and nothing that has changed since. */
-export function DeletePrefix({ prefix, onClose }: { prefix: Base64; onClose: (isDone: boolean) => void }) {
+/** Deletes what the preview has shown, and nothing that has changed since, once the user has typed the prefix. */
+export function DeletePrefix({ prefix, onDone, onClose }: { prefix: Base64; onDone: () => void; onClose: () => void }) {
   const range = prefixRange(prefix);
   const { data, error } = useRead((signal) => call<Range>('kv/range', { ...range, keys_only: true, limit: PREVIEW }, signal), [prefix]);
-  const [isDone, setDone] = useState(false);
+  const [typed, setTyped] = useState('');
   const total = number(data?.count);
   return (
     <Question
       title={`Delete ${data ? things(total, 'key') : 'keys'}?`}
       action="Delete all"
       isDangerous
-      isReady={total > 0}
+      isReady={total > 0 && keyOf(typed) === prefix}
       onConfirm={async () => {
         const next = (BigInt(data?.header?.revision ?? 0) + 1n).toString();
         const reply = await call<Txn>('kv/txn', {
@@ -60,19 +59,28 @@ export function DeletePrefix({ prefix, onClose }: { prefix: Base64; onClose: (is
           success: [{ request_delete_range: range }],
         });
         if (!reply.succeeded) throw new Error('Some of these keys have changed meanwhile. Look at them again.');
-        setDone(true);
-        onClose(true);
+        onDone();
       }}
-      onClose={() => !isDone && onClose(false)}
+      onClose={onClose}
     >
       <p>
-        All keys that begin with <span class="key">{keyText(prefix)}</span>:
+        All keys that begin with <KeyName name={prefix} max={Infinity} />
       </p>
-      {error && <Problem error={error} />}
-      <ul class="preview key">
-        {data?.kvs?.map(({ key }) => <li key={key}>{keyText(key)}</li>)}
-        {total > PREVIEW && <li class="dim">and {count(total - PREVIEW)} more</li>}
-      </ul>
+      {error && <Problem error={error} what="Deleting" />}
+      {total > 0 && (
+        <ul class="preview" aria-label="The first keys" tabIndex={0}>
+          {data?.kvs?.map(({ key }) => (
+            <li key={key}>
+              <KeyName name={key} />
+            </li>
+          ))}
+          {total > PREVIEW && <li class="dim">and {count(total - PREVIEW)} more</li>}
+        </ul>
+      )}
+      <label>
+        Type the prefix to confirm
+        <input class="key" value={typed} onInput={(event) => setTyped(event.currentTarget.value)} autocomplete="off" autocapitalize="off" spellcheck={false} autofocus />
+      </label>
     </Question>
   );
 }

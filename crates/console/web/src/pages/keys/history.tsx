@@ -1,145 +1,108 @@
-// The versions of a key: the differences between any two, and a restore of one.
+// The versions of a key, and the differences between any two.
 
 import { useState } from 'preact/hooks';
-import { type Base64, toBytes } from '../../api/bytes';
+import type { Base64 } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
-import { type Event, type History, number } from '../../api/messages';
-import { canEdit } from '../../settings';
-import { Question } from '../../parts/dialog';
+import { type Event, type History, type KeyValue, number, type Stamp } from '../../api/messages';
 import { Differences } from '../../parts/differences';
 import { Nothing, Problem } from '../../parts/notes';
+import type { Secrets } from '../../parts/secrets';
 import { When, Who } from '../../parts/stamp';
+import { Table } from '../../parts/table';
 import { size } from '../../parts/text';
-import { comparable } from '../../values/forms';
-import { putUnchanged } from './detail';
 
 interface Props {
   name: Base64;
-  /** The present revision of the key; 0 if it does not exist. */
-  revision: string;
-  onChange: () => void;
+  /** The present revision of the key; undefined if it does not exist. */
+  revision: string | undefined;
+  secrets: Secrets;
+  onPutBack: ((version: KeyValue) => void) | undefined;
 }
 
-const LIMIT = 100;
+/** The newest versions. A page has 100, or fewer if they are large; at least two are read, so that there is something to compare. */
+async function readVersions(key: Base64, pages: number, signal: AbortSignal) {
+  const versions: Event[] = [];
+  const stamps = new Map<string, Stamp>();
+  for (let page = 1; ; page += 1) {
+    const reply = await call<History>('inspection/history', { key, before_revision: versions.at(-1)?.kv.mod_revision }, signal);
+    versions.push(...(reply.versions ?? []));
+    for (const stamp of reply.stamps ?? []) stamps.set(stamp.revision, stamp);
+    if (!reply.more || (page >= pages && versions.length >= 2 * pages)) return { versions, stamps, hasMore: reply.more, compacted: reply.compact_revision };
+  }
+}
 
-const textOfVersion = (event: Event | undefined) => (event && event.type !== 'DELETE' ? comparable(toBytes(event.kv.value ?? '')) : '');
-
-export function KeyHistory({ name, revision, onChange }: Props) {
-  const [limit, setLimit] = useState(LIMIT);
-  const { data, error } = useRead((signal) => call<History>('inspection/history', { key: name, limit }, signal), [name, revision, limit]);
+export function KeyHistory({ name, revision, secrets, onPutBack }: Props) {
+  const [pages, setPages] = useState(1);
+  const { data, error } = useRead((signal) => readVersions(name, pages, signal), [name], { version: `${revision} ${pages}` });
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
-  const [restored, setRestored] = useState<Event>();
-  const versions = data?.versions ?? [];
-  const stamps = new Map(data?.stamps?.map((stamp) => [stamp.revision, stamp]));
+  if (!data) return error ? <Problem error={error} /> : null;
+  const { versions, stamps, hasMore, compacted } = data;
+  if (versions.length === 0) return <Nothing>No version of this key is stored.</Nothing>;
   const at = (mod: string | undefined) => versions.findIndex((event) => event.kv.mod_revision === mod);
   const to = Math.max(0, at(chosen.to));
-  const from = chosen.from === undefined ? to + 1 : at(chosen.from);
+  const from = at(chosen.from) < 0 ? to + 1 : at(chosen.from);
+  const [before, after] = [versions[from]?.kv, versions[to]?.kv];
   return (
-    <>
+    <div class="history">
       {error && <Problem error={error} />}
-      {data && versions.length === 0 && <Nothing>No version of this key is stored.</Nothing>}
-      {versions.length > 0 && (
-        <div class="history">
-          <div class="scroll">
-            <table>
-              <thead>
-                <tr>
-                  <th>From</th>
-                  <th>To</th>
-                  <th class="number">Revision</th>
-                  <th>What</th>
-                  <th>When</th>
-                  <th>By</th>
-                  <th class="number">Size</th>
-                  {canEdit && <th />}
-                </tr>
-              </thead>
-              <tbody>
-                {versions.map((event, position) => {
-                  const mod = event.kv.mod_revision ?? '';
-                  const stamp = stamps.get(mod);
-                  const choice = (side: 'from' | 'to', isChosen: boolean) => (
-                    <input
-                      type="radio"
-                      name={side}
-                      aria-label={`Compare ${side} revision ${mod}`}
-                      checked={isChosen}
-                      onChange={() => setChosen({ ...chosen, [side]: mod })}
-                    />
-                  );
-                  return (
-                    <tr key={mod}>
-                      <td>{choice('from', position === from)}</td>
-                      <td>{choice('to', position === to)}</td>
-                      <td class="number">{mod}</td>
-                      <td>{event.type === 'DELETE' ? 'deleted' : number(event.kv.version) === 1 ? 'created' : 'changed'}</td>
-                      <td>
-                        <When stamp={stamp} />
-                      </td>
-                      <td>
-                        <Who stamp={stamp} />
-                      </td>
-                      <td class="number">{event.type !== 'DELETE' && size(toBytes(event.kv.value ?? '').length)}</td>
-                      {canEdit && (
-                        <td class="buttons">
-                          {event.type !== 'DELETE' && mod !== revision && (
-                            <button type="button" onClick={() => setRestored(event)}>
-                              Put this one back
-                            </button>
-                          )}
-                        </td>
-                      )}
-                    </tr>
-                  );
-                })}
-              </tbody>
-            </table>
-          </div>
-          {data?.more && (
-            <button type="button" onClick={() => setLimit(limit * 4)}>
-              Show older versions
-            </button>
-          )}
-          <Differences before={textOfVersion(versions[from])} after={textOfVersion(versions[to])} />
-          {!data?.more && number(data?.compact_revision) > 0 && (
-            <p class="dim">What was replaced before revision {data?.compact_revision} is compacted.</p>
-          )}
-        </div>
+      <Table
+        label="Versions"
+        kind="versions"
+        hasButtons={onPutBack !== undefined}
+        head={
+          <>
+            <th>From</th>
+            <th>To</th>
+            <th class="number">Revision</th>
+            <th>What</th>
+            <th>When</th>
+            <th>By</th>
+            <th class="number">Value</th>
+          </>
+        }
+      >
+        {versions.map(({ type, kv }, position) => {
+          const mod = kv.mod_revision ?? '';
+          const choice = (side: 'from' | 'to', isChosen: boolean) => (
+            <td>
+              <input type="radio" name={side} aria-label={`Compare ${side} revision ${mod}`} checked={isChosen} onChange={() => setChosen({ ...chosen, [side]: mod })} />
+            </td>
+          );
+          return (
+            <tr key={mod}>
+              {choice('from', position === from)}
+              {choice('to', position === to)}
+              <td class="number">{mod}</td>
+              <td>{type === 'DELETE' ? 'deleted' : number(kv.version) === 1 ? 'created' : 'changed'}</td>
+              <td>
+                <When stamp={stamps.get(mod)} />
+              </td>
+              <td>
+                <Who stamp={stamps.get(mod)} />
+              </td>
+              <td class="number">{type !== 'DELETE' && size(atob(kv.value ?? '').length)}</td>
+              {onPutBack && (
+                <td class="buttons">
+                  {type !== 'DELETE' && mod !== revision && (
+                    <button type="button" onClick={() => onPutBack(kv)}>
+                      Put this one back
+                    </button>
+                  )}
+                </td>
+              )}
+            </tr>
+          );
+        })}
+      </Table>
+      {hasMore && (
+        <button type="button" class="link" onClick={() => setPages(pages + 1)}>
+          Show older versions
+        </button>
       )}
-      {restored && (
-        <Question
-          title={`Put the value of revision ${restored.kv.mod_revision} back?`}
-          action="Put back"
-          onConfirm={async () => {
-            const other = await putUnchanged(name, restored.kv.value ?? '', undefined, revision);
-            if (other) throw new Error('The key has changed in the meantime. Reload it and try again.');
-            onChange();
-          }}
-          onClose={() => setRestored(undefined)}
-        >
-          <Differences before={textOfVersion(versions.find((event) => event.kv.mod_revision === revision))} after={textOfVersion(restored)} />
-        </Question>
-      )}
-    </>
-  );
-}
-
-/** What the history tells of a key that does not exist. */
-export function Deletion({ name }: { name: Base64 }) {
-  const { data, error } = useRead((signal) => call<History>('inspection/history', { key: name, limit: 1, keys_only: true }, signal), [name]);
-  const [last, stamp] = [data?.versions?.[0], data?.stamps?.[0]];
-  if (!data && !error) return null;
-  if (last?.type !== 'DELETE') return <Nothing>This key does not exist. If it was deleted, that is compacted.</Nothing>;
-  return (
-    <Nothing>
-      This key was deleted at revision {last.kv.mod_revision}
-      {stamp && (
-        <>
-          , on <When stamp={stamp} />, by <Who stamp={stamp} />
-        </>
-      )}
-      . Its history is still there.
-    </Nothing>
+      {!hasMore && compacted && <p class="dim">What was replaced before revision {compacted} is compacted.</p>}
+      <h2>{before ? `From revision ${before.mod_revision} to ${after?.mod_revision}` : `Revision ${after?.mod_revision}`}</h2>
+      <Differences name={name} before={before?.value} after={after?.value} secrets={secrets} />
+    </div>
   );
 }

@@ -1,95 +1,130 @@
-// The tree of keys, and the one that is chosen.
+// The Keys page: the tree or what a search has found, and the key that is chosen.
 
-import { useCallback, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Base64, keyOf, keyText } from '../../api/bytes';
-import { go } from '../../location';
-import { canEdit } from '../../settings';
+import type { Child } from '../../api/messages';
+import { useMayWrite } from '../../api/rights';
+import { go, linkTo, replace } from '../../location';
+import { KeyName } from '../../parts/name';
 import { Nothing } from '../../parts/notes';
+import { useSearchKey } from '../../search-key';
 import { KeyDetail } from './detail';
 import { DeletePrefix, NewKey } from './dialogs';
+import { lastEvent } from './matches';
+import { KeySearch } from './search';
 import { KeyTree } from './tree';
 
 const SEPARATORS = ['/', '.', ':', '-'];
 
 export function Keys({ query }: { query: URLSearchParams }) {
-  const chosen = query.get('key') ?? '';
-  const key: Base64 | undefined = chosen === '' ? undefined : keyOf(chosen);
-  const prefix = query.get('prefix') ?? '';
-  const separator = query.get('separator') ?? '/';
+  const settings = Object.fromEntries(query);
+  const { key: chosen = '', prefix = '', find = '', deleted = '' } = settings;
+  const separator = SEPARATORS.find((text) => text === settings['separator']) ?? '/';
+  const key = chosen === '' ? undefined : keyOf(chosen);
+  const mayWrite = useMayWrite();
   const [round, setRound] = useState(0);
   const [isNew, setNew] = useState(false);
-  const [deleted, setDeleted] = useState<Base64>();
-  const changed = useCallback(() => setRound((number) => number + 1), []);
-  const choose = (other: Base64 | undefined) =>
-    go('keys', { key: other === undefined ? '' : keyText(other), prefix, separator: separator === '/' ? '' : separator });
+  const [doomed, setDoomed] = useState<Base64>();
+  const [listed, setListed] = useState<Child>();
+  const panes = useRef<HTMLDivElement>(null);
+  useSearchKey();
+  usePageKeys(panes);
+  const changed = () => setRound((number) => number + 1);
+  const linkOf = (other: Base64) => linkTo('keys', { ...settings, key: keyText(other) });
+  const choose = (other: Base64) => void (location.hash = linkOf(other));
+  const openBestMatch = async () => {
+    const exists = await lastEvent(keyOf(find)).catch(() => undefined);
+    if (exists) choose(keyOf(find));
+    else panes.current?.querySelector<HTMLElement>('.found a')?.click();
+  };
   return (
-    <div class={`panes ${key === undefined ? '' : 'has-choice'}`}>
+    <div ref={panes} class={`panes ${key === undefined ? '' : 'has-choice'}`}>
       <section class="list" aria-label="Keys">
         <div class="bar">
           <input
             type="search"
-            aria-label="Keys that begin with"
-            placeholder="Begins with…  ( / )"
-            value={prefix}
-            onInput={(event) => go('keys', { key: chosen, prefix: event.currentTarget.value, separator: query.get('separator') ?? '' })}
+            aria-label="Any part of a name"
+            placeholder="Any part of a name…  ( / )"
+            autocapitalize="off"
+            spellcheck={false}
+            value={find}
+            onInput={(event) => replace('keys', { ...settings, find: event.currentTarget.value })}
             onKeyDown={(event) => {
-              if (event.key === 'ArrowDown') document.querySelector<HTMLElement>('.tree')?.focus();
-              if (event.key === 'Enter' && prefix !== '') choose(keyOf(prefix));
+              if (event.key === 'Enter' && find !== '') void openBestMatch();
+              if (event.key !== 'ArrowDown') return;
+              event.preventDefault();
+              panes.current?.querySelector<HTMLElement>('.tree, .found a')?.focus();
             }}
           />
-          <select
-            aria-label="Separator"
-            title="What ends the parts of a key"
-            value={separator}
-            onChange={(event) => go('keys', { key: chosen, prefix, separator: event.currentTarget.value })}
-          >
-            {SEPARATORS.map((text) => (
-              <option key={text}>{text}</option>
-            ))}
-          </select>
-          {canEdit && (
+          {mayWrite() && (
             <button type="button" onClick={() => setNew(true)}>
               New
             </button>
           )}
         </div>
-        <KeyTree
-          key={`${prefix} ${separator} ${round}`}
-          prefix={keyOf(prefix)}
-          separator={separator}
-          chosen={key}
-          onChoose={choose}
-          onDelete={canEdit ? setDeleted : undefined}
-        />
-      </section>
-      <section class="detail" aria-label="Key">
-        {key === undefined ? (
-          <Nothing>Choose a key. The arrow keys move in the tree, and / searches. Enter opens the key with exactly that name, also a deleted one.</Nothing>
+        <div class="bar">
+          <label class="check">
+            <input type="checkbox" checked={deleted !== ''} onChange={(event) => replace('keys', { ...settings, deleted: event.currentTarget.checked ? 'only' : '' })} />
+            Only deleted keys
+          </label>
+          <label class="check end">
+            Separator
+            <select title="What ends the parts of a key" value={separator} onChange={(event) => go('keys', { ...settings, separator: event.currentTarget.value })}>
+              {SEPARATORS.map((text) => (
+                <option key={text}>{text}</option>
+              ))}
+            </select>
+          </label>
+        </div>
+        {prefix !== '' && (
+          <div class="bar">
+            <p>
+              Only keys that begin with <KeyName name={keyOf(prefix)} />. <a href={linkTo('keys', { ...settings, prefix: '' })}>Show all</a>
+            </p>
+          </div>
+        )}
+        {find === '' && deleted === '' ? (
+          <KeyTree key={round} prefix={keyOf(prefix)} separator={separator} chosen={key} listed={listed} onChoose={choose} onDelete={setDoomed} />
         ) : (
-          <KeyDetail key={key} name={key} onBack={() => choose(undefined)} onChange={changed} />
+          <KeySearch key={`${prefix} ${deleted} ${find}`} prefix={keyOf(prefix)} text={find} onlyDeleted={deleted !== ''} round={round} chosen={key} linkOf={linkOf} />
+        )}
+      </section>
+      <section key={key} class="detail" aria-label="Key" tabIndex={0}>
+        {key === undefined ? (
+          <>
+            <h1 class="unseen">Keys</h1>
+            <Nothing>Choose a key. The arrow keys move in the tree, and / searches for any part of a name, also among deleted keys.</Nothing>
+          </>
+        ) : (
+          <KeyDetail name={key} onBack={() => go('keys', { ...settings, key: '' })} onChange={changed} onListed={setListed} />
         )}
       </section>
       {isNew && (
         <NewKey
           beginning={prefix}
-          onClose={(made) => {
-            setNew(false);
-            if (made !== undefined) {
-              changed();
-              choose(made);
-            }
+          onDone={(made) => {
+            changed();
+            choose(made);
           }}
+          onClose={() => setNew(false)}
         />
       )}
-      {deleted !== undefined && (
-        <DeletePrefix
-          prefix={deleted}
-          onClose={(isDone) => {
-            setDeleted(undefined);
-            if (isDone) changed();
-          }}
-        />
-      )}
+      {doomed !== undefined && <DeletePrefix prefix={doomed} onDone={changed} onClose={() => setDoomed(undefined)} />}
     </div>
   );
+}
+
+/** The window does not scroll on this page. While no pane has the focus, Page Down and Page Up go to the open key, or else to the list. */
+function usePageKeys(panes: { current: HTMLElement | null }): void {
+  useEffect(() => {
+    const press = (event: KeyboardEvent) => {
+      const direction = { PageDown: 1, PageUp: -1 }[event.key];
+      if (!direction || event.ctrlKey || (event.target as Element).closest('.tree, .found, .detail, dialog, select')) return;
+      const pane = panes.current?.querySelector(panes.current.matches('.has-choice') ? '.detail' : '.tree, .found');
+      event.preventDefault();
+      pane?.scrollBy(0, direction * 0.9 * pane.clientHeight);
+    };
+    addEventListener('keydown', press);
+    return () => removeEventListener('keydown', press);
+  }, []);
 }

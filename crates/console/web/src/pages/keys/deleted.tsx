@@ -1,0 +1,60 @@
+// What the history tells of a key that does not exist.
+
+import type { Base64 } from '../../api/bytes';
+import { call } from '../../api/client';
+import { useRead } from '../../api/hooks';
+import type { History, KeyValue } from '../../api/messages';
+import { Nothing, Problem } from '../../parts/notes';
+import type { Secrets } from '../../parts/secrets';
+import { When, Who } from '../../parts/stamp';
+import { ValueView } from '../../parts/value-view';
+
+interface Props {
+  name: Base64;
+  secrets: Secrets;
+  onPutBack: ((version: KeyValue) => void) | undefined;
+}
+
+/** The deletion and the version before it. Two calls, because a large value does not share an answer. */
+async function readDeletion(key: Base64, signal: AbortSignal) {
+  const newestBefore = (revision?: string) => call<History>('inspection/history', { key, limit: 1, before_revision: revision }, signal);
+  const { versions: [deletion] = [], stamps: [stamp] = [] } = await newestBefore();
+  if (deletion?.type !== 'DELETE') return {};
+  const revision = deletion.kv.mod_revision;
+  const last = (await newestBefore(revision)).versions?.find(({ type }) => type !== 'DELETE')?.kv;
+  return { revision, stamp, last };
+}
+
+export function DeletedKey({ name, secrets, onPutBack }: Props) {
+  const { data, error } = useRead((signal) => readDeletion(name, signal), [name]);
+  if (error) return <Problem error={error} />;
+  if (!data) return null;
+  const { revision, stamp, last } = data;
+  if (!revision) return <Nothing>This key does not exist. If it was deleted, that is compacted.</Nothing>;
+  return (
+    <>
+      <p class="notice warn">
+        This key was deleted at revision {revision}
+        {stamp && (
+          <>
+            , on <When stamp={stamp} />, by <Who stamp={stamp} />
+          </>
+        )}
+        . {last ? 'Its history stays until the next compaction.' : 'Its values are compacted.'}
+      </p>
+      {last && (
+        <>
+          <div class="title">
+            <h2>Its last value, of revision {last.mod_revision}</h2>
+            {onPutBack && (
+              <button type="button" class="primary" onClick={() => onPutBack(last)}>
+                Put this one back
+              </button>
+            )}
+          </div>
+          <ValueView kv={last} secrets={secrets} />
+        </>
+      )}
+    </>
+  );
+}

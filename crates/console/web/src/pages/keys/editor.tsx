@@ -1,0 +1,105 @@
+// The editor of a value that is text.
+
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { fromText } from '../../api/bytes';
+import { splitAtInvisible } from '../../api/invisible';
+import type { KeyValue } from '../../api/messages';
+import { Question } from '../../parts/dialog';
+import { TextDifferences } from '../../parts/differences';
+import { Text } from '../../parts/name';
+import { Problem } from '../../parts/notes';
+import { jsonError } from '../../values/json';
+import { storedText } from '../../values/reading';
+import { putUnchanged } from './writes';
+
+const textOfKey = (kv: KeyValue) => storedText(kv.value ?? '') ?? '';
+
+export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: boolean; onClose: () => void }) {
+  const original = textOfKey(kv);
+  const [text, setText] = useState(original);
+  const [base, setBase] = useState(kv);
+  const [theirs, setTheirs] = useState<KeyValue>();
+  const [broken, setBroken] = useState<string>();
+  const [error, setError] = useState<Error>();
+  const field = useRef<HTMLTextAreaElement>(null);
+  useLayoutEffect(() => field.current?.focus(), []);
+  // A text field turns every end of a line into a line feed.
+  const hasCrLf = original.includes('\r\n') && !/[\r\n]/.test(original.replaceAll('\r\n', ''));
+  const invisible = [...new Set(splitAtInvisible(text).filter((_, at) => at % 2 === 1))];
+  const save = async () => {
+    const other = await putUnchanged(base, fromText(text));
+    setTheirs(other);
+    if (!other) onClose();
+  };
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (theirs) return;
+    setError(undefined);
+    const wasJson = /^\s*[[{"]/.test(original) && jsonError(original) === undefined;
+    const complaint = wasJson ? jsonError(text) : undefined;
+    setBroken(complaint);
+    if (complaint === undefined) save().catch(setError);
+  };
+  return (
+    <>
+      <form class="editor" hidden={isHidden} onSubmit={submit}>
+        <textarea
+          ref={field}
+          aria-label="Value"
+          spellcheck={false}
+          value={text.replace(/\r\n?/g, '\n')}
+          onInput={({ currentTarget: { value } }) => setText(hasCrLf ? value.replaceAll('\n', '\r\n') : value)}
+          onKeyDown={(event) => {
+            if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) submit(event);
+            if (event.key === 'Escape' && text === original) onClose();
+          }}
+        />
+        {invisible.length > 0 && (
+          <p class="notice warn">
+            The value has invisible characters, which this field does not show: <Text text={invisible.join(' ')} />
+          </p>
+        )}
+        {original.includes('\r') && !hasCrLf && <p class="notice warn">The lines of this value end in different ways. A change ends them all with a line feed.</p>}
+        {error && <Problem error={error} />}
+        {theirs && (
+          <div class="notice bad" role="alert">
+            <p>
+              <strong>This key has {theirs.mod_revision ? 'changed' : 'been deleted'} in the meantime.</strong> From theirs to yours:
+            </p>
+            <TextDifferences before={textOfKey(theirs)} after={text} />
+            <div class="bar">
+              {[text, textOfKey(theirs)].map((chosen, at) => (
+                <button
+                  type="button"
+                  onClick={() => {
+                    setText(chosen);
+                    setBase(theirs);
+                    setTheirs(undefined);
+                  }}
+                >
+                  {at === 0 ? 'Go on with mine' : 'Take theirs'}
+                </button>
+              ))}
+            </div>
+          </div>
+        )}
+        <div class="actions">
+          <button type="button" onClick={onClose}>
+            Cancel
+          </button>
+          <button type="submit" class="primary" disabled={theirs !== undefined} title="Ctrl+Enter">
+            Save
+          </button>
+        </div>
+      </form>
+      {broken !== undefined && (
+        <Question title="Save what is no longer JSON?" action="Save anyway" isDangerous onConfirm={save} onClose={() => setBroken(undefined)}>
+          <p>The value was JSON, and programs that read it may fail now.</p>
+          <pre>
+            <Text text={broken} />
+          </pre>
+        </Question>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,35 @@
+// The question before an old version of a key is written again.
+
+import type { KeyValue } from '../../api/messages';
+import { Question } from '../../parts/dialog';
+import { Differences } from '../../parts/differences';
+import { KeyName } from '../../parts/name';
+import type { Secrets } from '../../parts/secrets';
+import { CHANGED, putUnchanged } from './writes';
+
+interface Props {
+  version: KeyValue;
+  /** The key as it was when the question was asked. The version is written only if it still is. */
+  present: KeyValue;
+  secrets: Secrets;
+  onDone: () => void;
+  onClose: () => void;
+}
+
+export function PutBack({ version, present, secrets, onDone, onClose }: Props) {
+  return (
+    <Question
+      title={`Put the value of revision ${version.mod_revision} back?`}
+      action="Put back"
+      onConfirm={async () => {
+        if (await putUnchanged(present, version.value ?? '')) throw new Error(CHANGED);
+        onDone();
+      }}
+      onClose={onClose}
+    >
+      <KeyName name={present.key} />
+      <Differences name={present.key} before={present.value} after={version.value} secrets={secrets} />
+      {present.lease ? <p>The key keeps its present lease.</p> : version.lease && <p>This version had a lease. It comes back without one, and will not expire.</p>}
+    </Question>
+  );
+}

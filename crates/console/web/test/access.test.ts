@@ -1,0 +1,40 @@
+import { expect, test } from 'vitest';
+import { fromText, prefixRange } from '../src/api/bytes';
+import { explain, type Users } from '../src/pages/access/explain';
+
+const key = (name: string) => ({ key: fromText(name) });
+const prefix = (name: string) => prefixRange(fromText(name));
+const between = (from: string, to: string) => ({ key: fromText(from), range_end: fromText(to) });
+
+const all: Users = {
+  isEnabled: true,
+  users: [
+    { name: 'billing', roles: ['reader', 'writer'] },
+    { name: 'shards', roles: ['low', 'high'] },
+    { name: 'guest', roles: [] },
+    { name: 'root', roles: ['root'] },
+  ],
+  roles: [
+    { name: 'reader', permissions: [{ ...prefix('app/'), role: 'reader' }] },
+    { name: 'writer', permissions: [{ ...between('one', ''), permType: 'WRITE', role: 'writer' }] },
+    { name: 'low', permissions: [{ ...between('a', 'job/5'), role: 'low' }] },
+    { name: 'high', permissions: [{ ...between('job/5', '\0'), role: 'high' }] },
+  ],
+};
+
+test('a refusal is explained by the rules of the members', () => {
+  expect(explain(all, 'billing', 'READ', key('app/x'))).toEqual([true, 'the role reader may read all that begins with app/']);
+  expect(explain(all, 'billing', 'WRITE', key('app/x'))).toEqual([false, 'the role reader may only read all that begins with app/']);
+  expect(explain(all, 'billing', 'WRITE', key('one'))[0]).toBe(true);
+  expect(explain(all, 'billing', 'WRITE', key('one/more'))[0]).toBe(false);
+  expect(explain(all, 'guest', 'READ', key('one'))).toEqual([false, 'guest has no role']);
+  expect(explain(all, 'root', 'WRITE', key('x'))[0]).toBe(true);
+});
+
+test('a range needs permission for all of it, which several roles may give', () => {
+  expect(explain(all, 'billing', 'READ', prefix('app/'))[0]).toBe(true);
+  expect(explain(all, 'billing', 'READ', prefix('app'))).toEqual([false, 'no role of billing (reader, writer) may read all of these keys']);
+  expect(explain(all, 'billing', 'WRITE', prefix('one'))[0]).toBe(false);
+  expect(explain(all, 'shards', 'READ', prefix('job/'))).toEqual([true, 'the role low may read from a up to job/5, and the role high may read all from job/5 on']);
+  expect(explain(all, 'shards', 'READ', prefix(''))[0]).toBe(false);
+});
