@@ -1,0 +1,112 @@
+// The pages Watch, Space, Leases and Load, and what all pages have in common.
+
+import { expect } from 'vitest';
+import { audit, clippedFocusRings } from './audit';
+import { test } from './browser';
+import { Cluster } from './cluster';
+import { fill, pod } from './data';
+import { button, confirm, dialog, differences, go, row, value, visible, visit } from './steps';
+
+const cluster = Cluster.shared(1, ['--console=edit', '--console-name=staging', '--console-color=yellow'], fill);
+
+test('changes are watched, filtered and held, and decoded only when they are opened', async ({ open }) => {
+  const page = await open(cluster, 'watch?prefix=live/', { hasClock: true });
+  const decodes: string[] = [];
+  page.on('request', (request) => request.url().endsWith('/decode') && decodes.push(request.url()));
+  await visible(page, 'Nothing has changed');
+  await cluster.put('live/a', 'first');
+  await cluster.put('live/pod', pod('web'));
+  await cluster.put('live/pod', pod('web', 'nginx:1.30'));
+  await page.getByRole('listitem').nth(2).waitFor();
+  expect(decodes).toEqual([]);
+  await page.getByRole('button', { name: /live\/pod/ }).first().click();
+  await visible(differences(page), /image: .* → /);
+  await audit(page, 'watch');
+
+  await button(page, 'Pause').click();
+  await button(page, 'Go on').waitFor();
+  await page.clock.runFor(1000);
+  await cluster.put('live/b', 'while paused');
+  await page.clock.runFor(1000);
+  expect(await page.getByText('live/b').count()).toBe(0);
+  await button(page, 'Go on').click();
+  await visible(page, 'live/b');
+  await page.getByLabel('Key or value contains').fill('paused');
+  await page.getByText('live/a').waitFor({ state: 'detached' });
+});
+
+test('the space that prefixes take is shown level by level, with their writes', async ({ open }) => {
+  const page = await open(cluster, 'space', { hasClock: true });
+  await row(page, '/registry/').waitFor();
+  await audit(page, 'space');
+  await row(page, '/registry/').getByRole('link').click();
+  const writes = async () => {
+    await cluster.put('/registry/events/default/busy', 'x');
+    await page.clock.fastForward(10_000);
+    return Number(await row(page, '/registry/events/').getByRole('cell').last().innerText());
+  };
+  await expect.poll(writes, { interval: 200 }).toBeGreaterThan(0);
+  // There is one namespace, so its keys are shown.
+  await row(page, '/registry/pods/').getByRole('link').click();
+  await row(page, '/registry/pods/default/web-39').waitFor();
+});
+
+test('locks and elections show who holds them, since when, and who waits', async ({ open }) => {
+  const page = await open(cluster, 'leases');
+  const election = page.getByRole('region', { name: 'Locks and elections' }).getByRole('row').filter({ hasText: 'leader/scheduler' });
+  const since = async () => Date.parse((await election.locator('time').getAttribute('datetime')) ?? '');
+  await election.filter({ hasText: /east, address 127\.0\.0\.1\s*lease 3e9.*for \d.*revision \d+.*leases 3ea, 3eb/ }).waitFor();
+  await row(page, /locks\/backup.*address 127\.0\.0\.1\s*lease 3ea.*lease 3eb/).waitFor();
+  const first = await since();
+  await audit(page, 'leases');
+  await button(row(page, /^3e9/), 'Revoke').click();
+  await visible(dialog(page), 'This deletes 1 key.');
+  await audit(page, 'dialog-revoke');
+  const revoked = Date.now();
+  await confirm(page, 'Revoke');
+  await election.filter({ hasText: /west, address/ }).waitFor();
+  // The next one has held it since then, not since it asked.
+  expect([first < revoked, (await since()) >= revoked]).toEqual([true, true]);
+});
+
+test('the load is plotted since the start', async ({ open }) => {
+  const page = await open(cluster, 'load');
+  await page.getByRole('img', { name: /^Requests: puts/ }).waitFor();
+  expect(await page.getByRole('img').count()).toBe(10);
+  await audit(page, 'load');
+});
+
+test('Page Down scrolls right after a page was opened', async ({ open }) => {
+  await cluster.put('app/lines', 'line\n'.repeat(200));
+  const page = await open(cluster);
+  await go(page, 'Load');
+  await page.getByRole('img').first().waitFor();
+  await page.keyboard.press('PageDown');
+  await expect.poll(() => page.evaluate(() => scrollY)).toBeGreaterThan(100);
+  await visit(page, 'keys?key=app/lines');
+  await value(page).waitFor();
+  await page.keyboard.press('PageDown');
+  await expect.poll(() => page.getByRole('region', { name: 'Key', exact: true }).evaluate((pane) => pane.scrollTop)).toBeGreaterThan(500);
+});
+
+test.for([1280, 390])('no focus ring is cut off at %i pixels', async (width, { open }) => {
+  const page = await open(cluster, '', { width });
+  const places = { cluster: 'Add a member', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Nothing has', space: 'config/', leases: 'Revoke', access: 'no limits' };
+  for (const [place, text] of Object.entries(places)) {
+    await visit(page, place);
+    await visible(page, text);
+    expect(await clippedFocusRings(page), place).toEqual([]);
+  }
+});
+
+test('the first page loads only its own files, and another that cannot be loaded says so', async ({ open }) => {
+  const page = await open(cluster);
+  await visible(page, '1 of 1 voting member answers');
+  const loaded = await page.evaluate(() => performance.getEntriesByType('resource').map(({ name }) => name.split('/console/')[1]));
+  expect(loaded.filter(Boolean).sort()).toEqual(['console.css', 'console.js']);
+  await page.route('**/space.js', (route) => route.abort(), { times: 1 });
+  await go(page, 'Space');
+  await visible(page, 'This page cannot be shown.');
+  await button(page, 'Reload').click();
+  await row(page, '/registry/').waitFor();
+});
