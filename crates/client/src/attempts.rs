@@ -17,7 +17,7 @@ use crate::error::{Failure, internal};
 use crate::http2::{Call, FRAME_BYTES, First, Metadata, Payload, Reading, Request};
 use crate::identity::{Credentials, User, is_about_token};
 use crate::responses::Responses;
-use crate::{Client, Error};
+use crate::{Client, ConnectFailureKind, Error};
 
 /// Answers of `Unavailable` after which a call fails; as in etcd's client.
 const UNAVAILABLE_MAX: usize = 100;
@@ -254,6 +254,7 @@ impl Client {
         Attempt: Future<Output = Result<Resp, Failure>>,
     {
         let (mut refused, mut unavailable, mut learners) = (0, 0, 0);
+        let mut unusable = Vec::new();
         let started = self.unconnected_max().map(|_| Instant::now());
         let is_over = || started.map(|started| started.elapsed()) > self.unconnected_max();
         loop {
@@ -276,10 +277,10 @@ impl Client {
                 Failure::Unconnected(_) if is_over() && self.reach_timeout.is_some() => {
                     return Err(failure.into());
                 }
-                Failure::Unconnected(_) => {
+                Failure::Unconnected(ref reason) => {
                     refused += 1;
                     progress.last_attempt = Some(failure.to_string());
-                    if is_over() {
+                    if is_over() || self.gives_up(&mut unusable, connection, reason) {
                         return Err(std::mem::take(progress).deadline_exceeded());
                     }
                     if refused % self.balancer.len() == 0 {
@@ -306,6 +307,23 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Notes an endpoint that has failed for a permanent reason. Returns whether all have, in a client that fails fast.
+    fn gives_up(
+        &self,
+        unusable: &mut Vec<Arc<Connection>>,
+        failed: Arc<Connection>,
+        reason: &str,
+    ) -> bool {
+        if !self.balancer.fails_fast || self.balancer.has_connected() {
+            return false;
+        }
+        unusable.retain(|other| !Arc::ptr_eq(other, &failed));
+        if ConnectFailureKind::of(reason).is_permanent() {
+            unusable.push(failed);
+        }
+        unusable.len() >= self.balancer.len()
     }
 
     /// How long a call looks for an endpoint that can be reached; `None` for as long as its own time lasts.

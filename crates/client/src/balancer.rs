@@ -33,6 +33,8 @@ pub(crate) struct Balancer {
     tls: Option<Arc<Tls>>,
     pings_without_calls: bool,
     dial: Option<OwnDial>,
+    /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
+    pub(crate) fails_fast: bool,
     /// At least one. Replaced as a whole, and never locked across a call.
     connections: RwLock<Arc<[Arc<Connection>]>>,
     /// Counts requests.
@@ -67,12 +69,14 @@ impl Balancer {
         tls: Option<&Arc<Tls>>,
         pings_without_calls: bool,
         dial: Option<OwnDial>,
+        fails_fast: bool,
     ) -> Result<Self, Error> {
         let balancer = Balancer {
             config: config.clone(),
             tls: tls.cloned(),
             pings_without_calls,
             dial,
+            fails_fast,
             connections: RwLock::new(Arc::new([])),
             next: AtomicUsize::new(0),
             has_connected: AtomicBool::new(false),
@@ -100,7 +104,8 @@ impl Balancer {
         let config = &self.config;
         let dialer =
             Dialer::new(Address::parse(endpoint)?, self.tls.as_ref(), config.dial_timeout)?;
-        let dialer = dialer.with_own(self.dial.as_ref(), endpoint);
+        let mut dialer = dialer.with_own(self.dial.as_ref(), endpoint);
+        dialer.fails_fast = self.fails_fast;
         let pings = Pings {
             interval: config.keepalive_time.max(KEEPALIVE_TIME_MIN),
             timeout: config.keepalive_timeout,
@@ -194,7 +199,7 @@ mod tests {
 
     fn balancer(endpoints: &[&str]) -> Balancer {
         let endpoints = endpoints.iter().map(ToString::to_string).collect();
-        Balancer::new(&Config { endpoints, ..Config::default() }, None, false, None).unwrap()
+        Balancer::new(&Config { endpoints, ..Config::default() }, None, false, None, false).unwrap()
     }
 
     fn position(balancer: &Balancer, connection: &Connection) -> usize {

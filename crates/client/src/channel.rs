@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::watch;
 
+use crate::connect_failure::{CLOSED_AFTER_HANDSHAKE, SERVER_HAS_NO_TLS, SERVER_WANTS_TLS};
 use crate::dial::Dialer;
 use crate::error::{Failure, innermost};
 use crate::http2::{Call, Connection, Pings, Request};
@@ -102,16 +103,50 @@ impl Shared {
 }
 
 async fn connect(dialer: Dialer, pings: Pings) -> Attempt {
-    let io = dialer.dial().await.map_err(|error| dialer.failure(&connect_reason(&error)))?;
+    let reason = match handshake(&dialer, pings).await {
+        Ok(connection) => return Ok(connection),
+        Err(reason) => reason,
+    };
+    // etcd closes a connection with the wrong encryption without a word. So does a forwarded port with no server behind it yet.
+    if dialer.fails_fast
+        && is_closed(&reason)
+        && Box::pin(takes_other_encryption(&dialer, pings)).await
+    {
+        let reason = if dialer.is_encrypted() { SERVER_HAS_NO_TLS } else { SERVER_WANTS_TLS };
+        return Err(dialer.failure(reason));
+    }
+    Err(dialer.failure(&reason))
+}
+
+/// The error is the reason.
+async fn handshake(dialer: &Dialer, pings: Pings) -> Result<Arc<Connection>, String> {
+    let io = dialer.dial().await.map_err(|error| connect_reason(&error))?;
     let connection = Connection::start(io, dialer.is_encrypted(), dialer.authority(), pings);
-    if dialer.is_encrypted() {
+    if dialer.is_encrypted() || dialer.fails_fast {
         // In TLS 1.3 our side of the handshake is complete before the server has checked our certificate. Its first bytes
-        // show that it has accepted it; otherwise it closes the connection.
+        // show that it has accepted it; otherwise it closes the connection. Without TLS they show that it wants none.
         let settled = tokio::time::timeout(dialer.timeout(), connection.settled()).await;
-        let settled = settled.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
-        settled.map_err(|reason| dialer.failure(&reason))?;
+        if let Err(reason) = settled.unwrap_or_else(|_| Err("i/o timeout".to_owned())) {
+            let is_dropped = dialer.fails_fast && dialer.is_encrypted() && is_closed(&reason);
+            return Err(if is_dropped { CLOSED_AFTER_HANDSHAKE.to_owned() } else { reason });
+        }
     }
     Ok(connection)
+}
+
+/// Whether the server has ended a connection without saying why.
+fn is_closed(reason: &str) -> bool {
+    ["EOF", "eof", "connection reset", "broken pipe"].iter().any(|part| reason.contains(part))
+}
+
+/// Whether the server speaks TLS where the dialer does not, or HTTP/2 without it where the dialer does. No request is sent.
+async fn takes_other_encryption(dialer: &Dialer, pings: Pings) -> bool {
+    let Some(other) = dialer.with_other_encryption() else { return false };
+    if !other.is_encrypted() {
+        return handshake(&other, pings).await.is_ok();
+    }
+    // An alert, about a missing client certificate for instance, is TLS as well.
+    other.dial().await.err().is_none_or(|error| error.to_string().starts_with("remote error: tls"))
 }
 
 /// What the system says, as Go says it.

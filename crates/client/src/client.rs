@@ -131,6 +131,7 @@ pub struct Builder {
     needs_leader: bool,
     pings_without_calls: bool,
     dial: Option<OwnDial>,
+    fails_fast: bool,
 }
 
 impl From<Config> for Builder {
@@ -144,6 +145,7 @@ impl From<Config> for Builder {
             needs_leader: false,
             pings_without_calls: false,
             dial: None,
+            fails_fast: false,
         }
     }
 }
@@ -190,6 +192,19 @@ impl Builder {
     /// ```
     pub fn connect_timeout(self, timeout: Duration) -> Self {
         Builder { connect_timeout: timeout, ..self }
+    }
+
+    /// Calls end at once if every endpoint fails for a [permanent](crate::ConnectFailureKind::is_permanent) reason, such as an
+    /// unknown authority. They get the error that they would have got at their deadline. Once the client has had a connection, they
+    /// wait as usual: a certificate may be about to be replaced.
+    ///
+    /// A connection without TLS then takes one more round trip, in which the server shows that it speaks HTTP/2.
+    ///
+    /// ```no_run
+    /// let client = retcd_client::Client::builder(["https://10.0.0.1:2379"]).fail_fast().build();
+    /// ```
+    pub fn fail_fast(self) -> Self {
+        Builder { fails_fast: true, ..self }
     }
 
     /// How long one attempt to connect may take; 2 s by default. Zero stands for 20 s, as in gRPC.
@@ -263,6 +278,7 @@ impl Builder {
                 tls.as_ref(),
                 self.pings_without_calls,
                 self.dial,
+                self.fails_fast,
             )?),
             identity: Arc::new(identity),
             timeout: self.timeout,

@@ -62,6 +62,8 @@ pub(crate) struct Dialer {
     timeout: Duration,
     /// Is asked first, with the endpoint as it was given.
     own: Option<(OwnDial, String)>,
+    /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
+    pub(crate) fails_fast: bool,
 }
 
 impl Address {
@@ -143,11 +145,17 @@ impl Dialer {
             None
         };
         let timeout = if timeout.is_zero() { TIMEOUT_DEFAULT } else { timeout };
-        Ok(Dialer { address, tls, timeout, own: None })
+        Ok(Dialer { address, tls, timeout, own: None, fails_fast: false })
     }
 
     pub(crate) fn with_own(self, own: Option<&OwnDial>, endpoint: &str) -> Self {
         Dialer { own: own.map(|own| (own.clone(), endpoint.to_owned())), ..self }
+    }
+
+    /// The same without TLS if this one has it, and the other way round.
+    pub(crate) fn with_other_encryption(&self) -> Option<Self> {
+        let tls = if self.is_encrypted() { None } else { Some(Tls::for_probe()?) };
+        Some(Dialer { tls, ..self.clone() })
     }
 
     /// Whether the other one connects to the same address with the same TLS configuration.

@@ -212,7 +212,7 @@ fn is_known_to_clients(error: &RpcError) -> bool {
 }
 
 /// How gRPC's Go client begins the text of a connection that could not be made.
-const DIALING: &str = "connection error: desc = \"transport: Error while dialing: ";
+pub(crate) const DIALING: &str = "connection error: desc = \"transport: Error while dialing: ";
 
 /// How one attempt failed, as far as the retry rule needs to know.
 #[derive(Debug, Clone)]

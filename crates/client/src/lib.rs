@@ -75,6 +75,7 @@ mod client;
 mod cluster;
 #[cfg(feature = "concurrency")]
 pub mod concurrency;
+mod connect_failure;
 mod dial;
 mod encoded;
 mod endpoints;
@@ -118,6 +119,7 @@ mod watch_ids;
 pub use cached_mirror::{CachedMirror, MirrorChange, MirrorChanges};
 pub use client::{Builder, Client, Config};
 pub use cluster::{Consistency, Suffrage};
+pub use connect_failure::{ConnectFailure, ConnectFailureKind};
 pub use encoded::EncodedStream;
 pub use error::Error;
 pub use inspection::Inspection;

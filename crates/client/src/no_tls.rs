@@ -17,6 +17,10 @@ impl Tls {
         Err(Error::BadTls(reason.to_owned()))
     }
 
+    pub(crate) fn for_probe() -> Option<Arc<Self>> {
+        None
+    }
+
     pub(crate) fn check(&self, _: &str) -> Result<(), Error> {
         match self.0 {}
     }

@@ -107,6 +107,12 @@ impl Tls {
         Ok(SYSTEM.get_or_init(Arc::default).clone())
     }
 
+    /// For finding out whether a server speaks TLS at all. Nothing is sent over such a connection.
+    #[allow(clippy::unnecessary_wraps, reason = "there is no encryption without this feature")]
+    pub(crate) fn for_probe() -> Option<Arc<Self>> {
+        Some(Arc::new(Tls::new().insecure_skip_verify()))
+    }
+
     /// Whether connections to `host` can be encrypted.
     pub(crate) fn check(&self, host: &str) -> Result<(), Error> {
         self.for_host(host).map(|_| ())

@@ -608,7 +608,7 @@ fn foreign(input: &[u8]) -> End {
     let reason = if input.starts_with(b"HTTP/") {
         "the server speaks HTTP/1"
     } else if matches!(input, [0x15, 3, ..]) {
-        "the server wants TLS"
+        crate::connect_failure::SERVER_WANTS_TLS
     } else {
         "the server does not speak HTTP/2"
     };
