@@ -8,6 +8,7 @@
 //! from the other members, close the proposal queue, let the commit thread finish what is in it, flush the database,
 //! unlock the data dir. A halt drops all connections instead of the first five steps.
 
+mod announced_urls;
 mod error;
 mod files;
 mod start;

@@ -15,7 +15,7 @@ use retcd_tokens::Tokens;
 use tokio::runtime::Runtime;
 
 use super::threads::Threads;
-use super::{Error, Member, files};
+use super::{Error, Member, announced_urls, files};
 use crate::access_log::AccessLog;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, PeerAccess};
@@ -71,6 +71,8 @@ impl Member {
         );
 
         let reader = machine.reader();
+        let own = reader.members().into_iter().find(|member| member.id == ids.member);
+        announced_urls::check(&config, own.map(|member| member.peer_urls));
         let client_threads = u16::try_from(config.client_threads()).unwrap_or(u16::MAX - 1);
         let mailboxes = (0..=client_threads).map(|_| Mailbox::default()).collect();
         let memory = Arc::new(MemoryBudget::new(config.request_memory_bytes()));
