@@ -42,13 +42,17 @@ pub struct Failure {
     message: Option<String>,
     /// The usage of the command whose line could not be read.
     usage: Option<String>,
-    /// A line of the log that belongs before the message.
+    /// Lines that belong before the message: of the log, and notes.
     log_line: Option<String>,
+    /// What follows the message, which scripts know, after a colon.
+    cause: Option<String>,
+    /// Whether a request got no answer, for a reason that is still to be found out.
+    pub is_unanswered: bool,
 }
 
 impl Failure {
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Failure { exit, message: Some(message.into()), usage: None, log_line: None }
+        Failure { message: Some(message.into()), ..Failure::silent(exit) }
     }
 
     /// Something went wrong that is no fault of the command line.
@@ -62,7 +66,14 @@ impl Failure {
 
     /// A failure that has been reported where it happened.
     pub const fn silent(exit: Exit) -> Self {
-        Failure { exit, message: None, usage: None, log_line: None }
+        Failure {
+            exit,
+            message: None,
+            usage: None,
+            log_line: None,
+            cause: None,
+            is_unanswered: false,
+        }
     }
 
     #[must_use]
@@ -80,6 +91,23 @@ impl Failure {
         Failure { log_line: line, ..self }
     }
 
+    /// Adds lines right before the message.
+    #[must_use]
+    pub fn with_note(self, lines: Vec<String>) -> Self {
+        let lines: Vec<String> = self.log_line.into_iter().chain(lines).collect();
+        Failure { log_line: (!lines.is_empty()).then(|| lines.join("\n")), ..self }
+    }
+
+    /// Sets or replaces the cause; `None` keeps it.
+    #[must_use]
+    pub fn with_cause(self, cause: Option<String>) -> Self {
+        Failure { cause: cause.or(self.cause), ..self }
+    }
+
+    pub fn has_cause(&self) -> bool {
+        self.cause.is_some()
+    }
+
     /// The same failure with its text put into a sentence.
     #[must_use]
     pub fn in_words(self, words: impl FnOnce(&str) -> String) -> Self {
@@ -88,7 +116,8 @@ impl Failure {
 
     /// Prints it to stderr, in one piece: another thread may use the terminal.
     pub fn report(self) -> ExitCode {
-        let message = self.message.map(|message| format!("Error: {message}"));
+        let cause = self.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        let message = self.message.map(|message| format!("Error: {message}{cause}"));
         let parts = [self.log_line, message, self.usage];
         let text: String =
             parts.into_iter().flatten().flat_map(|part| [part, "\n".to_owned()]).collect();

@@ -1,8 +1,9 @@
 //! Errors of requests as failures of the program.
 
-use retcd_client::Error;
+use retcd_client::{Error, RpcError};
 use retcd_command_line::{Exit, Failure};
 
+use crate::diagnosis::cause;
 use crate::log;
 
 /// A request that failed.
@@ -11,7 +12,33 @@ pub(crate) fn request(error: &Error) -> Failure {
 }
 
 pub(crate) fn request_with(exit: Exit, error: &Error) -> Failure {
-    Failure::new(exit, error.message()).with_log_line(last_attempt(error).map(log::retry_line))
+    let failure = Failure::new(exit, error.message());
+    caused_by(failure.with_log_line(last_attempt(error).map(log::retry_line)), error)
+}
+
+/// The failure with what an error tells about its cause. The rest is left to [`crate::diagnosis::explain`].
+pub(crate) fn caused_by(mut failure: Failure, error: &Error) -> Failure {
+    failure.is_unanswered = is_unanswered(error);
+    failure.with_cause(cause::of(error))
+}
+
+/// Whether a request has failed because members are down or have no leader, or may have.
+pub(crate) fn is_unanswered(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::DeadlineExceeded { .. }
+            | Error::ConnectionLost(_)
+            | Error::Rpc(
+                RpcError::NoLeader
+                    | RpcError::LeaderChanged
+                    | RpcError::Timeout
+                    | RpcError::TimeoutDueToLeaderFail
+                    | RpcError::TimeoutDueToConnectionLost
+                    | RpcError::DeadlineExceeded
+                    | RpcError::ContextDeadlineExceeded
+                    | RpcError::ProposalDropped
+            )
+    )
 }
 
 /// Why no attempt has succeeded, for a call that has timed out.

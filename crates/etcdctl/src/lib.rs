@@ -7,6 +7,8 @@
 //!   commands/      one file per command: arguments → request → reply
 //!   print/         one file per output format: reply → bytes
 //!   session.rs     global flags and environment → client, printer, time limit
+//!   connector.rs   clients for single endpoints
+//!   diagnosis/     why a cluster does not answer: the cause, the missing members
 //!   lock_queue.rs  the queue that `lock` and `elect` wait in
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
@@ -23,7 +25,9 @@
 mod arguments;
 mod columns;
 mod commands;
+mod connector;
 mod decode;
+mod diagnosis;
 mod failure;
 mod http;
 mod input;
@@ -51,6 +55,6 @@ pub fn main() -> ExitCode {
     terminal::restore();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => diagnosis::explain(failure).report(),
     }
 }

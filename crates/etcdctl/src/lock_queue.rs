@@ -16,7 +16,32 @@ use retcd_api::etcdserverpb::{
     WatchCreateRequest, response_op::Response,
 };
 use retcd_api::mvccpb::event::EventType;
-use retcd_client::{Client, Error, Txn, compare, prefix_end};
+use retcd_client::{Client, Error, RpcError, Txn, compare, prefix_end};
+use retcd_command_line::Failure;
+
+use crate::connector::Connector;
+use crate::interrupts::Interrupts;
+use crate::{diagnosis, failure};
+
+/// The lease for a key in a queue. It waits for a cluster without a time limit, so it says why, and can be interrupted.
+pub(crate) async fn grant_lease(
+    connector: &Connector,
+    ttl: i64,
+    interrupts: &mut Interrupts,
+) -> Result<i64, Failure> {
+    let interrupted = async {
+        tokio::select! {
+            () = diagnosis::report_delay(connector.clone(), || true) => interrupts.next().await,
+            () = interrupts.next() => {}
+        }
+    };
+    tokio::select! {
+        granted = connector.client.grant_lease(ttl) => {
+            Ok(granted.map_err(|error| failure::request(&error))?.id.into())
+        }
+        () = interrupted => Err(Failure::error(&RpcError::ContextCanceled.message())),
+    }
+}
 
 /// The keys of all processes that want one lock or stand in one election.
 pub(crate) struct LockQueue {

@@ -1,10 +1,13 @@
 //! The global flags, from the command line and the environment, and the client that they describe.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use retcd_client::{Builder, Client, Config, Error, Tls};
+use retcd_client::{Client, Config, Error, Tls};
 use tokio::runtime::Runtime;
 
+use crate::connector::{Connector, build};
+use crate::diagnosis::{self, Stage};
 use crate::failure;
 use crate::print::{Format, Printer, Reply};
 use crate::{log, password};
@@ -52,12 +55,10 @@ pub(crate) static GLOBAL_FLAGS: [Flag; 21] = [
 /// The client, printer and settings of a command.
 pub(crate) struct Session {
     runtime: Runtime,
-    config: Config,
-    tls: Option<Tls>,
-    client: Client,
+    connector: Connector,
     credentials: Option<Credentials>,
-    command_timeout: Duration,
     is_timeout_given: bool,
+    reports_delay: Cell<bool>,
     pub(crate) printer: Printer,
     /// The flags of the command line, completed by the environment.
     pub(crate) flags: Flags,
@@ -90,18 +91,21 @@ impl Session {
             build(&config, tls.as_ref()).map_err(|error| Failure::bad_args(error.to_string()))?
         };
         let credentials = if config.token.is_none() { credentials(&flags)? } else { None };
-        let client = match &credentials {
-            Some(credentials) => log_in(&runtime, &client, config.dial_timeout, credentials)?,
-            None => client,
-        };
+        let command_timeout = flags.duration("command-timeout");
+        let has_secret = credentials.is_some() || config.token.is_some();
+        let mut connector = Connector { config, tls, client, command_timeout, has_secret };
+        if let Some(credentials) = &credentials {
+            diagnosis::remember(&connector, Stage::Login);
+            let timeout = connector.config.dial_timeout;
+            connector.client = log_in(&runtime, &connector.client, timeout, credentials)?;
+        }
+        diagnosis::remember(&connector, Stage::Requests);
         Ok(Session {
             runtime,
-            config,
-            tls,
-            client,
+            connector,
             credentials,
-            command_timeout: flags.duration("command-timeout"),
             is_timeout_given: flags.is_changed("command-timeout"),
+            reports_delay: Cell::new(false),
             printer,
             flags,
         })
@@ -117,17 +121,33 @@ impl Session {
 
     /// The client for short calls.
     pub(crate) fn client(&self) -> Client {
-        self.client.with_timeout(self.command_timeout)
+        self.connector.client.with_timeout(self.command_timeout())
     }
 
     /// The client for calls that may take long: only an explicit `--command-timeout` limits them.
     pub(crate) fn client_without_default_timeout(&self) -> Client {
-        if self.is_timeout_given { self.client() } else { self.client.clone() }
+        if self.is_timeout_given {
+            return self.client();
+        }
+        self.report_delay(|| true);
+        self.connector.client.clone()
     }
 
     /// The client for streams, without a time limit.
     pub(crate) fn stream_client(&self) -> Client {
-        self.client.clone()
+        let client = self.connector.client.clone();
+        self.report_delay(move || !client.has_connected());
+        self.connector.client.clone()
+    }
+
+    fn report_delay(&self, is_waiting: impl Fn() -> bool + Send + Sync + 'static) {
+        if !self.reports_delay.replace(true) {
+            self.runtime.spawn(diagnosis::report_delay(self.connector.clone(), is_waiting));
+        }
+    }
+
+    pub(crate) fn connector(&self) -> &Connector {
+        &self.connector
     }
 
     /// The name with which it has logged in.
@@ -137,47 +157,45 @@ impl Session {
 
     /// The endpoints as given or discovered.
     pub(crate) fn endpoints(&self) -> &[String] {
-        &self.config.endpoints
+        &self.connector.config.endpoints
     }
 
     /// How long a short command may take.
     pub(crate) fn command_timeout(&self) -> Duration {
-        self.command_timeout
+        self.connector.command_timeout
+    }
+
+    pub(crate) fn is_timeout_given(&self) -> bool {
+        self.is_timeout_given
     }
 
     /// A client that only talks to `endpoint`.
     pub(crate) fn client_of(&self, endpoint: &str) -> Result<Client, Error> {
-        let config = Config { endpoints: vec![endpoint.to_owned()], ..self.config.clone() };
-        Ok(self.build(&config)?.with_timeout(self.command_timeout))
+        Ok(self.connector.client_of(&[endpoint.to_owned()])?.with_timeout(self.command_timeout()))
     }
 
     /// Clients that share no connection, with each other or with any other client.
     pub(crate) fn separate_clients(&self, count: usize) -> Result<Vec<Client>, Failure> {
         (0..count)
-            .map(|_| self.build(&self.config))
+            .map(|_| self.connector.client_of(self.endpoints()))
             .collect::<Result<_, _>>()
             .map_err(|error| Failure::bad_args(error.to_string()))
     }
 
-    /// Another client, which acts as the same user.
-    fn build(&self, config: &Config) -> Result<Client, Error> {
-        let _entered = self.runtime.enter();
-        Ok(build(config, self.tls.as_ref())?.with_login_of(&self.client))
-    }
-
     /// A client of a cluster with the users of this one: restored from its backup, say. All flags apply to it, too.
     pub(crate) fn client_of_restored_cluster(&self, endpoint: &str) -> Result<Client, Failure> {
-        let config = Config { endpoints: vec![endpoint.to_owned()], ..self.config.clone() };
+        let config =
+            Config { endpoints: vec![endpoint.to_owned()], ..self.connector.config.clone() };
         let client = {
             let _entered = self.runtime.enter();
-            let client = build(&config, self.tls.as_ref());
+            let client = build(&config, self.connector.tls.as_ref());
             client.map_err(|error| Failure::bad_args(error.to_string()))?
         };
         let client = match &self.credentials {
             Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials)?,
             None => client,
         };
-        Ok(client.with_timeout(self.command_timeout))
+        Ok(client.with_timeout(self.command_timeout()))
     }
 
     /// A client of another cluster, with the time and size limits of this one.
@@ -187,7 +205,8 @@ impl Session {
         security: &Security,
         credentials: Option<&Credentials>,
     ) -> Result<Client, Failure> {
-        let config = Config { endpoints: vec![endpoint], token: None, ..self.config.clone() };
+        let config =
+            Config { endpoints: vec![endpoint], token: None, ..self.connector.config.clone() };
         let tls = security.tls(&config.endpoints)?;
         let client = {
             let _entered = self.runtime.enter();
@@ -197,15 +216,6 @@ impl Session {
             Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials),
             None => Ok(client),
         }
-    }
-}
-
-fn build(config: &Config, tls: Option<&Tls>) -> Result<Client, Error> {
-    // Commands without a time limit wait for a cluster, as in etcd.
-    let builder = Builder::from(config.clone()).connect_timeout(Duration::MAX);
-    match tls {
-        Some(tls) => builder.tls(tls.clone()).build(),
-        None => builder.build(),
     }
 }
 

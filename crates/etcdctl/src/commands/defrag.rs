@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use super::endpoint::{CLUSTER, endpoints};
+use crate::diagnosis::cause;
 use crate::failure::last_attempt;
 use crate::log;
 use crate::print::write_out;
@@ -38,7 +39,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             )?,
             Err(error) => {
                 last_attempt(&error).into_iter().for_each(log::retry);
-                let error = error.message();
+                let error = cause::after_message(&error);
                 eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({error})");
                 has_failed = true;
             }

@@ -7,7 +7,7 @@ use retcd_client::{Client, cancellation, concurrency, prefix_end};
 
 use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::lock_queue::{LockQueue, QueuedKey, revision};
+use crate::lock_queue::{LockQueue, QueuedKey, grant_lease, revision};
 use crate::print::{Printer, Reply};
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
@@ -43,9 +43,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 async fn campaign(session: &Session, name: &[u8], proposal: &[u8]) -> Result<(), Failure> {
-    let client = session.stream_client();
+    let client = session.connector().client.clone();
     let mut interrupts = Interrupts::listen()?;
-    let lease = client.grant_lease(TTL).await.map_err(|error| failure::request(&error))?.id.into();
+    let lease = grant_lease(session.connector(), TTL, &mut interrupts).await?;
     let keep_alive = concurrency::Session::with_lease(&client, lease);
     let joined = LockQueue::new(name).join(&client, proposal, lease).await;
     let key = joined.map_err(|error| failure::request(&error))?;
@@ -91,7 +91,8 @@ async fn observe(client: &Client, printer: Printer, name: &[u8]) -> Failure {
     let queue = LockQueue::new(name);
     loop {
         let observed = async {
-            let reply = queue.first(client).await.map_err(|_| lost())?;
+            let reply =
+                queue.first(client).await.map_err(|error| failure::caused_by(lost(), &error))?;
             observe_leader(client, printer, &queue, reply).await
         };
         if let Err(failure) = observed.await {

@@ -1,12 +1,14 @@
 //! `endpoint`: health, status and hashes of endpoints.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::{AlarmResponse, AlarmType, RangeRequest};
+use retcd_api::etcdserverpb::{AlarmResponse, AlarmType, MemberListResponse, RangeRequest};
 use retcd_client::{Client, Consistency, Error};
 use tokio::task::JoinSet;
 
+use super::member_list::{Fallback, MemberList};
+use crate::diagnosis::{Survey, cause};
 use crate::failure::{self, last_attempt};
 use crate::log;
 use crate::print::{EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, status_columns};
@@ -27,6 +29,8 @@ pub(super) const CLUSTER: Flag = Flag::bool("cluster", "ask every endpoint of th
 
 const HEALTH: Command = Command {
     short: "Checks that the endpoints answer linearizable reads and have no alarms",
+    long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\nWith --cluster it also says on stderr which \
+           members are missing, and which cannot reach others at their peer URLs. That alone does not change the exit code.",
     ..Command::new("health", "", Action::Run(health))
 };
 
@@ -46,37 +50,93 @@ const HASH_KV: Command = Command {
     ..Command::new("hashkv", "", Action::Run(hash_kv))
 };
 
-/// The endpoints of the command: the given ones, or with `--cluster` the client URLs of all members.
+/// The endpoints of the command: the given ones, or with `--cluster` the client URLs of all members, as a majority confirms them.
 pub(super) fn endpoints(session: &Session, is_cluster: bool) -> Result<Vec<String>, Failure> {
     if !is_cluster {
         return Ok(session.endpoints().to_vec());
     }
-    let reply =
-        session.block_on(session.client().members(Consistency::Linearizable)).map_err(|error| {
-            failure::request(&error).in_words(|error| {
-                format!("failed to fetch endpoints from etcd cluster member list: {error}")
-            })
-        })?;
-    Ok(reply.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
+    let reply = session.block_on(session.client().members(Consistency::Linearizable));
+    Ok(client_urls(reply.map_err(|error| no_list(failure::request(&error)))?))
+}
+
+/// As [`endpoints`], for commands that only look: without a majority they get what one member knows.
+fn known_endpoints(session: &Session) -> Result<(Vec<String>, Option<Fallback>), Failure> {
+    if !session.flags.bool(CLUSTER.name) {
+        return Ok((session.endpoints().to_vec(), None));
+    }
+    let MemberList { reply, fallback } = MemberList::read(session).map_err(no_list)?;
+    Ok((client_urls(reply), fallback))
+}
+
+fn client_urls(list: MemberListResponse) -> Vec<String> {
+    list.members.into_iter().flat_map(|member| member.client_ur_ls).collect()
+}
+
+fn no_list(failure: Failure) -> Failure {
+    failure.in_words(|error| {
+        format!("failed to fetch endpoints from etcd cluster member list: {error}")
+    })
 }
 
 fn health(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
-    let endpoints = endpoints(&session, session.flags.bool(CLUSTER.name))?;
+    let (endpoints, fallback) = known_endpoints(&session)?;
     let all = session.block_on(async {
         let mut checks = JoinSet::new();
         for endpoint in endpoints {
-            let client = session.client_of(&endpoint);
-            checks.spawn(check(endpoint, client));
+            if let Some(known) = fallback.as_ref().and_then(|it| known_health(it, &endpoint)) {
+                checks.spawn(std::future::ready(known));
+            } else {
+                let client = session.client_of(&endpoint);
+                checks.spawn(check(endpoint, client));
+            }
         }
         // In the order in which they finish.
         checks.join_all().await
     });
     session.print(&Reply::EndpointHealth(&all))?;
-    if all.iter().any(|health| health.error.is_some()) {
-        return Err(Failure::new(Exit::Error, "unhealthy cluster"));
+    let causes: Vec<String> = all.iter().filter_map(cause_of).collect();
+    let is_healthy = causes.is_empty();
+    let unhealthy = Failure::new(Exit::Error, "unhealthy cluster")
+        .with_cause((!is_healthy).then(|| causes.join("; ")));
+    if let Some(fallback) = fallback {
+        return Err(fallback.explain(unhealthy));
+    }
+    let is_cluster = session.flags.bool(CLUSTER.name);
+    if !is_cluster && is_healthy {
+        return Ok(());
+    }
+    // No endpoint can be connected to, so there is nobody to ask.
+    if !is_cluster && all.iter().all(|health| health.cause.is_some()) {
+        return Err(unhealthy);
+    }
+    let survey = session.block_on(Survey::take(session.connector()));
+    if !is_healthy {
+        return Err(survey.explain(unhealthy));
+    }
+    for note in survey.notes() {
+        eprintln!("Warning: {note}");
     }
     Ok(())
+}
+
+/// The health of an endpoint whose check could only run into its timeout.
+fn known_health(fallback: &Fallback, endpoint: &str) -> Option<Health> {
+    let survey = &fallback.survey;
+    let cause =
+        survey.silence_of(endpoint).or_else(|| survey.lacks_majority().then_some("no majority"))?;
+    Some(Health {
+        endpoint: endpoint.to_owned(),
+        took: Duration::ZERO,
+        error: Some(fallback.error.message().into_owned()),
+        cause: Some(cause.to_owned()),
+    })
+}
+
+/// What is wrong with an endpoint, for the last line.
+fn cause_of(health: &Health) -> Option<String> {
+    let error = health.error.as_ref()?.trim_end();
+    Some(health.cause.clone().unwrap_or_else(|| format!("{}: {error}", health.endpoint)))
 }
 
 async fn check(endpoint: String, client: Result<Client, Error>) -> Health {
@@ -84,12 +144,18 @@ async fn check(endpoint: String, client: Result<Client, Error>) -> Health {
     let client = match client {
         Ok(client) => client,
         Err(error) => {
-            return Health { endpoint, took: start.elapsed(), error: Some(error.to_string()) };
+            return Health {
+                endpoint,
+                took: start.elapsed(),
+                error: Some(error.to_string()),
+                cause: None,
+            };
         }
     };
     // The key need not exist: a linearizable read needs a quorum in any case.
     let read = client.range(RangeRequest { key: "health".into(), ..Default::default() }).await;
     let took = start.elapsed();
+    let cause = read.as_ref().err().and_then(cause::of);
     let error = match read {
         // The refusal, too, needs a quorum.
         Ok(_) | Err(Error::Rpc(RpcError::PermissionDenied)) => match client.alarm_list().await {
@@ -101,7 +167,7 @@ async fn check(endpoint: String, client: Result<Client, Error>) -> Health {
             Some(error.message().into_owned())
         }
     };
-    Health { endpoint, took, error }
+    Health { endpoint, took, error, cause }
 }
 
 fn describe(reply: &AlarmResponse) -> Option<String> {
@@ -134,8 +200,10 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         })
         .collect();
     session.print(&Reply::EndpointStatus(&all))?;
-    // Each failure has been reported.
-    failure.map_or(Ok(()), |_| Err(Failure::silent(Exit::Error)))
+    // Each failure has been reported. Only a cause adds something.
+    let explained =
+        |failure: Failure| if failure.has_cause() { failure } else { Failure::silent(Exit::Error) };
+    failure.map(explained).map_or(Ok(()), Err)
 }
 
 fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
@@ -144,28 +212,50 @@ fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
     let hash = async |client: Client| client.hash_kv(revision).await;
     let (all, failure) = call_each(&session, "hash", hash)?;
     session.print(&Reply::EndpointHashKv(&all))?;
-    failure.map_or(Ok(()), |error| Err(Failure::new(Exit::Error, error.message())))
+    failure.map_or(Ok(()), Err)
 }
 
-/// Calls one endpoint after the other; returns the answers and the last error.
+/// Calls one endpoint after the other; returns the answers, and the failure with which the command ends after it has printed them.
 fn call_each<T>(
     session: &Session,
     what: &str,
     call: impl AsyncFn(Client) -> Result<T, Error>,
-) -> Result<(Vec<FromEndpoint<T>>, Option<Error>), Failure> {
-    let (mut answers, mut last_failure) = (Vec::new(), None);
-    for endpoint in endpoints(session, session.flags.bool(CLUSTER.name))? {
+) -> Result<(Vec<FromEndpoint<T>>, Option<Failure>), Failure> {
+    let (endpoints, fallback) = known_endpoints(session)?;
+    let (mut answers, mut last_error, mut is_anyone_there) = (Vec::new(), None, false);
+    for endpoint in endpoints {
+        let report =
+            |text: &str| eprintln!("Failed to get the {what} of endpoint {endpoint} ({text})");
+        if let Some((fallback, cause)) =
+            fallback.as_ref().and_then(|it| Some((it, it.survey.silence_of(&endpoint)?)))
+        {
+            report(&format!("{}: {cause}", fallback.error.message()));
+            continue;
+        }
         let client =
             session.client_of(&endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
-        match session.block_on(call(client)) {
+        let answer = session.block_on(call(client.clone()));
+        is_anyone_there |= client.has_connected();
+        match answer {
             Ok(reply) => answers.push(FromEndpoint { endpoint, reply }),
             Err(error) => {
                 last_attempt(&error).into_iter().for_each(log::retry);
-                let text = error.message();
-                eprintln!("Failed to get the {what} of endpoint {endpoint} ({text})");
-                last_failure = Some(error);
+                report(&cause::after_message(&error));
+                last_error = Some(error);
             }
         }
     }
-    Ok((answers, last_failure))
+    let failure = match (fallback, last_error) {
+        (Some(fallback), _) => Some(fallback.failure()),
+        (None, Some(error)) => {
+            let failure = failure::caused_by(Failure::error(&error.message()), &error);
+            Some(if failure.is_unanswered && is_anyone_there {
+                session.block_on(Survey::take(session.connector())).explain(failure)
+            } else {
+                failure
+            })
+        }
+        (None, None) => None,
+    };
+    Ok((answers, failure))
 }

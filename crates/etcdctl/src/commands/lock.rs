@@ -16,7 +16,7 @@ use tokio::process::Child;
 
 use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::lock_queue::{LockQueue, QueuedKey, revision};
+use crate::lock_queue::{LockQueue, QueuedKey, grant_lease, revision};
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
@@ -62,9 +62,9 @@ async fn lock(
     program: &[Vec<u8>],
     ttl: i64,
 ) -> Result<(), Failure> {
-    let client = session.stream_client();
+    let client = session.connector().client.clone();
     let mut interrupts = Interrupts::listen()?;
-    let lease = client.grant_lease(ttl).await.map_err(|error| failure::request(&error))?.id.into();
+    let lease = grant_lease(session.connector(), ttl, &mut interrupts).await?;
     let keep_alive = concurrency::Session::with_lease(&client, lease);
     let joined = LockQueue::new(name).join(&client, b"", lease).await;
     let key = joined.map_err(|error| failure::request(&error))?;

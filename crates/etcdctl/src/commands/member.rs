@@ -6,6 +6,7 @@ use retcd_api::etcdserverpb::{MemberAddResponse, MemberListResponse, MemberRemov
 use retcd_client::{Client, Code, Consistency, Error, RpcError, Suffrage};
 use retcd_net::Url;
 
+use super::member_list::MemberList;
 use super::{is_serializable, member_id, text};
 use crate::failure;
 use crate::print::{Format, Kinds, MemberChange, Reply, write_out};
@@ -67,7 +68,9 @@ const PROMOTE: Command = Command {
 const LIST: Command = Command {
     short: "Lists all members in the cluster",
     long: "Lists all members in the cluster.\n\nThe simple format has one line per member: \
-           ID, status, name, peer addresses, client addresses, is learner. A cluster with observers or an arbiter adds the kind.",
+           ID, status, name, peer addresses, client addresses, is learner. A cluster with observers or an arbiter adds the kind.\n\n\
+           Without a majority it prints the list as one member knows it, names the missing members, and fails. With an explicit \
+           --consistency=l it prints no list then; with --consistency=s it succeeds.",
     flags: &[super::CONSISTENCY],
     ..Command::new("list", "", Action::Run(list))
 };
@@ -106,9 +109,12 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let consistency =
         if is_serializable { Consistency::Serializable } else { Consistency::Linearizable };
     let session = Session::open(invocation)?;
-    let reply = session
-        .block_on(session.client().members(consistency))
-        .map_err(|error| failure::request(&error))?;
+    let MemberList { reply, fallback } = if invocation.flags.is_changed("consistency") {
+        let reply = session.block_on(session.client().members(consistency));
+        MemberList { reply: reply.map_err(|error| failure::request(&error))?, fallback: None }
+    } else {
+        MemberList::read(&session)?
+    };
     // Observers are learners, and arbiters have no client URLs.
     let may_have_kinds = reply.members.iter().any(|it| it.is_learner || it.client_ur_ls.is_empty());
     let kinds = if may_have_kinds {
@@ -116,7 +122,8 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     } else {
         Kinds::default()
     };
-    session.print(&Reply::MemberList(&reply, &kinds))
+    session.print(&Reply::MemberList(&reply, &kinds))?;
+    fallback.map_or(Ok(()), |fallback| Err(fallback.failure()))
 }
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {

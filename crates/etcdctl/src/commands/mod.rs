@@ -21,6 +21,7 @@ mod limit;
 mod lock;
 mod make_mirror;
 mod member;
+mod member_list;
 mod move_leader;
 mod options;
 mod put;

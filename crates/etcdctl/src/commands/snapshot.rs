@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use retcd_client::Client;
 
-use crate::failure::last_attempt;
+use crate::failure::{caused_by, last_attempt};
 use crate::log;
 use crate::print::{size, write_out};
 use crate::session::Session;
@@ -159,7 +159,7 @@ impl Output {
     async fn receive(&self, client: &Client, endpoint: &str) -> Result<Received, Failure> {
         let refused = |error: &retcd_client::Error| {
             last_attempt(error).into_iter().for_each(log::retry);
-            interrupted(error.message().into_owned())
+            caused_by(interrupted(error.message()), error)
         };
         let broken = |error: String| interrupted(format!("could not write snapshot: {error}"));
         let mut snapshot = client.snapshot().await.map_err(|error| refused(&error))?;

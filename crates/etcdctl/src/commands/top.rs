@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::keys::Keys;
 use self::members::Members;
 use self::screen::{Input, Screen};
-use super::endpoint::{CLUSTER, endpoints};
+use crate::failure;
 use crate::interrupts::Interrupts;
 use crate::session::Session;
 use retcd_command_line::Failure;
@@ -31,10 +31,11 @@ pub(super) const COMMAND: Command = Command {
     operands: "[options]",
     short: "Shows members, rates and prefixes, live",
     long: "Shows members, rates and prefixes, live.\n\n\
-           The upper half has one line per endpoint: role, version, size of the database and the part in use, applied \
+           The upper half has one line per member: role, version, size of the database and the part in use, applied \
            index and how far it is behind, puts, reads and transactions per second, slow requests per second, mean time \
            of a sync to disk, watchers and memory. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
-           their use at one member.\n\n\
+           their use at one member. If members are missing, it says what that means. --cluster=false shows only the \
+           endpoints.\n\n\
            The lower half has the prefixes with the most changes, and the largest ones. Members of etcd do not tell them, so \
            there all changes are watched and all keys are read, page by page; --no-keys does without.\n\n\
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after the \
@@ -45,7 +46,7 @@ pub(super) const COMMAND: Command = Command {
         Flag::int_of("depth", "2", "parts of a key that make a prefix"),
         Flag::text("separator", "/", "what ends the parts of a key"),
         Flag::bool("no-keys", "show members only, and read no keys"),
-        CLUSTER,
+        Flag::on("cluster", "show all members, not only the endpoints"),
     ],
     ..Command::new("top", EXTRA, Action::Run(run))
 };
@@ -69,10 +70,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
-    let mut members = Members::new(&session, &endpoints(&session, flags.bool(CLUSTER.name))?)?;
+    let mut members = Members::new(session.connector(), flags.bool("cluster"))?;
     session.block_on(async {
         let keys = (!flags.bool("no-keys"))
-            .then(|| Keys::start(&session.stream_client(), separator.into_bytes(), depth));
+            .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
         show(&mut members, &session.client().inspection(), keys.as_ref(), pause, frames).await
     })
 }
@@ -104,6 +105,9 @@ async fn show(
             ((), limits) = async { tokio::join!(members.poll(), limits) } => limits.ok().and_then(Result::ok).unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
         };
+        if let Some(error) = members.permanent_error().filter(|_| shown == 0) {
+            return Err(failure::request(error));
+        }
         let prefixes = keys.map(Keys::take);
         screen.show(&view::frame(members, &limits.limits, prefixes.as_ref(), screen.size()))?;
         shown += 1;

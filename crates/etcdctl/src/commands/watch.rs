@@ -15,7 +15,7 @@ use crate::interrupts::Interrupts;
 use crate::print::{Printer, Reply, printable, write_out};
 use crate::session::Session;
 use crate::terminal::is_interactive;
-use crate::{arguments, decode};
+use crate::{arguments, decode, failure};
 use retcd_command_line::{Action, Command, Flag, Flags, Invocation, parse};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::{quote, quote_list};
@@ -169,13 +169,23 @@ async fn single(session: &Session, plan: Plan) -> Result<(), Failure> {
     loop {
         let reply = match watcher.next().await {
             Ok(reply) => reply,
-            Err(error) => canceled_by(&error),
+            Err(error) if error.connect_failure().is_some() => {
+                return Err(failure::request(&error));
+            }
+            Err(error) => {
+                show(session.printer, &canceled_by(&error))?;
+                return Err(failure::caused_by(canceled(), &error));
+            }
         };
         handle(session.printer, &plan.handler, &reply).await?;
         if reply.canceled {
-            return Err(Failure::new(Exit::Interrupted, "watch is canceled by the server"));
+            return Err(canceled());
         }
     }
+}
+
+fn canceled() -> Failure {
+    Failure::new(Exit::Interrupted, "watch is canceled by the server")
 }
 
 /// The watches that stdin lists, until it ends.
@@ -194,6 +204,7 @@ async fn interactive(session: &Session, environment: &Environment) -> Result<(),
             },
             reply = watcher.next() => match reply {
                 Ok(reply) => show_shared(session.printer, &watcher, &reply, &handlers).await?,
+                Err(error) if error.connect_failure().is_some() => return Err(failure::request(&error)),
                 Err(error) => {
                     // The stream has ended, and with it all watches.
                     for _ in std::mem::take(&mut handlers) {

@@ -160,6 +160,8 @@ pub(crate) struct Health {
     pub(crate) took: Duration,
     /// Why the endpoint is not healthy.
     pub(crate) error: Option<String>,
+    /// What has led to the error. It is not in the formats that programs read.
+    pub(crate) cause: Option<String>,
 }
 
 /// The format of replies.

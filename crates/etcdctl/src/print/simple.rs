@@ -203,7 +203,10 @@ impl Simple {
                 ));
             }
             Some(error) => {
-                let line = format!("{endpoint} is unhealthy: failed to commit proposal: {error}\n");
+                let cause =
+                    health.cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+                let line =
+                    format!("{endpoint} is unhealthy: failed to commit proposal: {error}{cause}\n");
                 self.output.err.extend_from_slice(line.as_bytes());
             }
         }

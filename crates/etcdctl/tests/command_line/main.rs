@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
+mod causes;
 mod completion;
 mod declared;
 mod discovery;
@@ -10,5 +11,7 @@ mod interactive;
 mod lasting;
 mod lock_and_elect;
 mod maintenance;
+mod majority;
+mod printed;
 mod restored_values;
 mod tls;

@@ -171,7 +171,7 @@ impl Tour {
     /// output, any output is right.
     fn agrees(&self, outcome: &Outcome, expected: &str) -> bool {
         if expected.starts_with("Error:") {
-            let stderr = text(&outcome.stderr);
+            let stderr = self.on_documented_ports(&text(&outcome.stderr));
             return outcome.code == 1 && stderr.lines().last() == Some(expected.trim_end());
         }
         let stdout = self.on_documented_ports(&text(&outcome.stdout));
@@ -258,7 +258,7 @@ async fn five_members_tolerate_two_failures_but_not_three() {
         let is_expected = last.contains("etcdserver: request timed out")
             || last.contains("etcdserver: no leader")
             || last.contains("etcdserver: leader changed")
-            || last == "Error: context deadline exceeded";
+            || last.starts_with("Error: context deadline exceeded");
         assert!(outcome.code == 1 && is_expected, "{args:?}: {outcome:?}");
     }
     let local = isolated.expect(&["get", "key", "--consistency=s", "--print-value-only"]);

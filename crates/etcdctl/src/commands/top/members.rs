@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use retcd_api::etcdserverpb::StatusResponse;
-use retcd_client::{Client, Consistency, Error};
+use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
+use retcd_client::{Client, Error};
 use tokio::task::JoinSet;
 
+use crate::connector::Connector;
+use crate::diagnosis::{Outcome, Probe, Survey, cause, known_list, name};
 use crate::http;
-use crate::session::Session;
 use retcd_command_line::Failure;
 
 /// A member that does not answer within this time is shown as down, so that it does not delay the frame.
@@ -16,18 +17,28 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 /// The endpoints and their last state.
 pub(super) struct Members {
+    connector: Connector,
+    /// Whether members are shown that are not among the given endpoints.
+    pub(super) shows_all: bool,
+    /// The given endpoints, then those of the other members.
     endpoints: Vec<(String, Client)>,
     timeout: Duration,
+    /// The last one that a member has told.
+    list: Option<MemberListResponse>,
     /// Names by id.
     pub(super) names: BTreeMap<u64, String>,
     /// In the order of the endpoints.
     pub(super) states: Vec<State>,
+    /// Who is missing, and what that means.
+    pub(super) notes: Vec<String>,
 }
 
-/// The state of one endpoint.
+/// The state of one endpoint, or of a member without one.
 pub(super) struct State {
     pub(super) endpoint: String,
-    pub(super) status: Result<StatusResponse, String>,
+    /// The member that answers there, or should.
+    pub(super) id: Option<u64>,
+    pub(super) status: Result<StatusResponse, Error>,
     pub(super) counters: Option<Counters>,
     /// Of an observer or an arbiter.
     pub(super) kind: Option<&'static str>,
@@ -62,33 +73,154 @@ pub(super) struct Rates {
 }
 
 impl Members {
-    pub(super) fn new(session: &Session, endpoints: &[String]) -> Result<Self, Failure> {
-        let timeout = session.command_timeout().min(TIMEOUT_MAX);
-        let client_of = |endpoint: &String| {
-            let client = session.client_of(endpoint)?.with_timeout(timeout);
-            Ok((endpoint.clone(), client))
+    pub(super) fn new(connector: &Connector, shows_all: bool) -> Result<Self, Failure> {
+        let mut members = Members {
+            connector: connector.clone(),
+            shows_all,
+            endpoints: Vec::new(),
+            timeout: connector.command_timeout.min(TIMEOUT_MAX),
+            list: None,
+            names: BTreeMap::new(),
+            states: Vec::new(),
+            notes: Vec::new(),
         };
-        let clients: Result<Vec<_>, Error> = endpoints.iter().map(client_of).collect();
-        let endpoints = clients.map_err(|error| Failure::bad_args(error.to_string()))?;
-        Ok(Members { endpoints, timeout, names: BTreeMap::new(), states: Vec::new() })
+        for endpoint in &connector.config.endpoints {
+            members.add(endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
+        }
+        Ok(members)
     }
 
-    /// Polls all endpoints at once.
+    fn add(&mut self, endpoint: &String) -> Result<(), Error> {
+        let client = self.connector.client_of(std::slice::from_ref(endpoint))?;
+        let client = client.with_timeout(self.timeout).with_reach_timeout(Duration::ZERO);
+        self.endpoints.push((endpoint.clone(), client));
+        Ok(())
+    }
+
+    /// Polls all endpoints at once, and then those of members that are new.
     pub(super) async fn poll(&mut self) {
+        let before = std::mem::take(&mut self.states);
+        self.poll_rest().await;
+        if self.shows_all {
+            self.follow_list();
+            self.poll_rest().await;
+            self.complete().await;
+        }
+        for state in &mut self.states {
+            let earlier = before.iter().find(|earlier| earlier.endpoint == state.endpoint);
+            let both = earlier.and_then(|earlier| earlier.counters).zip(state.counters);
+            state.rates = both.and_then(|(then, now)| rates(&then, &now));
+        }
+    }
+
+    /// Polls the endpoints that have no state yet.
+    async fn poll_rest(&mut self) {
         let mut answers = JoinSet::new();
-        for (position, (endpoint, client)) in self.endpoints.iter().enumerate() {
+        let rest = self.endpoints.iter().enumerate().skip(self.states.len());
+        for (position, (endpoint, client)) in rest {
             let (endpoint, client, timeout) = (endpoint.clone(), client.clone(), self.timeout);
             answers.spawn(async move { (position, poll_one(endpoint, &client, timeout).await) });
         }
         let mut found = answers.join_all().await;
         found.sort_by_key(|(position, _)| *position);
-        let before = std::mem::take(&mut self.states);
-        for (position, (mut state, names)) in found {
-            let earlier = before.get(position).and_then(|state| state.counters);
-            state.rates = earlier.zip(state.counters).and_then(|(then, now)| rates(&then, &now));
-            self.names.extend(names);
-            self.states.push(state);
+        // The member that has applied the most knows the members best.
+        let applied = |state: &State| state.status.as_ref().map_or(0, |it| it.raft_applied_index);
+        let lists =
+            found.iter().filter_map(|(_, (state, list))| Some((applied(state), list.as_ref()?)));
+        if let Some((_, list)) = lists.max_by_key(|(applied, _)| *applied) {
+            self.names.extend(list.members.iter().map(|member| (member.id, name(member))));
+            self.list = Some(list.clone());
         }
+        self.states.extend(found.into_iter().map(|(_, (state, _))| state));
+        let members = self.list.iter().flat_map(|list| &list.members);
+        for state in self.states.iter_mut().filter(|state| state.id.is_none()) {
+            state.id = members.clone().find(|it| is_at(it, &state.endpoint)).map(|it| it.id);
+        }
+    }
+
+    /// Drops the endpoints of members that have left, and adds one for each member that has none.
+    fn follow_list(&mut self) {
+        let members = self.list.clone().unwrap_or_default().members;
+        for position in (self.connector.config.endpoints.len()..self.endpoints.len()).rev() {
+            if !members.iter().any(|member| is_at(member, &self.endpoints[position].0)) {
+                self.endpoints.remove(position);
+                self.states.remove(position);
+            }
+        }
+        for member in &members {
+            let is_polled = self.states.iter().any(|state| state.id == Some(member.id))
+                || self.endpoints.iter().any(|(endpoint, _)| is_at(member, endpoint));
+            if let Some(url) =
+                member.client_ur_ls.iter().find(|url| !is_polled && self.connector.may_call(url))
+            {
+                // Without an endpoint it is shown as others see it.
+                let _ = self.add(url);
+            }
+        }
+    }
+
+    /// Gives each member one line. Those that do not answer here are shown as another member sees them.
+    async fn complete(&mut self) {
+        let probe = |state: &State| Probe {
+            endpoint: self.advertised(state).unwrap_or(&state.endpoint).clone(),
+            outcome: Outcome::of(&state.endpoint, state.status.clone()),
+            view: Vec::new(),
+        };
+        let probes = self.states.iter().map(probe).collect();
+        let mut survey = Survey { list: self.list.clone(), probes };
+        let answering = self.states.iter().position(|state| state.status.is_ok());
+        let is_complete = survey.members().iter().all(|member| survey.answers(member));
+        if let Some(position) = answering.filter(|_| !is_complete) {
+            let view = self.endpoints[position].1.inspection().members().await;
+            survey.probes[position].view = view.unwrap_or_default().members;
+        }
+        // If none answers, it may be this machine that is cut off.
+        self.notes = if answering.is_some() { survey.notes() } else { Vec::new() };
+        let reference = self.reference().and_then(|status| status.header).unwrap_or_default();
+        for member in survey.members() {
+            let is_member = |state: &State| state.id == Some(member.id);
+            let position = self.states.iter().position(is_member).unwrap_or(self.states.len());
+            let (own, others): (Vec<_>, _) =
+                std::mem::take(&mut self.states).into_iter().partition(is_member);
+            self.states = others;
+            let best = own.into_iter().min_by_key(|state| state.status.is_err());
+            let mut state = best.unwrap_or_else(|| State::without_endpoint(member));
+            if let Some(status) = survey.status_of(member.id).filter(|_| state.status.is_err()) {
+                let header = Some(ResponseHeader { member_id: member.id, ..reference });
+                state.status = Ok(StatusResponse { header, ..status.clone() });
+                state.kind =
+                    (member.client_ur_ls.is_empty() && !member.is_learner).then_some("arbiter");
+            }
+            self.states.insert(position, state);
+        }
+    }
+
+    /// An endpoint as its member has written it.
+    fn advertised(&self, state: &State) -> Option<&String> {
+        let members = self.list.iter().flat_map(|list| &list.members);
+        members.flat_map(|member| &member.client_ur_ls).find(|url| is_same(url, &state.endpoint))
+    }
+
+    /// Why endpoints do not answer, unless the notes say it.
+    pub(super) fn errors(&self) -> impl Iterator<Item = String> {
+        let unexplained =
+            self.states.iter().filter(|state| state.id.is_none() || self.notes.is_empty());
+        unexplained.filter_map(|state| {
+            let error = state.status.as_ref().err()?;
+            Some(
+                cause::of(error)
+                    .unwrap_or_else(|| format!("{}: {}", state.endpoint, error.message())),
+            )
+        })
+    }
+
+    /// The error of an endpoint if none can be connected to, and waiting cannot help.
+    pub(super) fn permanent_error(&self) -> Option<&Error> {
+        let is_permanent =
+            |error: &&Error| error.connect_failure().is_some_and(|it| it.kind.is_permanent());
+        let errors =
+            self.states.iter().map(|state| state.status.as_ref().err().filter(is_permanent));
+        errors.collect::<Option<Vec<_>>>()?.pop()
     }
 
     /// The status of the leader, or of any member when the leader is not among the endpoints.
@@ -102,27 +234,47 @@ pub(super) fn is_leader(status: &StatusResponse) -> bool {
     status.header.is_some_and(|header| header.member_id == status.leader)
 }
 
+impl State {
+    fn without_endpoint(member: &Member) -> Self {
+        State {
+            endpoint: name(member),
+            id: Some(member.id),
+            status: Err(Error::NoEndpoints),
+            counters: None,
+            kind: None,
+            rates: None,
+        }
+    }
+}
+
+fn is_at(member: &Member, endpoint: &str) -> bool {
+    member.client_ur_ls.iter().any(|url| is_same(url, endpoint))
+}
+
+/// An endpoint may be given without a scheme.
+fn is_same(url: &str, endpoint: &str) -> bool {
+    url == endpoint || url.split_once("://").is_some_and(|(_, address)| address == endpoint)
+}
+
 async fn poll_one(
     endpoint: String,
     client: &Client,
     timeout: Duration,
-) -> (State, Vec<(u64, String)>) {
-    let (status, page, members) = tokio::join!(
+) -> (State, Option<MemberListResponse>) {
+    let (status, page, list) = tokio::join!(
         client.status(),
         http::get(&endpoint, "/metrics", timeout),
-        // Serializable, since names hardly change.
-        client.members(Consistency::Serializable),
+        known_list(client),
     );
-    let names = members.map(|reply| reply.members).unwrap_or_default();
-    let names = names.into_iter().map(|member| (member.id, member.name)).collect();
     let state = State {
         endpoint,
-        status: status.map_err(|error| error.message().into_owned()),
+        id: status.as_ref().ok().and_then(|status| status.header).map(|header| header.member_id),
+        status,
         counters: page.as_deref().ok().map(counters),
         kind: page.as_deref().ok().and_then(kind),
         rates: None,
     };
-    (state, names)
+    (state, list)
 }
 
 fn kind(page: &str) -> Option<&'static str> {

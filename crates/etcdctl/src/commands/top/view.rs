@@ -44,11 +44,8 @@ pub(super) fn frame(
     lines.push(String::new());
     let rows: Vec<_> = members.states.iter().map(|state| row(members, state)).collect();
     lines.extend(member_lines(&rows, columns));
-    for state in &members.states {
-        if let Err(error) = &state.status {
-            lines.push(format!("  {}: {error}", state.endpoint));
-        }
-    }
+    let notes = members.errors().chain(members.notes.iter().cloned());
+    lines.extend(notes.flat_map(|note| wrapped(&note, columns.unwrap_or(usize::MAX))));
     if !limits.is_empty() {
         lines.push(String::new());
         lines.extend(limit_lines(limits.to_vec()));
@@ -86,17 +83,21 @@ fn title(members: &Members) -> Vec<String> {
         return vec![format!("etcdctl top - none of {total} endpoints answers")];
     };
     let header = status.header.unwrap_or_default();
+    let has_only_members = members.shows_all && members.states.iter().all(|it| it.id.is_some());
     let leader = match members.names.get(&status.leader) {
         _ if status.leader == 0 => "none".to_owned(),
-        Some(name) if !name.is_empty() => name.clone(),
-        Some(_) | None => format!("{:x}", status.leader),
+        Some(name) => name.clone(),
+        None => format!("{:x}", status.leader),
     };
     vec![
         format!("etcdctl top - cluster {:x}", header.cluster_id),
         format!("leader {leader}"),
         format!("term {}", status.raft_term),
         format!("revision {}", header.revision),
-        format!("{reachable} of {total} endpoints"),
+        format!(
+            "{reachable} of {total} {}",
+            if has_only_members { "members" } else { "endpoints" }
+        ),
     ]
 }
 
@@ -115,6 +116,19 @@ fn joined(parts: &[String], columns: usize) -> Vec<String> {
                 lines.push(part.clone());
             }
             None => lines.push(part.clone()),
+        }
+    }
+    lines
+}
+
+/// A note, indented, on as many lines as it needs.
+fn wrapped(note: &str, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in note.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.width() + word.width() < columns => line.extend([" ", word]),
+            Some(_) => lines.push(format!("    {word}")),
+            None => lines.push(format!("  {word}")),
         }
     }
     lines
@@ -151,13 +165,9 @@ fn row(members: &Members, state: &State) -> [String; HEADER.len()] {
     let rates = state.rates.as_ref();
     let mut row = [const { String::new() }; HEADER.len()];
     row.fill("-".to_owned());
-    row[0].clone_from(&state.endpoint);
+    row[0].clone_from(state.id.and_then(|id| members.names.get(&id)).unwrap_or(&state.endpoint));
     "down".clone_into(&mut row[1]);
     if let Ok(status) = &state.status {
-        let id = status.header.map_or(0, |header| header.member_id);
-        if let Some(name) = members.names.get(&id).filter(|name| !name.is_empty()) {
-            row[0].clone_from(name);
-        }
         let role = if let Some(kind) = state.kind {
             kind
         } else if is_leader(status) {

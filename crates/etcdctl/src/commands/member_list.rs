@@ -1,0 +1,79 @@
+//! The member list for `member list` and `--cluster`: confirmed by a majority, or else as one member knows it.
+//!
+//! A command that has to do with the second kind prints what it can, and still fails: scripts take its exit code for a sign of a
+//! majority, and must not change members by a list that may be old.
+
+use std::time::Duration;
+
+use retcd_api::etcdserverpb::MemberListResponse;
+use retcd_client::{Consistency, Error};
+use retcd_command_line::Failure;
+
+use crate::diagnosis::{Survey, name};
+use crate::failure;
+use crate::session::Session;
+
+/// How long a majority is waited for before each survey.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+pub(super) struct MemberList {
+    pub(super) reply: MemberListResponse,
+    /// Set if no majority has confirmed the list.
+    pub(super) fallback: Option<Fallback>,
+}
+
+/// Why a list is not confirmed.
+pub(super) struct Fallback {
+    pub(super) error: Error,
+    pub(super) survey: Survey,
+}
+
+impl MemberList {
+    /// Waits for `--command-timeout` if that is given. Otherwise only until it is certain that there is no majority.
+    pub(super) fn read(session: &Session) -> Result<Self, Failure> {
+        let (client, connector) = (session.client(), session.connector());
+        let stopped = async {
+            loop {
+                tokio::time::sleep(PATIENCE).await;
+                let survey = Survey::take(connector).await;
+                if survey.has_stopped() {
+                    return survey;
+                }
+            }
+        };
+        session.block_on(async {
+            let (error, survey) = tokio::select! {
+                biased;
+                confirmed = client.members(Consistency::Linearizable) => match confirmed {
+                    Ok(reply) => return Ok(MemberList { reply, fallback: None }),
+                    Err(error) if failure::is_unanswered(&error) => (error, Survey::take(connector).await),
+                    Err(error) => return Err(failure::request(&error)),
+                },
+                survey = stopped, if !session.is_timeout_given() => {
+                    (Error::DeadlineExceeded { last_attempt: None }, survey)
+                }
+            };
+            match survey.list.clone() {
+                Some(reply) => Ok(MemberList { reply, fallback: Some(Fallback { error, survey }) }),
+                None => Err(survey.explain(failure::request(&error))),
+            }
+        })
+    }
+}
+
+impl Fallback {
+    /// Adds to the failure that ends the command where the list is from, and who is missing.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        let header = self.survey.list.as_ref().and_then(|list| list.header).unwrap_or_default();
+        let source = self.survey.members().iter().find(|member| member.id == header.member_id);
+        let source = source.map_or_else(|| "one member".to_owned(), name);
+        let note = format!("The member list is what {source} knows, and may be old.");
+        self.survey.explain(failure.with_note(vec![note]))
+    }
+
+    /// The failure of the request for the list.
+    pub(super) fn failure(&self) -> Failure {
+        let cause = "no majority has confirmed the member list".to_owned();
+        self.explain(Failure::error(&self.error.message()).with_cause(Some(cause)))
+    }
+}

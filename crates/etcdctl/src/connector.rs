@@ -1,0 +1,70 @@
+//! Makes clients with the settings of the global flags.
+
+use std::time::Duration;
+
+use retcd_client::{Builder, Client, Config, Error, Tls};
+
+/// The settings of a command's clients, and its login.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub(crate) config: Config,
+    pub(crate) tls: Option<Tls>,
+    /// The client of all endpoints. The others act as its user.
+    pub(crate) client: Client,
+    pub(crate) command_timeout: Duration,
+    /// Whether requests carry a token or a password.
+    pub(crate) has_secret: bool,
+}
+
+impl Connector {
+    /// Whether a URL of the member list may be called unasked. A secret that is given for endpoints with TLS is not sent without.
+    pub(crate) fn may_call(&self, url: &str) -> bool {
+        let is_encrypted = |endpoint: &str| {
+            let scheme = endpoint.split(':').next().unwrap_or_default().to_ascii_lowercase();
+            ["https", "unixs"].contains(&&*scheme) || scheme != "http" && self.tls.is_some()
+        };
+        !self.has_secret
+            || is_encrypted(url)
+            || !self.config.endpoints.iter().all(|given| is_encrypted(given))
+    }
+
+    /// A client with connections of its own, and without a time limit.
+    pub(crate) fn client_of(&self, endpoints: &[String]) -> Result<Client, Error> {
+        let config = Config { endpoints: endpoints.to_vec(), ..self.config.clone() };
+        Ok(build(&config, self.tls.as_ref())?.with_login_of(&self.client))
+    }
+}
+
+/// A client that has not logged in.
+pub(crate) fn build(config: &Config, tls: Option<&Tls>) -> Result<Client, Error> {
+    // Commands without a time limit wait for a cluster, as in etcd, unless waiting cannot help.
+    let builder = Builder::from(config.clone()).connect_timeout(Duration::MAX).fail_fast();
+    match tls {
+        Some(tls) => builder.tls(tls.clone()).build(),
+        None => builder.build(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_not_sent_with_less_encryption_than_it_was_given_for() {
+        let may_call = |given: &str, has_secret, url| {
+            let config = Config { endpoints: vec![given.to_owned()], ..Config::default() };
+            let tls = Some(Tls::new().insecure_skip_verify());
+            let client = build(&config, tls.as_ref()).unwrap();
+            Connector { config, tls, client, command_timeout: Duration::ZERO, has_secret }
+                .may_call(url)
+        };
+        assert!(
+            !may_call("https://a:1", true, "http://b:1") && !may_call("a:1", true, "http://b:1")
+        );
+        assert!(may_call("https://a:1", true, "https://b:1"));
+        assert!(
+            may_call("https://a:1", false, "http://b:1")
+                && may_call("http://a:1", true, "http://b:1")
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! A failed connection, in words that say what to change.
+
+use retcd_client::{ConnectFailure, ConnectFailureKind, Error};
+
+/// Why no connection was made, if that is the error.
+pub(crate) fn of(error: &Error) -> Option<String> {
+    let ConnectFailure { address, kind, reason, .. } = error.connect_failure()?;
+    let detail = reason.rsplit_once("x509: ").map_or(reason.as_str(), |(_, detail)| detail);
+    Some(match kind {
+        ConnectFailureKind::NobodyListens => {
+            format!("nobody listens at {address} ({})", reason.trim_start_matches("connect: "))
+        }
+        ConnectFailureKind::ServerWantsTls => {
+            format!("{address} speaks TLS: use https:// in --endpoints, and --cacert")
+        }
+        ConnectFailureKind::ServerHasNoTls => {
+            format!("{address} does not speak TLS: use http:// in --endpoints")
+        }
+        ConnectFailureKind::UnknownAuthority => {
+            format!("{address} has a {detail}: give that authority with --cacert")
+        }
+        ConnectFailureKind::WrongName => {
+            format!("{address} has a certificate for another name ({detail}): check --endpoints")
+        }
+        ConnectFailureKind::BadServerCertificate => {
+            format!("{address} has a certificate that is not valid ({detail})")
+        }
+        ConnectFailureKind::NoClientCertificate => {
+            format!("{address} wants a client certificate: give --cert and --key")
+        }
+        ConnectFailureKind::BadClientCertificate => {
+            format!("{address} refuses the client certificate ({reason}): check --cert and --key")
+        }
+        ConnectFailureKind::HandshakeRefused => {
+            format!("{address} refuses the handshake ({reason}): it may want --cert and --key")
+        }
+        ConnectFailureKind::ClosedAfterHandshake => format!(
+            "{address} closes the connection after the TLS handshake: the client certificate may be revoked"
+        ),
+        _ => format!("cannot connect to {address} ({reason})"),
+    })
+}
+
+/// etcd's words for an error, and after them the cause if it is known.
+pub(crate) fn after_message(error: &Error) -> String {
+    match of(error) {
+        Some(cause) => format!("{}: {cause}", error.message()),
+        None => error.message().into_owned(),
+    }
+}
