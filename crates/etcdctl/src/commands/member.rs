@@ -1,8 +1,10 @@
 //! `member`: lists, adds, removes, updates and promotes members, and makes tokens to join with.
 
+mod settings;
+
 use std::time::{Duration, Instant};
 
-use retcd_api::etcdserverpb::{MemberAddResponse, MemberListResponse, MemberRemoveResponse};
+use retcd_api::etcdserverpb::{MemberListResponse, MemberRemoveResponse};
 use retcd_client::{Client, Code, Consistency, Error, RpcError, Suffrage};
 use retcd_net::Url;
 
@@ -13,7 +15,6 @@ use crate::print::{Format, Kinds, MemberChange, Reply, write_out};
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
-use retcd_go_format::quote::quote;
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
@@ -26,11 +27,17 @@ pub(super) const COMMAND: Command = Command {
 const PEER_URLS: Flag =
     Flag::text("peer-urls", "", "where its peers find the member (separated by commas)");
 
+const CLIENT_URLS: Flag =
+    Flag::text("client-urls", "", "where its clients find it (separated by commas)");
+
 const ADD: Command = Command {
     operands: "<memberName> [options]",
     short: "Adds a member into the cluster",
+    long: "Adds a member into the cluster.\n\nIt prints the environment variables with which to start the member. With \
+           --client-urls they include the URLs to listen on and to advertise. Without it, flags for those are suggested on stderr.",
     flags: &[
         PEER_URLS,
+        CLIENT_URLS,
         Flag::bool("learner", "add it as a learner, which has no vote"),
         Flag::bool("observer", "add it as an observer, which serves clients and never votes"),
     ],
@@ -133,6 +140,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
         all => return Err(too_many_arguments(all)),
     };
     let urls = peer_urls(invocation)?;
+    let client_urls = parsed_urls(invocation, &CLIENT_URLS)?;
     let is_learner = invocation.flags.bool("learner");
     let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
     let is_observer = invocation.flags.bool("observer");
@@ -155,7 +163,15 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     session.print(&Reply::MemberAdd(&reply, &kinds))?;
     match session.printer.format {
         Format::Simple { .. } => {
-            write_out(environment(&name, invocation.flags.text(PEER_URLS.name), &reply).as_bytes())
+            let given = invocation.flags.text(PEER_URLS.name);
+            write_out(settings::environment(&name, given, &reply).as_bytes())?;
+            // The cluster has accepted them.
+            let peer_urls = parsed_urls(invocation, &PEER_URLS).unwrap_or_default();
+            if client_urls.is_empty() {
+                eprint!("{}", settings::suggestion(&peer_urls, &reply.members));
+                return Ok(());
+            }
+            write_out(settings::addresses(&peer_urls, &client_urls).as_bytes())
         }
         Format::Fields | Format::Json | Format::Protobuf | Format::Table => Ok(()),
     }
@@ -171,27 +187,6 @@ fn too_many_arguments(args: &[Vec<u8>]) -> Failure {
         }
     }
     Failure::bad_args(message)
-}
-
-/// The environment variables for the server of the new member.
-fn environment(name: &str, peer_urls: &str, reply: &MemberAddResponse) -> String {
-    let added = reply.member.as_ref().map_or(0, |member| member.id);
-    let cluster: Vec<String> = reply
-        .members
-        .iter()
-        .flat_map(|member| {
-            let name = if member.id == added { name } else { member.name.as_str() };
-            member.peer_ur_ls.iter().map(move |url| format!("{name}={url}"))
-        })
-        .collect();
-    let quoted = |text: &str| quote(text.as_bytes());
-    format!(
-        "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\n\
-         ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
-        quoted(name),
-        quoted(&cluster.join(",")),
-        quoted(peer_urls)
-    )
 }
 
 fn remove(invocation: &Invocation) -> Result<(), Failure> {
@@ -210,10 +205,7 @@ fn remove_by_urls(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("give either a member ID or --peer-urls"));
     }
-    let urls =
-        invocation.flags.text(PEER_URLS.name).split(',').filter(|url| !url.trim().is_empty());
-    let urls: Result<Vec<Url>, _> = urls.map(Url::parse).collect();
-    let urls = urls.map_err(|error| Failure::bad_args(format!("--peer-urls: {error}")))?;
+    let urls = parsed_urls(invocation, &PEER_URLS)?;
     // Also while the cluster is down.
     if urls.is_empty() {
         return Ok(());
@@ -297,4 +289,10 @@ fn peer_urls(invocation: &Invocation) -> Result<Vec<String>, Failure> {
         return Err(Failure::bad_args("member peer urls not provided"));
     }
     Ok(urls.split(',').map(ToOwned::to_owned).collect())
+}
+
+fn parsed_urls(invocation: &Invocation, flag: &Flag) -> Result<Vec<Url>, Failure> {
+    let urls = invocation.flags.text(flag.name).split(',').filter(|url| !url.trim().is_empty());
+    let urls: Result<Vec<Url>, _> = urls.map(Url::parse).collect();
+    urls.map_err(|error| Failure::bad_args(format!("--{}: {error}", flag.name)))
 }

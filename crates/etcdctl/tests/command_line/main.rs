@@ -12,6 +12,7 @@ mod lasting;
 mod lock_and_elect;
 mod maintenance;
 mod majority;
+mod new_member;
 mod printed;
 mod restored_values;
 mod tls;
