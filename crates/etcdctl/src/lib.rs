@@ -13,7 +13,7 @@
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
-//!   decode.rs      values as JSON, text or a hex dump        diff.rs        differences between two values
+//!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
 //!   manual.rs      docs/etcdctl.md and the man pages
 //! ```
