@@ -32,7 +32,7 @@ export async function confirm(page: Page, action: string): Promise<void> {
 export async function insist(page: Page, action: string): Promise<void> {
   const attempt = async () => {
     await button(dialog(page), action).click();
-    await page.waitForFunction(() => !document.querySelector('dialog') || document.querySelector('dialog [role=alert]'));
+    await page.locator('dialog:not(:has([role=alert]))').waitFor({ state: 'detached' });
     return dialog(page).getByRole('alert').allInnerTexts();
   };
   await expect.poll(attempt, { interval: 250 }).toEqual([]);

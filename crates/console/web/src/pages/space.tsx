@@ -142,7 +142,7 @@ const WIDTH = 1000;
 const HEIGHT = 300;
 const AREAS_MAX = 60;
 /** Smaller areas have no text. */
-const [LABEL_WIDTH, LABEL_HEIGHT] = [90, 36];
+const [LABEL_WIDTH, LABEL_HEIGHT] = [70, 36];
 
 function Areas({ parts, all }: { parts: Part[]; all: number }) {
   const largest = [...parts].sort((a, b) => bytesOf(b.usage) - bytesOf(a.usage)).slice(0, AREAS_MAX);
@@ -174,7 +174,7 @@ function Areas({ parts, all }: { parts: Part[]; all: number }) {
             <i style={{ height: `${history * 100}%` }} />
             {x1 - x0 > LABEL_WIDTH && y1 - y0 > LABEL_HEIGHT && (
               <>
-                <span class="key">{name}</span>
+                <span class="key">{name.replace(/^.*\/(?=.)/, '')}</span>
                 <span>{size(bytes)}</span>
               </>
             )}
