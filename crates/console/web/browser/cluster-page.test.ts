@@ -121,6 +121,18 @@ test('a full database is explained to all, and root makes room with the buttons'
   await cluster.call('kv/put', { key: btoa('app/again') }, await cluster.tokenOf('root'));
 });
 
+test('the alarm CORRUPT names its member, and is disarmed', async ({ open }) => {
+  const cluster = await Cluster.start(1, ['--console=edit']);
+  const { header } = await cluster.call<{ header: { member_id: string } }>('maintenance/status');
+  await cluster.call('maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID: header.member_id });
+  const page = await open(cluster);
+  await visible(page, 'CORRUPT: the data of m1 differs');
+  await button(page, 'Disarm').click();
+  await audit(page, 'dialog-corrupt');
+  await confirm(page, 'Disarm');
+  await page.getByText('CORRUPT').waitFor({ state: 'detached' });
+});
+
 test('observers and arbiters are named, and can neither be promoted nor lead', async ({ open }) => {
   const cluster = await Cluster.start(1, ['--console=edit']);
   await cluster.join('far', '--observer');
@@ -145,8 +157,4 @@ test('without --console=edit nothing can be changed, and without a name the clus
   await visible(value(page), 'v');
   await item(page, 'a/').waitFor();
   expect(await page.getByRole('button', { name: /^(edit|delete|new)/i }).count()).toBe(0);
-
-  await cluster.call('maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID: header.member_id });
-  await go(page, 'Cluster');
-  await visible(page, 'CORRUPT: the data of m1 differs');
 });

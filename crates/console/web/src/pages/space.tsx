@@ -174,7 +174,7 @@ function Areas({ parts, all }: { parts: Part[]; all: number }) {
             <i style={{ height: `${history * 100}%` }} />
             {x1 - x0 > LABEL_WIDTH && y1 - y0 > LABEL_HEIGHT && (
               <>
-                <span class="key">{name.replace(/^.*\/(?=.)/, '')}</span>
+                <span class="key">{name.replace(/^.+\/(?=.)/, '')}</span>
                 <span>{size(bytes)}</span>
               </>
             )}

@@ -33,8 +33,8 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
               If only this member is cut off, the others may still work. Look at their consoles: <Consoles members={missing} />.
             </li>
             <li>
-              Only if they are gone for good: stop the remaining members and make a new cluster from their data with{' '}
-              <code>etcdutl recover DATA_DIR… --data-dir new.etcd</code>. Writes that only the missing members had are lost.
+              Only if they are gone for good: stop the remaining members and make a new cluster from their data. Writes that only the missing
+              members had are lost. <code>etcdutl recover DATA_DIR… --data-dir new.etcd</code>
             </li>
           </ol>
         </>
