@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::Read;
 
-use crate::limits::{TEXT_BYTES_MAX, Unreadable};
+use crate::limits::{UNPACKED_BYTES_MAX, Unreadable};
 
 const GZIP: &[u8] = b"\x1f\x8b\x08";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
@@ -25,9 +25,9 @@ fn read(
 ) -> Result<Cow<'static, [u8]>, Unreadable> {
     let mut content = Vec::new();
     decoder
-        .and_then(|decoder| decoder.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut content))
+        .and_then(|decoder| decoder.take(UNPACKED_BYTES_MAX as u64 + 1).read_to_end(&mut content))
         .map_err(|_| Unreadable::Damaged(format))?;
-    if content.len() > TEXT_BYTES_MAX { Err(Unreadable::TooLarge) } else { Ok(content.into()) }
+    if content.len() > UNPACKED_BYTES_MAX { Err(Unreadable::TooLarge) } else { Ok(content.into()) }
 }
 
 #[cfg(test)]
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_unpacked_says_why() {
-        let huge = zstd::encode_all(&vec![0; super::TEXT_BYTES_MAX + 1][..], 1).unwrap();
+        let huge = zstd::encode_all(&vec![0; super::UNPACKED_BYTES_MAX + 1][..], 1).unwrap();
         for (value, why) in [(&gzip(b"text")[..14], "damaged gzip"), (&huge, "too large to decode")]
         {
             let value = Readable::new(value);

@@ -4,10 +4,14 @@ use serde_json::Value;
 
 /// Levels of objects and lists. `serde_json` reads no more.
 pub(crate) const DEPTH_MAX: usize = 127;
-/// What a compressed value may grow to, and the length of generated text.
+/// What a compressed value may grow to.
+pub(crate) const UNPACKED_BYTES_MAX: usize = 4 << 20;
+/// The length of generated text.
 pub(crate) const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The memory of one decoded object.
-const TREE_BYTES_MAX: usize = 32 << 20;
+const TREE_BYTES_MAX: usize = 48 << 20;
+/// How often the text of an object is in memory at a time: as trees, as JSON and as YAML.
+const TEXT_COPIES: usize = 8;
 /// The memory of a scalar with its name, and of a map without its entries, roughly.
 const ENTRY_BYTES: usize = 96;
 const MAP_BYTES: usize = 640;
@@ -39,6 +43,12 @@ impl Budget {
         self.take(if depth > DEPTH_MAX { usize::MAX } else { MAP_BYTES })
     }
 
+    /// For bytes that become a string. JSON takes six bytes for a control character.
+    pub(crate) fn take_text(&mut self, bytes: &[u8]) -> Result<(), Unreadable> {
+        let controls = bytes.iter().filter(|byte| **byte < b' ').count();
+        self.take((bytes.len() + 5 * controls) * TEXT_COPIES)
+    }
+
     pub(crate) fn parse_json(&mut self, json: &[u8]) -> Result<Value, Unreadable> {
         self.take(shape(json).tree_bytes)?;
         serde_json::from_slice(json).map_err(|_| Unreadable::Damaged("JSON"))
@@ -58,7 +68,7 @@ pub(crate) fn is_shallow_json(text: &str) -> bool {
 
 /// Whether so many trees of this JSON stay within the budget.
 pub(crate) fn fits_as_trees(json: &str, count: usize) -> bool {
-    (shape(json.as_bytes()).tree_bytes + json.len()).saturating_mul(count) <= TREE_BYTES_MAX
+    shape(json.as_bytes()).tree_bytes.saturating_mul(count) <= TREE_BYTES_MAX
 }
 
 struct Shape {
@@ -67,7 +77,7 @@ struct Shape {
 }
 
 fn shape(json: &[u8]) -> Shape {
-    let mut shape = Shape { depth: 0, tree_bytes: ENTRY_BYTES };
+    let mut shape = Shape { depth: 0, tree_bytes: ENTRY_BYTES + json.len() * TEXT_COPIES };
     let (mut depth, mut is_string, mut is_escaped) = (0_usize, false, false);
     for &byte in json {
         if is_string {

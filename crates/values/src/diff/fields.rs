@@ -22,7 +22,7 @@ pub(super) enum Sort {
 
 /// Both documents are valid and not nested too deeply. `None` if the lines would be too long.
 pub(super) fn between(old: &str, new: &str, sort: Sort) -> Option<Vec<String>> {
-    let mut walk = Walk { sort, lines: Vec::new(), bytes: 0 };
+    let mut walk = Walk { sort, lines: Vec::new(), bytes: 0, cells: lines::CELLS_MAX };
     walk.compare("", serde_json::from_str(old).ok(), serde_json::from_str(new).ok())?;
     Some(walk.lines)
 }
@@ -56,6 +56,7 @@ struct Walk {
     lines: Vec<String>,
     /// Of the lines and of the paths that were visited.
     bytes: usize,
+    cells: usize,
 }
 
 impl Walk {
@@ -127,10 +128,15 @@ impl Walk {
             return Some(());
         }
         let (old, new) = (self.shown(path, old), self.shown(path, new));
-        let text =
-            |json| serde_json::from_str::<String>(json).ok().filter(|it| it.lines().count() > 1);
+        let text = |json| {
+            serde_json::from_str::<String>(json)
+                .ok()
+                .filter(|it| it.lines().nth(1).is_some() && lines::are_few(it))
+        };
         let changed = match (text(old), text(new)) {
-            (Some(old), Some(new)) if self.sort != Sort::Json => lines::between(&old, &new, "   "),
+            (Some(old), Some(new)) if self.sort != Sort::Json => {
+                lines::between(&old, &new, "   ", &mut self.cells)
+            }
             _ => Vec::new(),
         };
         if changed.is_empty() {
@@ -158,7 +164,7 @@ impl Walk {
                 escaped.push(letter);
             }
         }
-        self.count(escaped.len())?;
+        self.count(escaped.len() + size_of::<String>())?;
         self.lines.push(escaped);
         Some(())
     }

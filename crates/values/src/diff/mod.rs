@@ -17,9 +17,6 @@ use self::fields::Sort;
 use crate::limits::fits_as_trees;
 use crate::{Content, Options, Readable};
 
-/// Longer texts are compared by size, since each line takes more memory than a short one has bytes.
-const LINES_MAX: usize = 200_000;
-
 pub(crate) fn describe(
     old: Option<&Readable<'_>>,
     new: &Readable<'_>,
@@ -79,9 +76,10 @@ fn of_lines(
             Content::Object(_) if !value.is_secret() => value.text(options),
             Content::Object(_) | Content::Binary(_) | Content::Encrypted(_) => return None,
         };
-        (text.lines().count() <= LINES_MAX).then_some(text)
+        lines::are_few(&text).then_some(text)
     };
-    let mut changes = lines::between(&old.map_or(Some(String::new()), text)?, &text(new)?, " ");
+    let (before, mut cells) = (old.map_or(Some(String::new()), text)?, lines::CELLS_MAX);
+    let mut changes = lines::between(&before, &text(new)?, " ", &mut cells);
     if changes.is_empty() && old.is_some() {
         changes.push("= same lines, ended differently".to_owned());
     }

@@ -34,7 +34,11 @@ impl<'a> Reader<'a> {
         Ok(match (major, form) {
             (0, _) => argument.into(),
             (1, _) => (-1 - i64::try_from(argument).map_err(narrow)?).into(),
-            (2 | 3, _) => String::from_utf8_lossy(self.take(argument)?).into(),
+            (2 | 3, _) => {
+                let text = self.take(argument)?;
+                self.budget.take_text(text)?;
+                String::from_utf8_lossy(text).into()
+            }
             (4, _) => {
                 self.budget.take_map(depth)?;
                 (0..argument).map(|_| self.item(depth + 1)).collect::<Result<_, _>>()?

@@ -38,6 +38,7 @@ pub(super) fn decode(envelope: &[u8]) -> Result<Map<String, Value>, Unreadable> 
         let fields = SCHEMA.kind(&api_version, &kind).unwrap_or(UNKNOWN_KIND);
         decoder.message(&bytes, fields, 0)?.0
     };
+    decoder.budget.take_text(envelope.bytes(1))?;
     object.insert("apiVersion".to_owned(), api_version.into());
     object.insert("kind".to_owned(), kind.into());
     Ok(object)
@@ -119,6 +120,7 @@ impl Decoder {
     ) -> Result<(String, Value), Unreadable> {
         let Wire::Bytes(bytes) = wire else { return Err(DAMAGED) };
         let entry = Message::new(bytes)?;
+        self.budget.take_text(entry.bytes(1))?;
         let absent =
             if matches!(of, Type::Int | Type::Bool) { Wire::Int(0) } else { Wire::Bytes(&[]) };
         Ok((entry.text(1), self.value(of, entry.all(2).last().unwrap_or(absent), depth)?.0))
@@ -131,6 +133,9 @@ impl Decoder {
             (_, Wire::Int(_)) => return Err(DAMAGED),
             (_, Wire::Bytes(bytes)) => bytes,
         };
+        if matches!(of, Type::String | Type::Quantity | Type::IntOrString) {
+            self.budget.take_text(bytes)?;
+        }
         let value = match of {
             Type::Bool | Type::Int => return Err(DAMAGED),
             Type::String => String::from_utf8_lossy(bytes).into(),

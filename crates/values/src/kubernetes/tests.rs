@@ -217,7 +217,9 @@ fn damaged_and_oversized_objects_are_dumped_with_the_reason() {
     let whole = pod("kubectl", &[("app", "app:1")]);
     let many = stored("v1", "Pod", &[&field(2, &[&field(2, &[]).repeat(100_000)])]);
     let deep = [&b"\xd9\xd9\xf7"[..], &vec![0x81; 100_000]].concat();
+    let controls = stored("v1", "ConfigMap", &[&entry(2, "a", &"\x01".repeat(1_200_000))]);
     for (value, why) in [
+        (&controls[..], "too large to decode"),
         (&whole[..whole.len() - 1], "damaged protobuf"),
         (&many, "too large to decode"),
         (&deep, "too large to decode"),
