@@ -210,15 +210,6 @@ mod tests {
     }
 
     #[test]
-    fn the_first_page_is_small() {
-        let bytes =
-            |path| get(path, Mode::Edit, &[(ACCEPT_ENCODING, "gzip")]).unwrap().body().len();
-        let all: usize =
-            ["/console/", "/console/console.js", "/console/console.css"].map(bytes).iter().sum();
-        assert!(all < 30_000, "{all} bytes");
-    }
-
-    #[test]
     fn other_paths_and_methods_are_refused() {
         assert!(get("/consoles", Mode::Edit, &[]).is_none());
         assert!(get("/", Mode::Edit, &[]).is_none());

@@ -18,7 +18,7 @@ export function App() {
   const [needsLogin, setNeedsLogin] = useState(false);
   useEffect(() => whenLoginNeeded(() => setNeedsLogin(true)), []);
   const status = useRead(
-    // The state of authentication is all that is told before a login. Asking for it writes to the log, so that is done once.
+    // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
     (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),
     [needsLogin],
     needsLogin ? {} : { interval: 2000 },

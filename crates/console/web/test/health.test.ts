@@ -35,7 +35,7 @@ test.each([
   ['udd', 'bad: This member reaches no majority'],
 ])('the members %s with a leader', (letters, expected) => expect(verdict(letters)).toBe(expected));
 
-test('without a leader, a lost majority is told from an election', () => {
+test('without a leader, a lost majority is not mistaken for an election', () => {
   expect(verdict('udd', false)).toBe('bad: No majority: writes have stopped');
   expect(verdict('uud', false)).toBe('bad: No leader: writes wait for an election');
 });

@@ -174,6 +174,7 @@ async fn ask(dialer: Dialer, urls: Vec<String>) -> pb::MemberState {
         match client.state().await {
             Ok(state) => return state,
             Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
+                // etcdctl and the console look for the first four words: such a member is not missing.
                 return unknown("a member of etcd tells its state only to clients".to_owned());
             }
             Err(failure) => error = failure.to_string(),

@@ -1,4 +1,4 @@
-// What can be told of a value at a glance, without asking the member.
+// What a value shows at a glance, without asking the member.
 
 import { type Base64, keyText, toBytes } from '../api/bytes';
 import { size } from '../parts/text';
