@@ -9,7 +9,7 @@
 //! | gzip or zstd | its content | its content |
 //! | anything else | a hex dump | size and first difference |
 //!
-//! Members decode what clients send them, so memory, stack and output are bounded for every input ([`limits`]).
+//! Members decode what clients send them, so memory, stack and output are bounded for every input (`limits.rs`).
 
 mod compression;
 mod diff;
