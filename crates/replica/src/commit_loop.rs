@@ -637,6 +637,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         index: u64,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<(), Failure> {
+        self.replica.members_will_change();
         let mut raft = self.replica.raft();
         let conf_state = raft.apply_conf_change(change);
         // At once, not in the next turn: Raft takes the next change only when this one counts as applied.

@@ -1,10 +1,10 @@
 //! Linearizable reads: rounds of Raft's `ReadIndex`.
 //!
-//! A leader applies an entry before it acknowledges it. So the state of a sole voter that leads and has applied an
-//! entry of its own term, and with it all entries of earlier leaders, is never stale
-//! ([`Replica::is_linearizable`]).
+//! A member applies an entry before it acknowledges or shows it. So the state of the only member of a cluster is never stale, once
+//! it has applied an entry of its own term ([`Replica::is_linearizable`]). That does not hold for a sole voter with a learner or an
+//! observer, which may apply a committed entry first.
 //!
-//! With other voters a read needs Raft's `ReadIndex`, which costs a round of messages. One round serves all reads of
+//! With other members a read needs Raft's `ReadIndex`, which costs a round of messages. One round serves all reads of
 //! the member that wait when it begins; those that come while it runs share the next one:
 //!
 //! ```text

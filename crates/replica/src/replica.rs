@@ -39,7 +39,9 @@ pub struct Replica<R> {
     is_observer: AtomicBool,
     /// Only this member has a vote.
     is_sole_voter: AtomicBool,
-    /// The sole voter leads and has applied all that earlier leaders have committed: see [`reads`](crate::reads).
+    /// The cluster has no other member, not even a learner.
+    is_alone: AtomicBool,
+    /// This member is alone, leads, and has applied everything that another member may have seen: see [`reads`](crate::reads).
     is_linearizable: AtomicBool,
     /// Since when the log has something to write, in milliseconds of the member's clock, plus one; 0: it has nothing.
     unwritten_since: AtomicU64,
@@ -64,6 +66,7 @@ impl<R: Copy + Ord> Replica<R> {
             leader: AtomicU64::new(0),
             is_learner: AtomicBool::new(conf_state.learners.contains(&id)),
             is_sole_voter: AtomicBool::new(conf_state.voters == [id]),
+            is_alone: AtomicBool::new(is_alone(id, conf_state)),
             is_linearizable: AtomicBool::new(false),
             unwritten_since: AtomicU64::new(0),
             disk_probe: AtomicU64::new(0),
@@ -122,7 +125,7 @@ impl<R: Copy + Ord> Replica<R> {
         self.is_sole_voter.load(Ordering::Acquire)
     }
 
-    /// Whether local reads are linearizable without a `ReadIndex`: this member alone decides what is committed.
+    /// Whether local reads are linearizable without a `ReadIndex`: no other member can be ahead of this one.
     pub fn is_linearizable(&self) -> bool {
         self.is_linearizable.load(Ordering::Acquire)
     }
@@ -353,22 +356,33 @@ impl<R: Copy + Ord> Replica<R> {
         self.presence.lock().set_members(members);
     }
 
+    /// To be called before Raft applies a membership change, since Raft sends entries to a new member at once.
+    pub(crate) fn members_will_change(&self) {
+        self.is_linearizable.store(false, Ordering::Release);
+    }
+
     pub(crate) fn members_changed(&self, conf_state: &ConfState) {
         self.load_members();
         self.is_learner.store(conf_state.learners.contains(&self.id), Ordering::Relaxed);
-        let is_sole_voter = conf_state.voters == [self.id];
-        self.is_sole_voter.store(is_sole_voter, Ordering::Release);
-        if !is_sole_voter {
-            self.is_linearizable.store(false, Ordering::Release);
-        }
+        self.is_sole_voter.store(conf_state.voters == [self.id], Ordering::Release);
+        self.is_alone.store(is_alone(self.id, conf_state), Ordering::Relaxed);
     }
 
     /// `applied_term`: of the last applied entry.
     pub(crate) fn check_linearizable(&self, applied_term: u64) {
-        if self.is_sole_voter() && self.is_leader() && applied_term == self.term() {
+        if self.is_linearizable() || !self.is_alone.load(Ordering::Relaxed) {
+            return;
+        }
+        // A member that was just removed may have applied entries behind its removal.
+        let is_caught_up = self.reader.applied_index() >= self.raft().commit_index();
+        if self.is_leader() && applied_term == self.term() && is_caught_up {
             self.is_linearizable.store(true, Ordering::Release);
         }
     }
+}
+
+fn is_alone(id: u64, conf_state: &ConfState) -> bool {
+    conf_state.voters == [id] && conf_state.learners.is_empty()
 }
 
 fn millis(time: Duration) -> u64 {

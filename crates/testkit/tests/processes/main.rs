@@ -43,6 +43,7 @@ mod observers;
 mod paused_members;
 mod refusals;
 mod slow_disks;
+mod slow_transactions;
 mod snapshots;
 mod stamps;
 mod tls;

@@ -1,10 +1,11 @@
 //! Observers serve clients like any member, get the log from a follower, and never vote.
 
-use retcd_api::etcdserverpb::RangeRequest;
+use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_testkit::{Cluster, MemberPlan, Plan, Port, Process, TIMEOUT, real_etcd, server_binary};
 use tempfile::TempDir;
 
-use crate::fixture::{client_of, etcdctl_of, get, put, until};
+use crate::fixture::{client_of, etcdctl_of, get, put, revision, until};
+use crate::slow_transactions;
 
 fn observer() -> MemberPlan {
     MemberPlan::new().with_args(&["--observer"])
@@ -116,4 +117,32 @@ async fn a_cluster_with_a_member_of_etcd_refuses_observers() {
     cluster.process(slot).expect("is etcd or an older release", TIMEOUT);
     assert!(!cluster.process(slot).wait(TIMEOUT).success());
     assert_eq!(cluster.members(0).await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_sole_voter_reads_what_its_observer_has_acknowledged() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let slot = cluster.join(observer());
+    cluster.joined(slot).await;
+    let (voter, observer) = (client_of(&cluster, 0), client_of(&cluster, slot));
+    // Only the member whose client waits executes the ranges, so the observer applies these transactions faster.
+    slow_transactions::add_keys(&voter).await;
+    let busy = async {
+        loop {
+            voter.txn(slow_transactions::with_ranges(1)).await.unwrap();
+        }
+    };
+    let check = async {
+        for number in 0..100 {
+            let write = PutRequest { value: number.to_string().into(), ..put("key", "") };
+            let written = revision(observer.put(write).await.unwrap().header);
+            let read = RangeRequest { key: "key".into(), ..Default::default() };
+            let read = revision(voter.range(read).await.unwrap().header);
+            assert!(read >= written, "the voter is at {read}, the observer was at {written}");
+        }
+    };
+    tokio::select! {
+        () = check => {}
+        () = busy => {}
+    }
 }
