@@ -51,6 +51,15 @@ impl Client {
         self.begin_renewal(id)
     }
 
+    /// As [`Self::lease_renew`], on a stream of its own. A server answers the requests of a stream in order, and answers for
+    /// an expired lease only once it is revoked; this renewal does not wait behind such a lease.
+    ///
+    /// # Errors
+    /// As [`Self::lease_renew`].
+    pub async fn lease_renew_alone(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
+        open(self, id).await?.message().await?.ok_or_else(ended)
+    }
+
     /// As [`Self::lease_renew`], with a type that has a name.
     pub(crate) fn begin_renewal(&self, id: i64) -> Renewing {
         let (answer, answered) = oneshot::channel();

@@ -16,14 +16,19 @@ use retcd_http_server::grpc::{MessageStream, push_message};
 use retcd_ports::calls::Requests;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::errors;
 
-/// Requests of one client that wait for their answers. Further ones are read later.
-const WAITING_MAX: usize = 64;
+/// Requests of one client that wait for their answers. Further ones are read later, so this many leases are renewed in
+/// one round trip to the leader. They take a few megabytes.
+const WAITING_MAX: usize = 8192;
 /// How often a renewal is sent whose stream to the cluster breaks off.
 const ATTEMPTS_MAX: usize = 3;
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+/// A stream answers in order, so one client's expired lease holds up the others until it is revoked. After this time a renewal is also
+/// sent on a stream of its own. The first answer counts, so a cluster that is further away only gets it twice.
+const STALL: Duration = Duration::from_millis(500);
 /// Between a lost leader and the question for the next one.
 const LOST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -74,25 +79,39 @@ impl KeepAlive {
     }
 }
 
-/// Sends the renewal at once, and again if its stream breaks off.
+/// Sends the renewal at once, and again if its stream breaks off or stalls.
 fn renew(
     client: Client,
     id: i64,
 ) -> impl Future<Output = Result<LeaseKeepAliveResponse, Error>> + Send {
-    let mut sent = client.lease_renew(id);
+    let (sent, sent_at) = (client.lease_renew(id), Instant::now());
     async move {
-        let mut attempts = 1;
-        loop {
-            match sent.await {
-                Err(Error::ConnectionLost(_)) if attempts < ATTEMPTS_MAX => {
-                    attempts += 1;
-                    tokio::time::sleep(REPEAT_PAUSE).await;
-                    sent = client.lease_renew(id);
-                }
-                answer => return answer,
-            }
+        let alone = async {
+            tokio::time::sleep_until(sent_at + STALL).await;
+            Box::pin(client.lease_renew_alone(id)).await
+        };
+        tokio::select! {
+            biased;
+            answer = on_shared_stream(&client, id, sent) => answer,
+            Ok(answer) = alone => Ok(answer),
         }
     }
+}
+
+async fn on_shared_stream(
+    client: &Client,
+    id: i64,
+    first: impl Future<Output = Result<LeaseKeepAliveResponse, Error>>,
+) -> Result<LeaseKeepAliveResponse, Error> {
+    let mut answer = first.await;
+    for _ in 1..ATTEMPTS_MAX {
+        if !matches!(answer, Err(Error::ConnectionLost(_))) {
+            break;
+        }
+        tokio::time::sleep(REPEAT_PAUSE).await;
+        answer = client.lease_renew(id).await;
+    }
+    answer
 }
 
 impl MessageStream for KeepAlive {
