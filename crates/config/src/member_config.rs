@@ -265,6 +265,12 @@ impl Config {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
+    /// How long a connection to another member, or a short request on a new one, may take: etcd's dial timeout. With TLS such a
+    /// request needs up to five round trips, and the election timeout is meant to be at least ten.
+    pub fn peer_timeout(&self) -> Duration {
+        Duration::from_secs(1) + self.election_timeout
+    }
+
     /// Ticks without a leader before an election; at least 5.
     pub fn election_ticks(&self) -> usize {
         let ticks = self.election_timeout.as_millis() / self.heartbeat_interval.as_millis();

@@ -29,6 +29,8 @@ pub(crate) struct Forwarding {
     deferred: Option<eraftpb::Message>,
     /// The last term whose leader drops proposals of other terms.
     strict_term: u64,
+    /// The last term in which this member has received an append.
+    followed_term: u64,
 }
 
 impl Node {
@@ -36,6 +38,17 @@ impl Node {
     /// an entry of a later term is applied, and it was not applied before.
     pub fn proposes_for_term(&self) -> bool {
         self.is_leader() || self.forwarding.strict_term == self.term()
+    }
+
+    /// Whether the last leader that this member has followed is an etcd member. Only retcd marks its appends.
+    pub fn has_followed_etcd(&self) -> bool {
+        self.forwarding.followed_term > self.forwarding.strict_term
+            && !is_on(Mutant::TrustEtcdLeader)
+    }
+
+    /// Whether the present leader is known to be a retcd member.
+    pub fn follows_retcd(&self) -> bool {
+        self.forwarding.strict_term == self.term() || is_on(Mutant::TrustEtcdLeader)
     }
 
     /// How many proposals of followers wait on this leader for the next [`propose`](Node::propose).
@@ -116,6 +129,7 @@ impl Node {
 
     /// Learns from an append whether the leader keeps to terms.
     pub(crate) fn note_leader(&mut self, append: &eraftpb::Message) {
+        self.forwarding.followed_term = append.term.max(self.forwarding.followed_term);
         if append.context == KEEPS_TO_TERMS {
             self.note_strict_term(append.term);
         }

@@ -15,8 +15,8 @@ use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raft::eraftpb::{self, MessageType};
-use raft::{RawNode, StateRole};
+use raft::eraftpb::{self, EntryType, MessageType};
+use raft::{GetEntriesContext, RawNode, StateRole};
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
@@ -28,6 +28,7 @@ use crate::journal::{Call, Journal};
 use crate::log::Log;
 use crate::priority::Priorities;
 use crate::random::Random;
+use crate::read_index::read_states;
 use crate::relay::{self, Relay};
 use crate::{
     Config, Error, InitialState, Output, PeerProgress, Persist, ProgressState, ReadState, Refusal,
@@ -37,8 +38,10 @@ use crate::{
 /// One member of the cluster. See the crate's description for how it is driven.
 pub struct Node {
     pub(crate) raft: RawNode<Log>,
-    /// Read requests that arrived before this leader's first commit.
+    /// Read requests that wait for this leader's first commit, or for the next round.
     pub(crate) waiting_reads: Vec<eraftpb::Message>,
+    /// How many rounds this process has started.
+    pub(crate) read_rounds: u64,
     /// While this member leads.
     pub(crate) notices: CommitNotices,
     /// To the present leader, since the last tick.
@@ -120,6 +123,7 @@ impl Node {
         let mut node = Self {
             raft,
             waiting_reads: Vec::new(),
+            read_rounds: 0,
             notices: CommitNotices::default(),
             confirmed: None,
             has_watchers: false,
@@ -310,7 +314,7 @@ impl Node {
                 .into_iter()
                 .map(convert::entry_from_raft)
                 .collect(),
-            read_states: ready.take_read_states().into_iter().map(read_state).collect(),
+            read_states: read_states(ready.take_read_states()),
             soft_state: ready
                 .ss()
                 .map(|state| SoftState { leader: state.leader_id, role: state.raft_state.into() }),
@@ -348,7 +352,7 @@ impl Node {
 
     /// Takes only the results of [`read_index`](Node::read_index), for threads that do not wait for the commit thread.
     pub fn take_read_states(&mut self) -> Vec<ReadState> {
-        mem::take(&mut self.raft.raft.read_states).into_iter().map(read_state).collect()
+        read_states(mem::take(&mut self.raft.raft.read_states))
     }
 
     /// Reports that the outputs up to `number` are written, and synced if they require that.
@@ -459,6 +463,18 @@ impl Node {
     /// An entry that was persisted, if the log in memory has it.
     pub fn entry(&self, index: u64) -> Option<&raftpb::Entry> {
         self.raft.store().entry(index)
+    }
+
+    /// Index and data of the normal entries behind `after`, up to `last`. `None` unless this member knows that they are committed,
+    /// and has all of them in memory.
+    pub fn committed_data(&self, after: u64, last: u64) -> Option<Vec<(u64, Bytes)>> {
+        let log = &self.raft.raft.raft_log;
+        if last > log.committed || after + 1 < log.first_index() {
+            return None;
+        }
+        let entries = log.slice(after + 1, last + 1, None, GetEntriesContext::empty(false)).ok()?;
+        let normal = entries.into_iter().filter(|entry| entry.entry_type == EntryType::EntryNormal);
+        Some(normal.map(|entry| (entry.index, entry.data)).collect())
     }
 
     /// The term of the entry at `index`, if the log in memory has that entry or the next one.
@@ -652,7 +668,7 @@ impl Node {
     }
 
     /// Whether a snapshot was received that is not applied yet.
-    pub(crate) fn is_restoring(&self) -> bool {
+    pub fn is_restoring(&self) -> bool {
         self.raft.snap().is_some() || self.restored.is_some()
     }
 
@@ -770,8 +786,4 @@ fn needs_no_sync(message: &eraftpb::Message) -> bool {
         | MessageType::MsgSnapStatus
         | MessageType::MsgCheckQuorum => false,
     }
-}
-
-fn read_state(state: raft::ReadState) -> ReadState {
-    ReadState { context: state.request_ctx.into(), index: state.index }
 }

@@ -5,7 +5,8 @@
 //! is committed; the library drops reads until then, here they wait for that (as in etcd).
 //!
 //! Requests that arrive during a round share the next one. The library would start a round for each, though one more
-//! heartbeat confirms all that came before it.
+//! heartbeat confirms all that came before it. The heartbeats carry the number of the round and not the context of a request:
+//! etcd members repeat a request with the same context, and a late response to an earlier round must not confirm a later one.
 //!
 //! A follower's request is a confirmation itself, since it names the follower's term: when it was sent, the follower knew no
 //! later term than that of the leader that gets it. If these two are a quorum, as among three voters, no later leader had been
@@ -16,15 +17,35 @@ use bytes::Bytes;
 use raft::eraftpb;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::convert;
 use crate::node::Node;
+use crate::{ReadState, convert};
 
 /// Read requests that may wait for a new leader's first commit or for the next round. More are dropped, and retried by
 /// their senders. Each member has one request at a time for all of its reads, so there are usually few.
 const WAITING_READS_MAX: usize = 1024;
+/// Begins the context of a round's heartbeats.
+const ROUND: &str = "round ";
+
+/// The results of the library, without those that only end a round.
+pub(crate) fn read_states(states: Vec<raft::ReadState>) -> Vec<ReadState> {
+    let requested =
+        states.into_iter().filter(|state| !state.request_ctx.starts_with(ROUND.as_bytes()));
+    requested
+        .map(|state| ReadState { context: state.request_ctx.into(), index: state.index })
+        .collect()
+}
+
+fn request(context: Bytes) -> eraftpb::Message {
+    let mut message = eraftpb::Message {
+        msg_type: eraftpb::MessageType::MsgReadIndex,
+        ..eraftpb::Message::default()
+    };
+    message.set_entries(vec![convert::proposal(context)].into());
+    message
+}
 
 impl Node {
-    /// Requests a read index; the result is a [`ReadState`](crate::ReadState) with the same `context`.
+    /// Requests a read index; the result is a [`ReadState`] with the same `context`.
     ///
     /// `context` must be unique in the cluster, across members and restarts. Returns false when no leader is known:
     /// there will be no result. Even after true the result may never come (lost messages, a new leader): retry after a
@@ -33,12 +54,7 @@ impl Node {
         if self.leader() == 0 {
             return false;
         }
-        let mut message = eraftpb::Message {
-            msg_type: eraftpb::MessageType::MsgReadIndex,
-            ..eraftpb::Message::default()
-        };
-        message.set_entries(vec![convert::proposal(context)].into());
-        self.step_read(message);
+        self.step_read(request(context));
         self.name_term();
         self.update();
         true
@@ -48,7 +64,7 @@ impl Node {
     pub(crate) fn step_read(&mut self, message: eraftpb::Message) {
         if let Some(index) = self.index_for(message.from, message.log_term) {
             self.answer_read(message, index);
-        } else if !self.is_leader() || self.may_start_reads() {
+        } else if !self.is_leader() {
             // A read that cannot be served is dropped without an error.
             let _ = self.raft.step(message);
         } else if self.waiting_reads.len() < WAITING_READS_MAX {
@@ -103,17 +119,20 @@ impl Node {
             self.waiting_reads.clear();
         } else if self.may_start_reads() {
             let waiting = std::mem::take(&mut self.waiting_reads);
-            let last = waiting.len() - 1;
-            for (position, message) in waiting.into_iter().enumerate() {
-                let raft = &mut self.raft.raft;
-                if position < last && !raft.prs().is_singleton() {
-                    // The heartbeats of the last one confirm all before it.
-                    let (index, id) = (raft.raft_log.committed, raft.id);
-                    raft.read_only.add_request(index, message, id);
-                } else {
+            if self.raft.raft.prs().is_singleton() || is_on(Mutant::TrustLeaderLease) {
+                for message in waiting {
                     let _ = self.raft.step(message);
                 }
+                return;
             }
+            let raft = &mut self.raft.raft;
+            let (index, id) = (raft.raft_log.committed, raft.id);
+            for message in waiting {
+                raft.read_only.add_request(index, message, id);
+            }
+            // The heartbeats of the last request confirm all before it.
+            self.read_rounds += 1;
+            let _ = self.raft.step(request(format!("{ROUND}{}", self.read_rounds).into()));
         }
     }
 }

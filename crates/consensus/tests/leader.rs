@@ -296,3 +296,29 @@ fn a_follower_applies_what_is_committed_before_it_confirms_it() {
     assert!(node.logged_index() < 3, "the entry on the disk is not the committed one");
     assert!(node.take_output().committed.is_empty());
 }
+
+#[test]
+fn a_late_response_to_an_earlier_round_confirms_no_read() {
+    let mut node = leader();
+    // An etcd member names no term, and repeats its request with the same context.
+    let entries = vec![Entry { data: Bytes::from_static(b"repeated"), ..Entry::default() }];
+    let request = Message { entries, ..answer(MessageType::MsgReadIndex, 2, 0) };
+    let response = |from, heartbeat: &Message| Message {
+        context: heartbeat.context.clone(),
+        ..answer(MessageType::MsgHeartbeatResp, from, 1)
+    };
+    let is_answered = |messages: Vec<Message>| {
+        messages.iter().any(|message| message.r#type() == MessageType::MsgReadIndexResp)
+    };
+    node.step(request.clone()).unwrap();
+    let first = work(&mut node).remove(0);
+    node.step(response(2, &first)).unwrap();
+    assert!(is_answered(work(&mut node)));
+
+    node.step(request).unwrap();
+    let second = work(&mut node).remove(0);
+    node.step(response(3, &first)).unwrap();
+    assert!(!is_answered(work(&mut node)));
+    node.step(response(3, &second)).unwrap();
+    assert!(is_answered(work(&mut node)));
+}

@@ -1,7 +1,8 @@
-//! Known mistakes, built into the code that ships and switched on by tests of the simulation only.
+//! Injected bugs, built into the code that ships and switched on by tests only.
 //!
-//! Each shows that the simulation would find it. Without the feature `switch`, which only those tests have, [`is_on`] is
-//! `false` for the compiler, too, and a server has no trace of them.
+//! Each shows that a test would find such a bug. The simulation switches one on for its thread. A process test names one in the
+//! variable `RETCD_MUTANT` of a server. Without the feature `switch`, which only builds for tests have, [`is_on`] is `false` for
+//! the compiler, too, and a server has no trace of them.
 
 macro_rules! mutants {
     ($($(#[$mistake:meta])+ $name:ident,)+) => {
@@ -47,6 +48,26 @@ mutants! {
     TrustLeaderLease,
     /// A follower's request confirms the leader though the two are no quorum.
     ConfirmByAnyFollower,
+    /// A sole voter serves reads without a read index, though a learner may have applied more.
+    SoleVoterSkipsReadIndex,
+    /// A retry discards the response to the earlier request for a read index.
+    DiscardLateReadIndex,
+
+    // Distance and slow applies.
+    /// The pauses between early elections do not depend on the round-trip time.
+    FixedElectionPauses,
+    /// The commit loop takes no turn, and so writes no vote, while entries are applied.
+    ElectionsWaitForApply,
+    /// A lease is renewed only once all committed entries are applied.
+    RenewalsWaitForApply,
+    /// A lease is renewed although a committed entry that is not applied yet revokes it.
+    RenewDespiteRevocation,
+    /// Members, alarms and users are read under the lock of the store.
+    MetadataWaitsForStore,
+    /// A keep-alive stream renews one lease at a time.
+    RenewOneAtATime,
+    /// Followers treat an etcd leader as one that confirms its leadership for each renewal.
+    TrustEtcdLeader,
 
     // Disk and start.
     /// The database gets entries that were applied while the log's disk was still writing them.
@@ -154,7 +175,13 @@ mutants! {
 
 #[cfg(feature = "switch")]
 thread_local! {
-    static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+    static ACTIVE: std::cell::Cell<Option<Mutant>> = std::cell::Cell::new(from_environment());
+}
+
+#[cfg(feature = "switch")]
+fn from_environment() -> Option<Mutant> {
+    let name = std::env::var("RETCD_MUTANT").ok()?;
+    Mutant::ALL.iter().copied().find(|mutant| format!("{mutant:?}") == name)
 }
 
 /// Whether this thread makes a mistake on purpose.

@@ -80,7 +80,10 @@ pub trait PeerRequests: Send + Sync + 'static {
     /// The place of a newcomer, if this member leads.
     fn place(&self, request: PlaceRequest) -> Place;
 
-    /// Renews a lease. Returns its time to live in seconds.
+    /// Renews leases for a retcd member. Returns the time to live of each in seconds; 0 if it cannot be renewed now.
+    fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>>;
+
+    /// Renews a lease for an etcd member or an older release. Returns its time to live in seconds.
     fn renew_lease(
         &self,
         id: i64,

@@ -1,7 +1,7 @@
 //! The client for another member's peer port: requests that are not Raft's, which [`requests`](super::requests)
 //! answers.
 //!
-//! Most are rare, so each has a connection of its own. Those for renewals of leases are [kept](KeptConnections).
+//! Most are rare, so each has a connection of its own. Those about leases are [kept](KeptConnections).
 
 use std::time::Duration;
 
@@ -20,13 +20,14 @@ use retcd_net::url::Url;
 use retcd_state_machine::cluster::{Member, Place};
 use tokio::time::timeout;
 
-use super::callbacks::{Follower, LeaseError};
+use super::callbacks::LeaseError;
 use super::ids::Ids;
 use super::joining::{ADMISSION, APPLICANT, Applicant, Application, Denial, PLACE, PlaceRequest};
 use super::kept_connections::KeptConnections;
 use super::pipeline::{self, PROTOBUF};
 use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, STATE};
 use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
+use super::wire::own;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -155,43 +156,39 @@ impl Client<'_> {
         }
     }
 
+    /// `POST /retcd/leases`: renews leases at the leader, for the member `ids` in `term`. Returns the time to live of each in
+    /// seconds, 0 if it was not renewed. `None` from a leader that does not know the request.
+    pub async fn renew_leases(
+        &self,
+        ids: Ids,
+        term: u64,
+        leases: &[i64],
+        kept: &KeptConnections,
+    ) -> Result<Option<Vec<i64>>, Error> {
+        let body = Bytes::from(own::Renewals { term, leases: leases.to_vec() }.encode_to_vec());
+        let request = || {
+            let mut request = post(own::LEASES, body.clone());
+            request.headers_mut().extend(Identity::new(ids.member, ids.cluster, &[]).headers());
+            request
+        };
+        let answer = self.send_on_kept(request, kept).await?;
+        if answer.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        match own::Ttls::decode(self.expect_ok(answer)?.into_body()) {
+            Ok(own::Ttls { secs }) if secs.len() == leases.len() => Ok(Some(secs)),
+            Ok(_) => Err(self.unreadable(&"not one time to live for each lease")),
+            Err(error) => Err(self.unreadable(&error)),
+        }
+    }
+
     /// `POST /leases`: renews a lease at the leader. Returns its time to live in seconds.
     ///
     /// # Errors
     /// [`Error::Lease`] when the leader refuses.
-    pub async fn renew_lease(
-        &self,
-        id: i64,
-        follower: Option<Follower>,
-        kept: &KeptConnections,
-    ) -> Result<i64, Error> {
+    pub async fn renew_lease(&self, id: i64, kept: &KeptConnections) -> Result<i64, Error> {
         let body = Bytes::from(pb::LeaseKeepAliveRequest { id }.encode_to_vec());
-        let request = || {
-            let mut request = post("/leases", body.clone());
-            if let Some(follower) = follower {
-                headers::add_follower(request.headers_mut(), follower);
-            }
-            request
-        };
-        let exchange = async {
-            loop {
-                let (mut connection, is_kept) = match kept.take(self.url) {
-                    Some(connection) => (connection, true),
-                    None => (self.open().await?, false),
-                };
-                match connection.call(request()).await {
-                    // The peer may have closed it. A lease can be renewed twice.
-                    Err(_) if is_kept => {}
-                    Err(error) => return Err(error),
-                    Ok(answer) => {
-                        kept.keep(self.url, connection);
-                        return Ok(answer);
-                    }
-                }
-            }
-        };
-        let answer = timeout(self.limit, exchange).await;
-        let answer = answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?;
+        let answer = self.send_on_kept(|| post("/leases", body.clone()), kept).await?;
         let answer = pb::LeaseKeepAliveResponse::decode(self.expect_lease(answer)?);
         answer.map(|answer| answer.ttl).map_err(|error| self.unreadable(&error))
     }
@@ -204,12 +201,14 @@ impl Client<'_> {
         &self,
         id: i64,
         keys: bool,
+        kept: &KeptConnections,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let request = leasepb::LeaseInternalRequest {
             lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
         };
-        let request = post("/leases/internal", request.encode_to_vec().into());
-        let answer = self.expect_lease(self.send(request).await?)?;
+        let body = Bytes::from(request.encode_to_vec());
+        let answer = self.send_on_kept(|| post("/leases/internal", body.clone()), kept).await?;
+        let answer = self.expect_lease(answer)?;
         let answer = leasepb::LeaseInternalResponse::decode(answer);
         let answer = answer.map_err(|error| self.unreadable(&error))?;
         let answer = answer.lease_time_to_live_response;
@@ -295,6 +294,33 @@ impl Client<'_> {
 
     async fn send(&self, request: Request<RequestBody>) -> Result<Response<Bytes>, Error> {
         let exchange = async { self.open().await?.call(request).await };
+        let answer = timeout(self.limit, exchange).await;
+        Ok(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
+    }
+
+    /// The request may arrive twice.
+    async fn send_on_kept(
+        &self,
+        request: impl Fn() -> Request<RequestBody>,
+        kept: &KeptConnections,
+    ) -> Result<Response<Bytes>, Error> {
+        let exchange = async {
+            loop {
+                let (mut connection, is_kept) = match kept.take(self.url) {
+                    Some(connection) => (connection, true),
+                    None => (self.open().await?, false),
+                };
+                match connection.call(request()).await {
+                    // The peer may have closed it.
+                    Err(_) if is_kept => {}
+                    Err(error) => return Err(error),
+                    Ok(answer) => {
+                        kept.keep(self.url, connection);
+                        return Ok(answer);
+                    }
+                }
+            }
+        };
         let answer = timeout(self.limit, exchange).await;
         Ok(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
     }

@@ -35,17 +35,18 @@ use super::snapshot_stream::{Receipt, ReceiveError, snapshot_index};
 use super::urls::{UrlPicker, parse_urls};
 use super::wire::own::{self, Stage};
 
-/// How long the answer to an offer waits for news.
+/// How long the answer to an offer waits for news. The leader adds it to its timeout.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// A source writes its newest changes first.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// For a piece of 1 MiB, beyond the timeout of a request: it allows for a link of 50 KiB/s per read.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Reads at a time, so that neither disk waits for the network.
 const READS_MAX: usize = 3;
-/// How long a source that has delivered a part is tried before the next one, with which all begins again.
+/// How long a source that has delivered a part is tried before the next one, with which all begins again. It covers a
+/// restart of the source, and ends no request that is under way.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long all of them are tried.
+/// How long all of them are tried. This ends no request either, and the leader then makes a new offer.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// After a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The latest offer.
@@ -206,7 +207,9 @@ impl Task {
             without_keys,
             key_id: self.files.key_id(),
         };
-        let answer = caller.call(&self.shared, (url, own::OPEN), &open, OPEN_TIMEOUT).await;
+        // A source writes its newest changes first.
+        let limit = self.shared.settings.request_timeout();
+        let answer = caller.call(&self.shared, (url, own::OPEN), &open, limit).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
         let own::Opened { id, bytes, snapshot, rows, key_id } =
             decoded(&answer).map_err(Failed::Source)?;
@@ -266,7 +269,8 @@ impl Task {
             let len = u32::try_from(end - offset).map_or(PIECE_BYTES, |rest| rest.min(PIECE_BYTES));
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let read = own::Read { id, offset, len };
-                let answer = caller.call(&shared, (&url, own::READ), &read, READ_TIMEOUT).await;
+                let limit = shared.settings.request_timeout() + PIECE_TIMEOUT;
+                let answer = caller.call(&shared, (&url, own::READ), &read, limit).await;
                 let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
                 match successful(&answer).map_err(Failed::Source)? {
                     piece if piece.len() == len as usize => Ok((caller, piece)),
@@ -294,7 +298,11 @@ impl Task {
         let (shared, url) = (self.shared.clone(), url.clone());
         self.shared.spawn(self.shared.stopped(), async move {
             let close = own::Close { id };
-            drop(Caller::default().call(&shared, (&url, own::CLOSE), &close, OPEN_TIMEOUT).await);
+            drop(
+                Caller::default()
+                    .call(&shared, (&url, own::CLOSE), &close, shared.settings.request_timeout())
+                    .await,
+            );
         });
     }
 }

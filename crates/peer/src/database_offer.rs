@@ -13,8 +13,10 @@ use super::shared::{Peer, Shared};
 use super::snapshot_stream::Transfer;
 use super::wire::own::{self, Stage};
 
-/// How long a member that has begun may not answer. It goes on where it was, also after a restart.
+/// How long a member that has begun may not answer. It goes on where it was, also after a restart. This ends no request that is
+/// under way.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// After a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns false if the member cannot fetch a database: it has to be sent one. `transfer` learns what it is fetching.
@@ -33,7 +35,7 @@ pub(crate) async fn offer(
     let mut sources: Vec<_> = lead.followers().into_iter().filter_map(follower).collect();
     sources.push(own::Source { id: message.from, urls: shared.settings.peer_urls.clone() });
     let offer = own::Offer { id: lead.id(), message: message.clone(), sources };
-    let limit = ANSWER_WAIT + shared.settings.read_timeout;
+    let limit = ANSWER_WAIT + shared.settings.request_timeout();
     let mut caller = Caller::default();
     let mut answered: Option<Instant> = None;
     loop {

@@ -26,9 +26,8 @@ pub(crate) const ADMISSION: &str = "/retcd/admission";
 /// `POST` [`PlaceRequest`] → [`Place`](retcd_state_machine::cluster::Place)
 pub(crate) const PLACE: &str = "/retcd/place";
 
-/// Connections at a time while a machine waits, and how long each may last. More wait in the kernel.
+/// Connections at a time while a machine waits. More wait in the kernel.
 const CONNECTIONS_MAX: usize = 64;
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A machine that has no data and waits for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +69,14 @@ pub struct PlaceRequest {
     pub chosen: Option<u64>,
 }
 
-/// Answers every caller that this machine waits, until the future is dropped.
-pub async fn answer_as(applicant: Applicant, listener: Listener, tls_mode: TlsMode) {
+/// Answers every caller that this host is no member yet, and that it is this applicant, until the future is dropped. A
+/// connection may last for `limit`.
+pub async fn answer_as(
+    applicant: Option<Applicant>,
+    listener: Listener,
+    tls_mode: TlsMode,
+    limit: Duration,
+) {
     let mut connections = JoinSet::new();
     let mut failures = AcceptFailures::default();
     loop {
@@ -86,12 +91,12 @@ pub async fn answer_as(applicant: Applicant, listener: Listener, tls_mode: TlsMo
             }
         };
         let (applicant, tls_mode) = (applicant.clone(), tls_mode.clone());
-        connections.spawn(tokio::time::timeout(CONNECTION_TIMEOUT, async move {
+        connections.spawn(tokio::time::timeout(limit, async move {
             let remote = socket.remote_addr();
             let stream = tls_mode.accept(socket.into_stream().ok()?, remote, UrlKind::Peer).await?;
             let service = service_fn(|request: Request<Incoming>| {
-                let answer = match request.uri().path() {
-                    APPLICANT => json_line(&applicant),
+                let answer = match (request.uri().path(), &applicant) {
+                    (APPLICANT, Some(applicant)) => json_line(applicant),
                     _ => error(StatusCode::SERVICE_UNAVAILABLE, "this machine is no member yet"),
                 };
                 std::future::ready(Ok::<_, Infallible>(answer.map(Full::new)))

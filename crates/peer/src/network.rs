@@ -188,6 +188,11 @@ impl Network {
         self.shared.member(id)?.status.active_since()
     }
 
+    /// The last measured round trip to a member that is connected.
+    pub fn round_trip(&self, id: u64) -> Option<Duration> {
+        self.shared.member(id)?.status.round_trip()
+    }
+
     /// The last measured round trips to the other members.
     pub fn round_trips(&self) -> Vec<(u64, Duration)> {
         let peers = self.shared.peers.read();

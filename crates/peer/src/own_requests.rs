@@ -13,6 +13,7 @@ use retcd_net::url::Url;
 use retcd_state_machine::watch::Topic;
 use tokio::time::timeout;
 
+use super::callbacks::Follower;
 use super::pipeline::{self, PROTOBUF};
 use super::shared::Shared;
 use super::wire::{headers, own};
@@ -23,7 +24,8 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Of a database, in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
 
-pub(crate) const PATHS: [&str; 5] = [own::READS, own::OFFER, own::OPEN, own::READ, own::CLOSE];
+pub(crate) const PATHS: [&str; 6] =
+    [own::READS, own::LEASES, own::OFFER, own::OPEN, own::READ, own::CLOSE];
 
 /// Makes requests to one member, one after the other, on a connection that it keeps.
 #[derive(Default)]
@@ -106,6 +108,11 @@ async fn serve(
         return Ok(encoded(&own::Topics { topics: topics.iter().map(|topic| topic.0).collect() }));
     }
     let callbacks = shared.callbacks();
+    if path == own::LEASES {
+        let own::Renewals { term, leases } = own::Renewals::decode(body)?;
+        let secs = callbacks.requests.renew_leases(leases, Follower { id: sender, term }).await;
+        return Ok(encoded(&own::Ttls { secs }));
+    }
     let Some(files) = &callbacks.database_files else { return Ok(not_found()) };
     let refused = |reason: std::io::Error| error(StatusCode::CONFLICT, &reason.to_string());
     Ok(match path {

@@ -18,7 +18,8 @@ use super::shared::{Peer, Shared};
 const PATH: &str = "/raft/probing";
 /// Shorter than the time after which an idle connection is closed.
 const INTERVAL: Duration = Duration::from_secs(4);
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the local status of the peer is checked before the first probe.
+const ACTIVE_POLL: Duration = Duration::from_millis(100);
 /// A larger drift is logged.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
 /// A condition that lasts is logged this often.
@@ -60,17 +61,21 @@ struct Measured {
 
 /// Probes a peer until it is removed or the transport stops.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
+    // The peer may be starting. Once it is connected, elections need its round-trip time.
+    let began = Instant::now();
+    while !peer.status.is_active() && began.elapsed() < INTERVAL {
+        tokio::time::sleep(ACTIVE_POLL).await;
+    }
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    // The first tick is immediate, and the peer may be starting.
-    interval.tick().await;
     let mut connection = None;
     let mut last_warning = None;
     loop {
         interval.tick().await;
         let url = peer.urls.pick();
-        let measured = timeout(TIMEOUT, probe(&shared, &url, &mut connection)).await;
-        let measured = measured.unwrap_or(Err(connection::Error::Timeout(TIMEOUT).into()));
+        let limit = shared.settings.request_timeout();
+        let measured = timeout(limit, probe(&shared, &url, &mut connection)).await;
+        let measured = measured.unwrap_or(Err(connection::Error::Timeout(limit).into()));
         if measured.is_err() {
             connection = None;
         }
@@ -92,7 +97,10 @@ async fn probe(
     }
     let (_, connection) = match connection {
         Some(open) => open,
-        None => connection.insert((url.clone(), pipeline::dial(shared, url, TIMEOUT).await?)),
+        None => connection.insert((
+            url.clone(),
+            pipeline::dial(shared, url, shared.settings.request_timeout()).await?,
+        )),
     };
     let mut request = Request::new(connection::empty_body());
     *request.method_mut() = Method::GET;

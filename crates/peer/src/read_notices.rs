@@ -13,10 +13,10 @@ use super::own_requests::{Caller, decoded};
 use super::shared::{Peer, Shared};
 use super::wire::own;
 
+/// A member that is asked later than this only sends progress later.
 const REFRESH: Duration = Duration::from_secs(1);
 /// Between two requests to a member. Reads collect meanwhile.
 const PAUSE: Duration = Duration::from_millis(2);
-const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For one peer.
 #[derive(Default)]
@@ -62,7 +62,9 @@ async fn send(shared: Arc<Shared>, peer: Arc<Peer>, mut caller: Caller) {
         let (topics, revisions) =
             waiting.iter().map(|(topic, revision)| (topic.0, *revision)).unzip();
         let reads = own::Reads { topics, revisions };
-        let answer = caller.call(&shared, (&peer.urls.pick(), own::READS), &reads, TIMEOUT).await;
+        let answer = caller
+            .call(&shared, (&peer.urls.pick(), own::READS), &reads, shared.settings.dial_timeout)
+            .await;
         let wanted = answer.ok().and_then(|answer| decoded::<own::Topics>(&answer).ok());
         peer.read_notices.lock().wanted =
             wanted.unwrap_or_default().topics.into_iter().map(Topic).collect();

@@ -34,7 +34,7 @@ use super::wire::headers::{self, CLUSTER_ID, RAFT_TO, SERVER_VERSION, with_clust
 use super::wire::stream_kind::StreamKind;
 use super::{body, own_requests, probe, requests, stream_writer, tasks};
 
-/// How long a connection may be idle between two requests, and a request's head may take.
+/// How long a connection may be idle between two requests, and a request's head may take. A round trip is negligible beside it.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Accepts and serves connections until the transport stops.

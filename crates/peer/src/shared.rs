@@ -50,6 +50,13 @@ pub struct Settings {
     pub write_timeout: Duration,
 }
 
+impl Settings {
+    /// How long a request may take that needs a new connection, and makes the peer wait for its disk.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.dial_timeout + self.read_timeout
+    }
+}
+
 /// The transport's state.
 pub(crate) struct Shared {
     pub identity: Identity,

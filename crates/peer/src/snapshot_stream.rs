@@ -34,9 +34,9 @@ use super::pipeline::{self, Error};
 use super::shared::{Peer, Refusal, Shared};
 use super::wire::frame::{self, Item, SNAPSHOT_HEAD_BYTES_MAX};
 
-/// How long either side may make no progress: its disk may be busy.
+/// How long either side may make no progress: its disk may be busy. Any byte counts as progress, at any distance.
 const STALL: Duration = Duration::from_secs(30);
-/// How long the receiver may take to make the file durable after its last byte.
+/// How long the receiver may take to make the file durable after its last byte. A round trip is negligible beside it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The length of the database, so that the receiver knows whether it has room. etcd does not send it, nor look at it.

@@ -21,9 +21,9 @@ use super::wire::frame::{self, Item, MESSAGE_BYTES_MAX};
 use super::wire::headers::{self, Mismatch, RAFT_TO, Removed};
 use super::wire::stream_kind::StreamKind;
 
-/// Pause between two attempts to dial.
+/// Pause after an attempt to dial has failed, however long that took.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
-/// Pauses before the first attempts after a stream broke.
+/// Pauses before the first attempts after a stream broke. They cover the exit of a process, which closes its port last.
 const PAUSES_AFTER_LOSS: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(5),

@@ -23,7 +23,7 @@ use super::shared::{Peer, Shared};
 use super::wire::stream_kind::StreamKind;
 use super::wire::{append, chunked, frame};
 
-/// Interval of link heartbeats: three of them fit into the reader's timeout.
+/// Interval of link heartbeats: three of them fit into the reader's timeout. The distance delays them all alike.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_666);
 /// A write begins when this much is encoded, although more messages wait.
 const WRITE_BYTES: usize = 256 << 10;

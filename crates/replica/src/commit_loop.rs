@@ -6,13 +6,14 @@
 //! 2. take all requests that wait; under the Raft lock: report the write as durable, propose the requests as one
 //!    message, take Raft's output;
 //! 3. send Raft's messages: those that had to wait for the write, and those that need none;
-//! 4. apply the committed entries and post their answers: a quorum has them.
+//! 4. apply the committed entries in slices, and post their answers: a quorum has them ([`CommitLoop::begin_apply`]).
 //!
-//! Steps 2 to 4 are a [turn](CommitLoop::turn). Under load, the answers of one batch leave right before the next batch goes to
+//! Steps 2 and 3 are a [turn](CommitLoop::turn). Under load, the answers of one batch leave right before the next batch goes to
 //! the disk. Without load, a turn that has nothing to write applies what the write before has made durable.
 //!
-//! While a write is slow, another thread may take turns. What the other members commit is then applied and answered before
-//! this member's log has it, and the outputs of these turns make up the next write.
+//! A write and an apply run outside of the loop, so another thread may do the other steps while one of them is slow. Beside a
+//! slow write, what the other members commit is applied and answered before this member's log has it, and the outputs of these
+//! turns make up the next write. Beside a slow apply, votes and entries are written, so elections and replication go on.
 //!
 //! A hard state that only moves the commit index needs no sync: it is written with the next batch, or when the member
 //! has been idle for a moment.
@@ -23,14 +24,16 @@
 //! When the log has no room for Raft's output, the output is kept and tried again. Raft does not hear that it is
 //! written, so nothing is acknowledged or promised meanwhile. New requests are refused.
 
-use std::collections::HashMap;
+mod apply;
+
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::raftpb::{ConfChange, Entry, EntryType};
+use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_consensus::{Audience, Node, Output, Refusal, Role};
 use retcd_failpoints::hit;
@@ -40,22 +43,19 @@ use retcd_state_machine::{Applied, StateMachine};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::Wal;
 
+pub use self::apply::Apply;
 use crate::environment::CommitEnvironment;
 use crate::log_writer::{Ended, LogWriter, Unwritten, Write};
 use crate::memory_log::MemoryLog;
 use crate::replica::Replica;
-use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes, fitting_count};
+use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
-/// Applied bytes that are not in the database yet, at which a flush is requested early.
-const FLUSH_BYTES: usize = 16 << 20;
 /// From so many on, proposals do not wait for those before them: they are a large group already.
 const GROUP_COUNT: usize = 16;
-/// How often proposals are tried again while a leader hands over.
+/// How often proposals are tried again while a leader hands over. Only local state is polled.
 const TRANSFER_POLL: Duration = Duration::from_millis(10);
-/// How often waiters whose callers have timed out are dropped.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What is left to do after a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,12 @@ pub struct Settings {
 /// [module](self).
 pub struct CommitLoop<R> {
     replica: Arc<Replica<R>>,
-    machine: StateMachine,
+    /// `None` while an [`Apply`] has it.
+    machine: Option<StateMachine>,
+    /// The last entry that is applied, to Raft's configuration as well.
+    applied_index: u64,
+    /// Entries that wait for the next [`Apply`]. They share their data with Raft's log in memory.
+    committed: VecDeque<Entry>,
     writer: LogWriter,
     settings: Settings,
     requests: Requests<R>,
@@ -113,15 +118,20 @@ pub struct CommitLoop<R> {
     /// See [`Progress::Idle`].
     due: Option<Duration>,
     room: usize,
-    waiters: HashMap<u64, Proposed<R>, BuildHasherDefault<IdHasher>>,
+    waiters: Waiters<R>,
+    /// How many more waiters an [`Apply`] has.
+    applying_count: usize,
     /// How many calls may wait.
     waiting_max: usize,
-    /// Of the last committed entry.
+    /// Of the last applied entry.
     term: u64,
     sweep_due: Duration,
     results: Vec<Applied>,
     log: MemoryLog,
 }
+
+/// By request id.
+type Waiters<R> = HashMap<u64, Proposed<R>, BuildHasherDefault<IdHasher>>;
 
 /// How many proposals were under way at a time lately. As many are expected to come again; a single client never has more
 /// than one.
@@ -161,7 +171,10 @@ impl<R: Copy + Ord> CommitLoop<R> {
     ) -> Self {
         CommitLoop {
             replica,
-            machine,
+            applied_index: machine.applied_index(),
+            machine: Some(machine),
+            committed: VecDeque::new(),
+            applying_count: 0,
             writer: LogWriter::new(wal, snapshots, settings.is_unsynced),
             requests: Requests::default(),
             held: Vec::new(),
@@ -244,6 +257,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<Progress, Failure> {
+        if self.is_applying() && is_on(Mutant::ElectionsWaitForApply) {
+            return Ok(Progress::Stalled);
+        }
         if self.writer.is_full() {
             return Ok(self.refuse_all(environment));
         }
@@ -260,10 +276,10 @@ impl<R: Copy + Ord> CommitLoop<R> {
             self.process_output(output, environment)?;
             return Ok(Progress::Busy);
         }
-        if !is_idle || self.has_to_write() {
+        if !is_idle || self.has_to_write() || self.has_to_apply() {
             return Ok(Progress::Busy);
         }
-        if is_closed && !self.is_writing() {
+        if is_closed && !self.is_writing() && !self.is_applying() {
             self.write_commit_index();
             if let Some(mut write) = self.begin_write(environment)? {
                 write.run();
@@ -311,9 +327,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
     }
 
     fn backlog(&self) -> Backlog {
-        let unapplied = self.log.bytes_after(self.machine.applied_index());
+        let unapplied = self.log.bytes_after(self.applied_index);
         Backlog {
-            count: self.held.len() + self.waiters.len(),
+            count: self.held.len() + self.waiters.len() + self.applying_count,
             bytes: self.held_bytes + unapplied,
             count_max: self.waiting_max,
         }
@@ -333,14 +349,16 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if let Some(written) = &written {
             raft.persisted(written.number);
         }
-        raft.applied(self.machine.applied_index());
+        raft.applied(self.applied_index);
         raft.set_has_watchers(environment.has_watchers());
         raft.set_writes_fast(self.write_took().is_some_and(|took| took < self.settings.group_wait));
         (self.due, self.room) = (None, 0);
         self.propose(&mut raft, requests, environment);
         self.run_commands(&mut raft, requests, environment);
         self.send_commit_index(&mut raft, environment.now());
-        let output = raft.has_output().then(|| raft.take_output());
+        // A received database is installed as soon as it is written, so the entries before it must be applied by then.
+        let must_wait = raft.is_restoring() && (self.is_applying() || self.has_to_apply());
+        let output = (raft.has_output() && !must_wait).then(|| raft.take_output());
         let is_leader = raft.is_leader();
         environment.set_logged_index(raft.logged_index());
         drop(raft);
@@ -508,9 +526,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
     }
 }
 
-/// Raft's output: step 4.
+/// Raft's output.
 impl<R: Copy + Ord> CommitLoop<R> {
-    /// Applies the committed entries, and leaves the rest to the next write.
+    /// Leaves the committed entries to the next apply, and the rest to the next write.
     fn process_output(
         &mut self,
         output: Output,
@@ -525,131 +543,13 @@ impl<R: Copy + Ord> CommitLoop<R> {
             self.replica.set_hard_state(hard_state.term, hard_state.commit);
         }
         self.replica.answer_reads(&output.read_states, environment);
-        self.apply(&output.committed, environment)?;
-        let Output { number, persist, messages_after_persist: messages, .. } = output;
+        let Output { number, persist, messages_after_persist: messages, committed, .. } = output;
+        self.add_committed(committed);
         if persist.must_sync {
             self.replica.write_begins(environment.now());
         }
         self.log.add(&persist.entries);
         self.writer.push(Unwritten { number, persist, messages })
-    }
-
-    fn apply(
-        &mut self,
-        mut committed: &[Entry],
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<(), Failure> {
-        let started = environment.now();
-        let term = committed.last().map_or(self.term, |entry| entry.term);
-        let replica = self.replica.clone();
-        let reader = &replica.reader;
-        let (revision, compacted) = (reader.revision(), reader.compacted_revision());
-        let waiting = self.waiters.len();
-        let mut first_deadline = None;
-        while !committed.is_empty() {
-            // Raft must know a membership change before any entry after it is applied.
-            let is_change = |entry: &Entry| entry.r#type() != EntryType::EntryNormal;
-            let change = committed.iter().position(is_change);
-            let (batch, rest) = committed.split_at(change.map_or(committed.len(), |at| at + 1));
-            committed = rest;
-            let waiters = &self.waiters;
-            let mut results = std::mem::take(&mut self.results);
-            let began = environment.now();
-            for entry in batch {
-                hit(if is_change(entry) {
-                    "beforeApplyOneConfChange"
-                } else {
-                    "beforeApplyOneEntryNormal"
-                });
-            }
-            self.machine.apply(batch, |id| waiters.contains_key(&id), started, &mut results)?;
-            environment.applied(batch, &results, environment.now().saturating_sub(began));
-            for entry in results.drain(..) {
-                if let Some(change) = &entry.conf_change {
-                    self.apply_conf_change(change, entry.index, environment)?;
-                }
-                if entry.is_publication {
-                    replica.load_members();
-                }
-                if entry.exceeds_quota {
-                    environment.quota_exceeded();
-                }
-                if entry.request_id != 0
-                    && let Some(proposed) = self.waiters.remove(&entry.request_id)
-                {
-                    first_deadline.get_or_insert(proposed.waiter.deadline);
-                    let outcome = entry.outcome.map_err(|rejection| RpcError::from(&rejection));
-                    environment.answer(proposed.waiter.reply_to, outcome);
-                }
-            }
-            self.results = results;
-        }
-        if let Some(deadline) = first_deadline {
-            let latency = (started + self.settings.request_timeout).saturating_sub(deadline);
-            self.waiting_max = fitting_count(self.waiting_max, waiting, latency);
-        }
-        let pending_bytes = reader.pending_bytes();
-        environment.caught_up(environment.now().saturating_sub(started), pending_bytes);
-        if std::mem::replace(&mut self.term, term) < term {
-            self.repeat_lost_proposals(environment);
-            environment.term_began();
-        }
-        replica.check_linearizable(self.term);
-        replica.answer_reads_applied(reader.applied_index(), environment);
-        environment.post(reader.revision() != revision);
-        // Old records can be dropped behind the flush.
-        if pending_bytes >= FLUSH_BYTES || reader.compacted_revision() != compacted {
-            environment.flush_soon();
-        }
-        self.drop_expired_waiters(started);
-        Ok(())
-    }
-
-    /// A proposal that was lost on the way to the leader is never applied; its caller has timed out before.
-    fn drop_expired_waiters(&mut self, now: Duration) {
-        if now >= self.sweep_due {
-            self.sweep_due = now + SWEEP_INTERVAL;
-            self.waiters.retain(|_, proposed| proposed.waiter.deadline + SWEEP_INTERVAL > now);
-        }
-    }
-
-    /// A new leader's first entry is applied. Proposals of earlier terms that did not come before it are proposed again if
-    /// it is certain that they never will be applied. The other callers need not wait for the timeout.
-    fn repeat_lost_proposals(&mut self, environment: &mut impl CommitEnvironment<ReplyTo = R>) {
-        let term = self.term;
-        let mut lost: Vec<_> =
-            self.waiters.extract_if(|_, proposed| proposed.term < term).collect();
-        lost.sort_unstable_by_key(|(id, _)| *id);
-        for (id, Proposed { waiter, data, .. }) in lost {
-            if let Some(data) = data {
-                self.held_bytes += data.len();
-                let waiter = Some(waiter);
-                self.held.push(Proposal { id, data, waiter, leaders_term: None });
-            } else {
-                environment.answer(waiter.reply_to, Err(RpcError::TimeoutDueToLeaderFail));
-            }
-        }
-    }
-
-    fn apply_conf_change(
-        &mut self,
-        change: &ConfChange,
-        index: u64,
-        environment: &mut impl CommitEnvironment<ReplyTo = R>,
-    ) -> Result<(), Failure> {
-        self.replica.members_will_change();
-        let mut raft = self.replica.raft();
-        let conf_state = raft.apply_conf_change(change);
-        // At once, not in the next turn: Raft takes the next change only when this one counts as applied.
-        raft.applied(index);
-        raft.keep_first_entry_back();
-        drop(raft);
-        let conf_state =
-            conf_state.map_err(|error| Failure::because("apply a membership change", error))?;
-        self.machine.set_conf_state(&conf_state);
-        self.replica.members_changed(&conf_state);
-        environment.members_changed(&conf_state);
-        Ok(())
     }
 
     /// Replaces the state by the received one. The log confirms the snapshot by now, so the next start completes this
@@ -659,11 +559,15 @@ impl<R: Copy + Ord> CommitLoop<R> {
         snapshot: &walpb::Snapshot,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<(), Failure> {
-        let applied = self.machine.applied_index();
+        assert!(self.committed.is_empty(), "the entries before a snapshot are applied");
+        let machine = self.machine.as_mut().expect("no entries are being applied");
+        let applied = self.applied_index;
         environment.installs(applied, snapshot, false);
         hit("raftBeforeApplySnap");
         environment.set_logged_index(snapshot.index);
-        environment.install(snapshot.index, &mut self.machine)?;
+        environment.install(snapshot.index, machine)?;
+        self.applied_index = machine.applied_index();
+        self.replica.apply_ended(true);
         hit("raftAfterApplySnap");
         self.writer.release(snapshot.index);
         hit("raftAfterWALRelease");
@@ -678,7 +582,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if self.replica.is_leader() {
             self.replica.promote_lessor(environment.now());
         }
-        self.replica.answer_reads_applied(self.machine.applied_index(), environment);
+        self.replica.answer_applied_reads(environment);
         environment.post(true);
         environment.installs(applied, snapshot, true);
         Ok(())

@@ -40,17 +40,20 @@ pub trait Environment {
         self.wake_commit_loop();
     }
 
-    /// The state is fresh enough for these reads.
+    /// The state is fresh enough for these reads, or the index is known for these confirmations.
     fn answer_reads(&mut self, reads: Vec<Self::ReplyTo>);
 
     /// The one of these members to which the connection has lasted longest; `None` if none is connected.
     fn longest_connected(&self, members: &[u64]) -> Option<u64>;
 
+    /// The last measured round-trip time to a member that is connected.
+    fn round_trip(&self, member: u64) -> Option<Duration>;
+
     /// Raft was asked for an index, with this context.
     fn read_index_requested(&mut self, _context: u64) {}
 
-    /// The same, since the last request got no answer in time.
-    fn read_index_overdue(&mut self, _context: u64) {}
+    /// The same, since the last request got no answer within `timeout`.
+    fn read_index_overdue(&mut self, _context: u64, _timeout: Duration) {}
 
     fn read_index_answered(&mut self, _state: &ReadState) {}
 
@@ -111,8 +114,8 @@ pub trait CommitEnvironment: Environment {
     /// `entries` are applied, with these results.
     fn applied(&mut self, _entries: &[Entry], _results: &[Applied], _took: Duration) {}
 
-    /// All that Raft had committed is applied. `pending_bytes`: applied bytes that the database does not have yet.
-    fn caught_up(&mut self, _took: Duration, _pending_bytes: usize) {}
+    /// A slice of entries is applied. `pending_bytes`: applied bytes that the database does not have yet.
+    fn slice_applied(&mut self, _took: Duration, _pending_bytes: usize) {}
 
     /// The first entry of a new leader is applied, which may be this member.
     fn term_began(&mut self) {}

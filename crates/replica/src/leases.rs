@@ -20,6 +20,20 @@ pub fn revoke_expired(reader: &Reader, now: Duration, mut propose: impl FnMut(Le
     }
 }
 
+/// The same for those of these leases that have ended, without waiting for their turn. Their renewals wait for the revocation, and
+/// hold up later responses on their streams.
+pub fn revoke_if_expired(
+    reader: &Reader,
+    leases: impl Iterator<Item = i64>,
+    now: Duration,
+    mut propose: impl FnMut(LeaseRevokeRequest),
+) {
+    let expired: Vec<i64> = leases.filter(|id| reader.lessor().take_if_expired(*id, now)).collect();
+    for id in expired {
+        propose(LeaseRevokeRequest { id });
+    }
+}
+
 /// Has the remaining times of long leases written to the log, for the next leader.
 pub fn write_checkpoints(
     reader: &Reader,

@@ -26,23 +26,26 @@
 pub mod commit_loop;
 mod database;
 mod environment;
+mod failover;
 pub mod leases;
 mod log_writer;
 mod memory_log;
 mod presence;
 mod reads;
+mod renewals;
 pub mod replacement;
 mod replica;
 mod requests;
 mod snapshot_message;
 pub mod start;
 
-pub use commit_loop::{CommitLoop, Progress};
+pub use commit_loop::{Apply, CommitLoop, Progress};
 pub use database::{Compaction, DatabaseWriter, FLUSH_BYTES_MAX, SnapshotSaved};
 pub use environment::{CommitEnvironment, DatabaseEnvironment, Environment, LogWrite, Outcome};
+pub use failover::EarlyElection;
 pub use log_writer::Write;
 pub use presence::Removal;
-pub use reads::READ_RETRY;
+pub use renewals::{Confirmation, LeaseState};
 pub use replica::Replica;
 pub use requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 pub use snapshot_message::{Unfit, with_snapshot};

@@ -4,16 +4,19 @@
 //! it has applied an entry of its own term ([`Replica::is_linearizable`]). That does not hold for a sole voter with a learner or an
 //! observer, which may apply a committed entry first.
 //!
-//! With other members a read needs Raft's `ReadIndex`, which costs a round of messages. One round serves all reads of
-//! the member that wait when it begins; those that come while it runs share the next one:
+//! With other members a read needs Raft's `ReadIndex`, which costs a round of messages. One request serves all callers that
+//! wait when it is sent; those that come later share the next one. Lease renewals need only the index, reads also its entries:
 //!
 //! ```text
-//!   reads ─► next ──(no round runs)──► running ─► Raft: index ─► applied here? ─► answers, one wake per thread
+//!   callers ─► next ──(no request is open)──► request ─► Raft: index ─┬─► confirmations are answered
+//!                                                                     └─► applied here? ─► reads are answered
 //! ```
 //!
-//! A round whose answer or leader is lost requests a new index, with a new context; answers to earlier contexts are
-//! ignored. A later index is never wrong: it only grows.
+//! If a response is overdue or the leader changes, another request follows, with a new context. The earlier ones stay open, since
+//! their responses may only be late. A response serves the callers of its request and of all earlier ones, and never those of a
+//! later one.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::time::Duration;
 
@@ -25,122 +28,190 @@ use retcd_mutants::{Mutant, is_on};
 use crate::environment::Environment;
 use crate::replica::Replica;
 
-/// After so long without an answer the index is requested again, as in etcd.
-pub const READ_RETRY: Duration = Duration::from_millis(500);
-/// No round waits for an index to be applied.
+/// No read waits for an index to be applied.
 const NO_INDEX: u64 = u64::MAX;
+/// Open requests. They span eight election timeouts; a response that takes longer is ignored.
+const REQUESTS_MAX: usize = 16;
 
-/// The linearizable reads that wait for an index.
+/// What a caller waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The read index is known.
+    Index,
+    /// The read index is applied.
+    State,
+}
+
+/// The callers that wait for a read index, or for its entries.
 pub(crate) struct Rounds<R> {
     state: Mutex<State<R>>,
-    /// The index that the running round waits to see applied. Written under the lock, read without.
+    /// The index of the first reads in [`State::unapplied`]. Written under the lock, read without.
     awaited: AtomicU64,
+    /// The highest read index so far.
+    highest: AtomicU64,
 }
 
 struct State<R> {
-    /// For the round after the running one.
-    next: Vec<R>,
-    running: Vec<R>,
-    /// Of the last request for an index.
+    /// For the next request.
+    next: Callers<R>,
+    /// Oldest first.
+    requests: VecDeque<Request<R>>,
+    /// Reads with their index, oldest first.
+    unapplied: VecDeque<(u64, Vec<R>)>,
+}
+
+struct Request<R> {
     context: u64,
-    requested_at: Duration,
+    sent_at: Duration,
+    callers: Callers<R>,
+}
+
+struct Callers<R> {
+    confirmations: Vec<R>,
+    reads: Vec<R>,
+}
+
+impl<R> Default for Callers<R> {
+    fn default() -> Self {
+        Callers { confirmations: Vec::new(), reads: Vec::new() }
+    }
+}
+
+impl<R> Callers<R> {
+    fn is_empty(&self) -> bool {
+        self.confirmations.is_empty() && self.reads.is_empty()
+    }
+
+    fn merge(mut self, mut later: Self) -> Self {
+        self.confirmations.append(&mut later.confirmations);
+        self.reads.append(&mut later.reads);
+        self
+    }
 }
 
 impl<R> Default for Rounds<R> {
     fn default() -> Self {
         let state = State {
-            next: Vec::new(),
-            running: Vec::new(),
-            context: 0,
-            requested_at: Duration::ZERO,
+            next: Callers::default(),
+            requests: VecDeque::new(),
+            unapplied: VecDeque::new(),
         };
-        Rounds { state: Mutex::new(state), awaited: AtomicU64::new(NO_INDEX) }
+        Rounds {
+            state: Mutex::new(state),
+            awaited: AtomicU64::new(NO_INDEX),
+            highest: AtomicU64::new(0),
+        }
     }
 }
 
 impl<R: Copy + Ord> Rounds<R> {
-    /// Adds a read. Returns whether a round can begin now.
-    fn join(&self, reply_to: R) -> bool {
+    /// Adds a caller. Returns whether a request can be sent now.
+    fn join(&self, reply_to: R, need: Need) -> bool {
         let mut state = self.state.lock();
-        if is_on(Mutant::JoinRunningRound) && !state.running.is_empty() {
-            state.running.push(reply_to);
-            return false;
+        let State { next, requests, .. } = &mut *state;
+        let callers = match requests.back_mut() {
+            Some(request) if is_on(Mutant::JoinRunningRound) => &mut request.callers,
+            _ => next,
+        };
+        match need {
+            Need::Index => callers.confirmations.push(reply_to),
+            Need::State => callers.reads.push(reply_to),
         }
-        state.next.push(reply_to);
-        state.running.is_empty()
+        requests.is_empty()
     }
 
-    /// Drops the reads whose callers have given up; `given_up` is sorted.
+    /// Drops the callers that have given up; `given_up` is sorted.
     fn forget(&self, given_up: &[R]) {
         let mut state = self.state.lock();
-        let State { next, running, .. } = &mut *state;
+        let State { next, requests, unapplied } = &mut *state;
         let is_wanted = |reply_to: &R| given_up.binary_search(reply_to).is_err();
-        next.retain(is_wanted);
-        // A round without reads would count as over, while its answer is still on the way. So the last read stays: nobody
-        // gets its answer.
-        let last = running.last().copied();
-        running.retain(is_wanted);
-        if running.is_empty() {
-            running.extend(last);
+        let mut is_needed = false;
+        for callers in requests.iter_mut().map(|request| &mut request.callers).chain([next]) {
+            callers.confirmations.retain(is_wanted);
+            callers.reads.retain(is_wanted);
+            is_needed |= !callers.is_empty();
         }
+        if !is_needed {
+            requests.clear();
+        }
+        // Not the first: `awaited` has its index.
+        let mut is_first = true;
+        unapplied.retain_mut(|(_, reads)| {
+            reads.retain(is_wanted);
+            std::mem::take(&mut is_first) || !reads.is_empty()
+        });
     }
 
-    /// Begins a round with `context`, if there are reads for one and none runs.
+    /// Opens a request with `context`, if callers wait for one and none is open.
     fn begin(&self, context: u64, now: Duration) -> bool {
         let mut state = self.state.lock();
-        if !state.running.is_empty() || state.next.is_empty() {
+        if !state.requests.is_empty() || state.next.is_empty() {
             return false;
         }
-        let State { next, running, .. } = &mut *state;
-        std::mem::swap(next, running);
-        state.context = context;
-        state.requested_at = now;
+        let callers = std::mem::take(&mut state.next);
+        state.requests.push_back(Request { context, sent_at: now, callers });
         true
     }
 
-    /// Takes `context` for another request of the running round, and the reads that have come since, if the answer is
-    /// overdue.
+    /// Opens another request with `context`, if the response to the last one is overdue.
     fn retry(&self, context: u64, now: Duration, timeout: Duration) -> bool {
         let mut state = self.state.lock();
-        let is_answered = self.awaited.load(Ordering::Relaxed) != NO_INDEX;
-        if state.running.is_empty() || is_answered || state.requested_at + timeout > now {
+        if state.requests.back().is_none_or(|last| last.sent_at + timeout > now) {
             return false;
         }
-        let State { next, running, .. } = &mut *state;
-        running.append(next);
-        state.context = context;
-        state.requested_at = now;
+        let mut callers = std::mem::take(&mut state.next);
+        if state.requests.len() == REQUESTS_MAX || is_on(Mutant::DiscardLateReadIndex) {
+            callers = state.requests.pop_front().expect("a request is open").callers.merge(callers);
+        }
+        state.requests.push_back(Request { context, sent_at: now, callers });
         true
     }
 
-    /// Stores Raft's answer. Returns whether it belongs to the last request.
-    fn answered(&self, context: &[u8], index: u64) -> bool {
-        let state = self.state.lock();
-        let is_ours = !state.running.is_empty()
-            && (context == state.context.to_be_bytes() || is_on(Mutant::TakeOldReadIndex));
-        if is_ours && self.awaited.load(Ordering::Relaxed) == NO_INDEX {
-            self.awaited.store(index, Ordering::Relaxed);
+    /// Takes Raft's response. Returns the callers that waited only for the index; `None` if it belongs to no open request.
+    fn answered(&self, context: &[u8], index: u64) -> Option<Vec<R>> {
+        let mut state = self.state.lock();
+        let position = state.requests.iter().rposition(|request| {
+            context == request.context.to_be_bytes() || is_on(Mutant::TakeOldReadIndex)
+        })?;
+        let served = state.requests.drain(..=position).map(|request| request.callers);
+        let Callers { confirmations, reads } = served.reduce(Callers::merge)?;
+        self.highest.fetch_max(index, Ordering::Release);
+        if !reads.is_empty() {
+            state.unapplied.push_back((index, reads));
+            self.awaited.store(state.unapplied[0].0, Ordering::Relaxed);
             // Pairs with the fence in `finish`: either the commit loop sees what is awaited, or the caller sees it
             // applied.
             fence(Ordering::SeqCst);
         }
-        is_ours
+        Some(confirmations)
     }
 
-    /// Ends the running round if what it waits for is applied. Returns its reads.
-    fn finish(&self, applied: u64) -> Option<Vec<R>> {
+    /// Takes the reads whose index is applied. `applied` is called after `awaited` has changed, so that no apply is missed.
+    fn finish(&self, applied: impl Fn() -> u64) -> Vec<R> {
+        let applied = || if is_on(Mutant::ReadBeforeApply) { NO_INDEX - 1 } else { applied() };
         fence(Ordering::SeqCst);
-        let applied = if is_on(Mutant::ReadBeforeApply) { NO_INDEX - 1 } else { applied };
-        if self.awaited.load(Ordering::Relaxed) > applied {
-            return None;
+        let mut finished = Vec::new();
+        if self.awaited.load(Ordering::Relaxed) > applied() {
+            return finished;
         }
         let mut state = self.state.lock();
-        // Another thread may have ended the round meanwhile, and one may have begun.
-        if self.awaited.load(Ordering::Relaxed) > applied {
-            return None;
+        while self.awaited.load(Ordering::Relaxed) <= applied() {
+            let (_, mut reads) = state.unapplied.pop_front().expect("an index is awaited");
+            if finished.is_empty() {
+                finished = reads;
+            } else {
+                finished.append(&mut reads);
+            }
+            let next = state.unapplied.front().map_or(NO_INDEX, |(index, _)| *index);
+            self.awaited.store(next, Ordering::Relaxed);
+            fence(Ordering::SeqCst);
         }
-        self.awaited.store(NO_INDEX, Ordering::Relaxed);
-        Some(std::mem::take(&mut state.running))
+        finished
+    }
+
+    /// At least the index that a caller was answered for.
+    pub(crate) fn highest_index(&self) -> u64 {
+        self.highest.load(Ordering::Acquire)
     }
 }
 
@@ -150,7 +221,18 @@ impl<R: Copy + Ord> Replica<R> {
     pub fn join_reads(&self, reply_to: R, environment: &mut impl Environment<ReplyTo = R>) {
         if is_on(Mutant::ReadWithoutIndex) {
             environment.answer_reads(vec![reply_to]);
-        } else if self.rounds.join(reply_to) {
+        } else {
+            self.join_round(reply_to, Need::State, environment);
+        }
+    }
+
+    pub(crate) fn join_round(
+        &self,
+        reply_to: R,
+        need: Need,
+        environment: &mut impl Environment<ReplyTo = R>,
+    ) {
+        if self.rounds.join(reply_to, need) {
             self.begin_read_round(environment);
         }
     }
@@ -167,17 +249,18 @@ impl<R: Copy + Ord> Replica<R> {
         }
     }
 
-    /// Requests an index again for reads whose answer is overdue; at once when the leader has changed.
+    /// Requests an index again if the response is overdue; at once when the leader has changed.
     pub(crate) fn retry_reads(
         &self,
         is_new_leader: bool,
         environment: &mut impl Environment<ReplyTo = R>,
     ) {
-        let timeout = if is_new_leader { Duration::ZERO } else { READ_RETRY };
+        // With the default election timeout this is etcd's 500 ms.
+        let timeout = if is_new_leader { Duration::ZERO } else { self.election_timeout / 2 };
         let context = environment.new_request_id();
         if self.rounds.retry(context, environment.now(), timeout) {
             if !is_new_leader {
-                environment.read_index_overdue(context);
+                environment.read_index_overdue(context, timeout);
             }
             self.request_read_index(context, environment);
         }
@@ -200,22 +283,24 @@ impl<R: Copy + Ord> Replica<R> {
         let mut is_answered = false;
         for state in states {
             environment.read_index_answered(state);
-            is_answered |= self.rounds.answered(&state.context, state.index);
+            if let Some(confirmations) = self.rounds.answered(&state.context, state.index) {
+                is_answered = true;
+                if !confirmations.is_empty() {
+                    environment.answer_reads(confirmations);
+                }
+            }
         }
         if is_answered {
-            self.answer_reads_applied(self.reader.applied_index(), environment);
+            self.answer_applied_reads(environment);
+            self.begin_read_round(environment);
         }
     }
 
-    /// Answers the reads that have waited for the index `applied`.
-    pub(crate) fn answer_reads_applied(
-        &self,
-        applied: u64,
-        environment: &mut impl Environment<ReplyTo = R>,
-    ) {
-        if let Some(reads) = self.rounds.finish(applied) {
+    /// Answers the reads whose index is applied.
+    pub(crate) fn answer_applied_reads(&self, environment: &mut impl Environment<ReplyTo = R>) {
+        let reads = self.rounds.finish(|| self.reader.applied_index());
+        if !reads.is_empty() {
             environment.answer_reads(reads);
-            self.begin_read_round(environment);
         }
     }
 }
@@ -224,52 +309,82 @@ impl<R: Copy + Ord> Replica<R> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn reads_that_come_during_a_round_share_the_next() {
-        let rounds = Rounds::default();
-        assert!(rounds.join('a'));
-        assert!(rounds.begin(1, Duration::ZERO));
-        assert!(!rounds.join('b'), "a round runs");
-        assert!(!rounds.begin(2, Duration::ZERO));
-        assert_eq!(rounds.finish(100), None, "there is no answer yet");
-        assert!(rounds.answered(&1u64.to_be_bytes(), 7));
-        assert_eq!(rounds.finish(6), None, "7 is not applied");
-        assert_eq!(rounds.finish(7), Some(vec!['a']));
-        assert!(rounds.begin(2, Duration::ZERO));
-        assert!(!rounds.answered(&1u64.to_be_bytes(), 8), "an answer to an earlier request");
-        assert_eq!(rounds.finish(100), None);
+    const TIMEOUT: Duration = Duration::from_millis(500);
+
+    fn answer<R: Copy + Ord>(rounds: &Rounds<R>, context: u64, index: u64) -> Option<Vec<R>> {
+        rounds.answered(&context.to_be_bytes(), index)
     }
 
     #[test]
-    fn an_overdue_round_is_retried_with_all_reads_that_wait() {
+    fn reads_that_come_during_a_request_share_the_next() {
         let rounds = Rounds::default();
-        rounds.join('a');
+        assert!(rounds.join('a', Need::State));
+        assert!(rounds.begin(1, Duration::ZERO));
+        assert!(!rounds.join('b', Need::State), "a request is open");
+        assert!(!rounds.begin(2, Duration::ZERO));
+        assert_eq!(rounds.finish(|| 100), [], "there is no index yet");
+        assert!(answer(&rounds, 1, 7).is_some());
+        assert_eq!(rounds.finish(|| 6), [], "7 is not applied");
+        assert_eq!(rounds.finish(|| 7), ['a']);
+        assert!(rounds.begin(2, Duration::ZERO));
+        assert!(answer(&rounds, 1, 8).is_none(), "a duplicate of the earlier response");
+        assert_eq!(rounds.finish(|| 100), []);
+    }
+
+    #[test]
+    fn a_late_response_serves_only_the_reads_before_its_request() {
+        let rounds = Rounds::default();
+        rounds.join('a', Need::State);
         rounds.begin(1, Duration::ZERO);
-        rounds.join('b');
-        assert!(!rounds.retry(2, READ_RETRY / 2, READ_RETRY));
-        assert!(rounds.retry(2, READ_RETRY, READ_RETRY));
-        assert!(!rounds.answered(&1u64.to_be_bytes(), 3));
-        assert!(rounds.answered(&2u64.to_be_bytes(), 4));
-        assert!(!rounds.retry(3, READ_RETRY * 9, READ_RETRY), "it only waits for apply");
-        assert_eq!(rounds.finish(4), Some(vec!['a', 'b']));
-        assert!(!rounds.begin(3, Duration::ZERO), "nobody waits any more");
+        rounds.join('b', Need::State);
+        assert!(!rounds.retry(2, TIMEOUT / 2, TIMEOUT));
+        assert!(rounds.retry(2, TIMEOUT, TIMEOUT));
+        assert!(answer(&rounds, 1, 3).is_some());
+        assert_eq!(rounds.finish(|| 9), ['a']);
+        assert!(answer(&rounds, 2, 10).is_some());
+        assert!(!rounds.retry(3, TIMEOUT * 9, TIMEOUT), "the read only waits for apply");
+        assert_eq!(rounds.finish(|| 10), ['b']);
+    }
+
+    #[test]
+    fn a_response_serves_the_reads_of_lost_requests() {
+        let rounds = Rounds::default();
+        for turn in 1..100 {
+            rounds.join(turn, Need::State);
+            rounds.begin(turn.into(), TIMEOUT * turn);
+            rounds.retry(turn.into(), TIMEOUT * turn, TIMEOUT);
+            assert!(rounds.state.lock().requests.len() <= REQUESTS_MAX);
+        }
+        answer(&rounds, 99, 7);
+        let mut reads = rounds.finish(|| 7);
+        reads.sort_unstable();
+        assert_eq!(reads, (1..100).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn confirmations_do_not_wait_for_apply_or_for_reads_that_do() {
+        let rounds = Rounds::default();
+        rounds.join('a', Need::State);
+        rounds.begin(1, Duration::ZERO);
+        answer(&rounds, 1, 7);
+        assert!(rounds.join('b', Need::Index));
+        assert!(rounds.begin(2, Duration::ZERO));
+        assert_eq!(answer(&rounds, 2, 8), Some(vec!['b']));
+        assert_eq!((rounds.highest_index(), rounds.finish(|| 7)), (8, vec!['a']));
     }
 
     #[test]
     fn reads_that_were_given_up_do_not_pile_up() {
         let rounds = Rounds::default();
-        let mut given_up = Vec::new();
         for turn in 1..100 {
-            let (context, now) = (u64::from(turn), READ_RETRY * turn);
-            rounds.join(turn);
-            rounds.begin(context, now);
-            rounds.retry(context, now, READ_RETRY);
-            given_up.push(turn);
-            rounds.forget(&given_up);
-            assert!(rounds.state.lock().running.len() <= 1);
+            rounds.join(turn, Need::State);
+            assert!(rounds.begin(turn, Duration::ZERO));
+            if turn % 2 == 0 {
+                answer(&rounds, turn, turn);
+            }
+            rounds.forget(&[turn]);
         }
-        assert!(!rounds.join(100), "the round still waits for its answer");
-        assert!(rounds.answered(&99u64.to_be_bytes(), 7) && rounds.finish(7).is_some());
-        assert!(rounds.begin(100, Duration::ZERO));
+        let state = rounds.state.lock();
+        assert!(state.requests.is_empty() && state.unapplied.len() == 1);
     }
 }

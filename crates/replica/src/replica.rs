@@ -11,26 +11,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use retcd_api::raftpb::{ConfState, Message, MessageType};
-use retcd_consensus::{Node, PeerProgress, ProgressState, Role, Status};
+use retcd_consensus::{Node, PeerProgress, ProgressState, Status};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::{NoStoreLock, Reader};
 
 use crate::environment::Environment;
 use crate::presence::Presence;
 use crate::reads::Rounds;
+use crate::renewals::Unapplied;
 
 /// Shared by all threads of a member. `R` is where the answer to a call goes.
 pub struct Replica<R> {
     id: u64,
     is_arbiter: bool,
-    election_timeout: Duration,
+    pub(crate) election_timeout: Duration,
     pub(crate) reader: Reader,
     /// Locked after Raft, if both are.
     pub(crate) presence: Mutex<Presence>,
     /// Held for microseconds, never while the disk works.
     raft: Mutex<Node>,
     pub(crate) rounds: Rounds<R>,
+    /// Locked before Raft and the lessor.
+    pub(crate) unapplied: Mutex<Unapplied>,
     term: AtomicU64,
     committed: AtomicU64,
     /// 0 is none.
@@ -45,6 +48,9 @@ pub struct Replica<R> {
     is_linearizable: AtomicBool,
     /// Since when the log has something to write, in milliseconds of the member's clock, plus one; 0: it has nothing.
     unwritten_since: AtomicU64,
+    /// Likewise since when there are committed entries to apply.
+    unapplied_since: AtomicU64,
+    has_leases: AtomicBool,
     /// The entry that the other members were sent to see whose disk works, while this leader's stalls; 0 is none.
     disk_probe: AtomicU64,
 }
@@ -61,6 +67,7 @@ impl<R: Copy + Ord> Replica<R> {
             election_timeout,
             reader,
             rounds: Rounds::default(),
+            unapplied: Mutex::default(),
             term: AtomicU64::new(0),
             committed: AtomicU64::new(0),
             leader: AtomicU64::new(0),
@@ -69,6 +76,8 @@ impl<R: Copy + Ord> Replica<R> {
             is_alone: AtomicBool::new(is_alone(id, conf_state)),
             is_linearizable: AtomicBool::new(false),
             unwritten_since: AtomicU64::new(0),
+            unapplied_since: AtomicU64::new(0),
+            has_leases: AtomicBool::new(false),
             disk_probe: AtomicU64::new(0),
             raft: Mutex::new(raft),
         };
@@ -130,18 +139,19 @@ impl<R: Copy + Ord> Replica<R> {
         self.is_linearizable.load(Ordering::Acquire)
     }
 
-    /// Whether local reads are linearizable for a request that a follower has sent in `term`.
-    pub fn is_linearizable_for(&self, follower: u64, term: u64) -> bool {
-        let index = self.raft().index_for(follower, term);
-        index.is_some_and(|index| self.reader.applied_index() >= index)
-    }
-
     /// For how long the log has had something to write without a write coming to its end.
     pub fn stalled_for(&self, now: Duration) -> Duration {
-        match self.unwritten_since.load(Ordering::Relaxed) {
-            0 => Duration::ZERO,
-            since => now.saturating_sub(Duration::from_millis(since)),
-        }
+        time_since(&self.unwritten_since, now)
+    }
+
+    /// For how long entries have been applied without a pause.
+    pub fn applying_for(&self, now: Duration) -> Duration {
+        time_since(&self.unapplied_since, now)
+    }
+
+    /// As of the last apply.
+    pub fn has_leases(&self) -> bool {
+        self.has_leases.load(Ordering::Relaxed)
     }
 
     /// Raft's present state, with the progress of each peer on the leader.
@@ -187,6 +197,7 @@ impl<R: Copy + Ord> Replica<R> {
 
     /// Moves Raft's clock by one tick. Returns whether this member leads.
     pub fn tick(&self, environment: &mut impl Environment<ReplyTo = R>) -> bool {
+        let _no_store = NoStoreLock::enter();
         let mut raft = self.raft();
         // Before the tick, which may forget who has answered.
         let preferred = raft.is_leader().then(|| self.observe(&raft.status(), environment.now()));
@@ -216,24 +227,6 @@ impl<R: Copy + Ord> Replica<R> {
             raft.campaign();
         }
         self.react(raft, environment);
-    }
-
-    /// The process of member `id` has ended. If it led, its followers need not wait for an election timeout: they start
-    /// elections one after the other. Returns this member's place among them.
-    pub fn forget_leader(
-        &self,
-        id: u64,
-        environment: &mut impl Environment<ReplyTo = R>,
-    ) -> Option<usize> {
-        let mut raft = self.raft();
-        if raft.leader() != id || raft.role() != Role::Follower {
-            return None;
-        }
-        raft.forget_leader();
-        let candidates = raft.conf_state().voters.iter().filter(|voter| **voter != id);
-        let place = candidates.take_while(|voter| **voter != self.id).count();
-        self.react(raft, environment);
-        Some(place)
     }
 
     pub fn transfer_leader(&self, to: u64, environment: &mut impl Environment<ReplyTo = R>) {
@@ -312,6 +305,20 @@ impl<R: Copy + Ord> Replica<R> {
         self.unwritten_since.store(0, Ordering::Relaxed);
     }
 
+    pub(crate) fn apply_begins(&self, now: Duration) {
+        if self.unapplied_since.load(Ordering::Relaxed) == 0 {
+            self.unapplied_since.store(millis(now) + 1, Ordering::Relaxed);
+        }
+    }
+
+    /// `is_caught_up`: no committed entry is left.
+    pub(crate) fn apply_ended(&self, is_caught_up: bool) {
+        self.has_leases.store(!self.reader.lessor().is_empty(), Ordering::Relaxed);
+        if is_caught_up {
+            self.unapplied_since.store(0, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn set_hard_state(&self, term: u64, committed: u64) {
         self.term.store(term, Ordering::Relaxed);
         self.reader.set_raft_term(term);
@@ -338,12 +345,14 @@ impl<R: Copy + Ord> Replica<R> {
         is_new
     }
 
-    /// A new leader gives every lease its full TTL again, so that renewals have time to reach it.
+    /// A new leader gives every lease its full TTL again, and an election timeout for renewals to reach it. An etcd leader
+    /// that has lost its quorum goes on renewing leases for up to two election timeouts.
     pub(crate) fn promote_lessor(&self, now: Duration) {
-        self.reader.lessor().promote(now, self.election_timeout);
+        let timeouts = if self.raft().has_followed_etcd() { 2 } else { 1 };
+        self.reader.lessor().promote(now, timeouts * self.election_timeout);
     }
 
-    /// Takes the members from the applied state. Ticks use this copy, since they must not wait for a long apply.
+    /// Takes the members from the applied state. Raft and ticks use this copy.
     pub(crate) fn load_members(&self) {
         let members = self.reader.members();
         let of_kind = |kind: Kind| {
@@ -382,7 +391,15 @@ impl<R: Copy + Ord> Replica<R> {
 }
 
 fn is_alone(id: u64, conf_state: &ConfState) -> bool {
-    conf_state.voters == [id] && conf_state.learners.is_empty()
+    conf_state.voters == [id]
+        && (conf_state.learners.is_empty() || is_on(Mutant::SoleVoterSkipsReadIndex))
+}
+
+fn time_since(start: &AtomicU64, now: Duration) -> Duration {
+    match start.load(Ordering::Relaxed) {
+        0 => Duration::ZERO,
+        since => now.saturating_sub(Duration::from_millis(since)),
+    }
 }
 
 fn millis(time: Duration) -> u64 {

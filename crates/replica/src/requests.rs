@@ -10,7 +10,8 @@ use crate::presence::Removal;
 /// As many as etcd lets run ahead of apply: a single slow write refuses nobody.
 const COUNT_MIN: usize = 5_000;
 /// How long the answer to a write may take because others are in front of it. Few clients wait for less than a second.
-const LATENCY_MAX: Duration = Duration::from_millis(500);
+/// A longer election timeout raises it, since the round trips of a distant cluster are no sign of overload.
+pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(500);
 
 /// One request on its way into the log.
 #[derive(Debug, Clone)]
@@ -109,12 +110,17 @@ impl Default for Backlog {
 
 /// How many requests may wait, after `count` waited and the oldest of them took `latency` from the queue to its answer.
 /// `count_max` is the limit so far. By Little's law, the latency grows with the count.
-pub(crate) fn fitting_count(count_max: usize, count: usize, latency: Duration) -> usize {
+pub(crate) fn fitting_count(
+    count_max: usize,
+    count: usize,
+    latency: Duration,
+    latency_max: Duration,
+) -> usize {
     const COUNT_MAX: usize = Backlog::COUNT_MAX;
-    if latency <= LATENCY_MAX {
+    if latency <= latency_max {
         return (count_max + count_max / 8).min(COUNT_MAX);
     }
-    let fitting = count as u128 * LATENCY_MAX.as_micros() / latency.as_micros();
+    let fitting = count as u128 * latency_max.as_micros() / latency.as_micros();
     usize::try_from(fitting).unwrap_or(COUNT_MAX).clamp(COUNT_MIN, COUNT_MAX)
 }
 
@@ -126,12 +132,13 @@ mod tests {
 
     #[test]
     fn as_many_may_wait_as_are_answered_in_time() {
-        let fit =
-            |count, latency_ms| fitting_count(COUNT_MAX, count, Duration::from_millis(latency_ms));
+        let fit = |count, latency_ms| {
+            fitting_count(COUNT_MAX, count, Duration::from_millis(latency_ms), LATENCY_MAX)
+        };
         assert_eq!(fit(50_000, 100), COUNT_MAX);
         assert_eq!(fit(50_000, 2_500), 10_000);
         assert_eq!(fit(100, 3_000), COUNT_MIN, "one slow write");
-        let grown = fitting_count(10_000, 10_000, LATENCY_MAX);
+        let grown = fitting_count(10_000, 10_000, LATENCY_MAX, LATENCY_MAX);
         assert_eq!(grown, 11_250, "it grows again, in steps");
     }
 }

@@ -17,7 +17,7 @@ const REACH_BYTES: u64 = 56_000_000;
 const SEGMENT_BYTES: u64 = 4_000_000;
 /// Of entries that are read and sent at once.
 const EXCERPT_BYTES: usize = 512 << 10;
-/// How often it looks for a member that lags while it leads, and otherwise whether it leads.
+/// How often it looks for a member that lags while it leads, and otherwise whether it leads. Both poll only local state.
 const LEADING_POLL: Duration = Duration::from_millis(2);
 const FOLLOWING_POLL: Duration = Duration::from_millis(20);
 

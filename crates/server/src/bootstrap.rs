@@ -26,6 +26,7 @@ use retcd_consensus::{FirstMember, InitialState};
 use retcd_net::{Bound, DNS_PATIENCE, Dialer, Url, UrlList, are_same};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
+use retcd_peer::joining::{self, Applicant};
 use retcd_ports::listeners::TlsMode;
 use retcd_replica::start;
 use retcd_state_machine::StateMachine;
@@ -37,6 +38,7 @@ use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use crate::host::{Files, GivenUp, Lifeline};
 use crate::storage_thread::applied_index;
@@ -59,6 +61,8 @@ pub enum Error {
     OtherMember { dir: PathBuf, found_member: u64, found_cluster: u64, member: u64, cluster: u64 },
     #[error("the log in {} does not tell which member wrote it: {source}", dir.display())]
     Metadata { dir: PathBuf, source: prost::DecodeError },
+    #[error("listen for peers: {0}")]
+    Listen(#[source] std::io::Error),
     #[error(transparent)]
     GivenUp(#[from] GivenUp),
     #[error(transparent)]
@@ -172,6 +176,20 @@ impl PeerAccess<'_> {
         self.runtime.block_on(task).flatten().ok_or(GivenUp)?
     }
 
+    /// Answers at the peer ports that this host is no member yet, for as long as the result exists.
+    pub(crate) fn answer_as(
+        &self,
+        applicant: Option<&Applicant>,
+        config: &Config,
+    ) -> std::io::Result<JoinSet<()>> {
+        let mut answers = JoinSet::new();
+        for (bound, tls_mode) in self.listeners {
+            let (applicant, limit) = (applicant.cloned(), config.request_timeout());
+            answers.spawn(joining::answer_as(applicant, bound.lend()?, tls_mode.clone(), limit));
+        }
+        Ok(answers)
+    }
+
     fn log_options(&self, config: &Config) -> wal::Options {
         let segment_bytes = arbiter::segment_bytes(config).min(self.files.segment_bytes_max);
         wal::Options { segment_bytes, keys: self.keys.clone(), ..wal::Options::default() }
@@ -260,7 +278,7 @@ fn first_start(
         if config.is_arbiter && first.members.len() == 1 {
             return Err(Error::OnlyArbiter);
         }
-        peer_access.block_on(first.check_not_bootstrapped(config, peer_access.dialer))?;
+        peer_access.block_on(first.check_not_bootstrapped(config, peer_access))?;
         let mut wal = create_log(config, fs, dir, first.ids, peer_access)?;
         let initial = first.write(&mut wal)?;
         let (ids, peers) = (first.ids, first.members);
@@ -408,11 +426,16 @@ impl FirstMembers {
     }
 
     /// A member that has lost its data dir must not vote again in the cluster that it was part of.
-    async fn check_not_bootstrapped(&self, config: &Config, dialer: &Dialer) -> Result<(), Error> {
+    async fn check_not_bootstrapped(
+        &self,
+        config: &Config,
+        access: &PeerAccess<'_>,
+    ) -> Result<(), Error> {
         let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
         let urls = others.flat_map(|(_, urls)| urls.iter());
-        // The members of a new cluster are starting too and do not answer yet; those of a running one answer at once.
-        let Some(running) = fetch_members(dialer, urls, Duration::from_millis(300)).await else {
+        // The members of a new cluster ask each other at the same time, and must not wait for the timeout.
+        let _answers = access.answer_as(None, config).map_err(Error::Listen)?;
+        let Some(running) = fetch_members(access.dialer, urls, config.peer_timeout()).await else {
             return Ok(());
         };
         let known = running.members.iter().find(|member| member.id == self.ids.member);
@@ -429,7 +452,7 @@ async fn find_running_cluster(
     dialer: &Dialer,
 ) -> Result<(Ids, Vec<Member>), Error> {
     let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
-    let limit = Duration::from_secs(1) + config.election_timeout;
+    let limit = config.peer_timeout();
     let running = fetch_members(dialer, others.flat_map(|(_, urls)| urls.iter()), limit).await;
     let Membership { cluster_id, members } = running.ok_or(Error::NoAnswer)?;
     let other = |reason: String| Error::OtherCluster {
@@ -481,7 +504,7 @@ pub(crate) async fn fetch_members<'a>(
     urls: impl Iterator<Item = &'a Url>,
     limit: Duration,
 ) -> Option<Membership> {
-    let mut requests = tokio::task::JoinSet::new();
+    let mut requests = JoinSet::new();
     for url in urls {
         let (dialer, url) = (dialer.clone(), url.clone());
         let request = async move { Client { dialer: &dialer, url: &url, limit }.members().await };

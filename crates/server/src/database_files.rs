@@ -27,10 +27,9 @@ use retcd_storage::encryption::KeyId;
 use crate::node::NodeHandle;
 use crate::storage_thread::{Hold, Importer, snapshot_of};
 
-/// How long a file stays pinned without a read: its receiver may be restarting.
+/// How long a file stays pinned without a read: its receiver may be restarting. A round trip is negligible beside it.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// How long a follower may take to apply what its leader has.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Polls only local state.
 const APPLY_POLL: Duration = Duration::from_millis(5);
 /// Receivers at a time.
 const PINNED_MAX: usize = 16;
@@ -96,8 +95,10 @@ impl MemberFiles {
                 return Err(io::Error::other("too many members fetch this database"));
             }
         }
+        // A follower learns and applies what its leader has committed within an election timeout.
         let (wanted, began) = (snapshot_index(&open.message), Instant::now());
-        while self.reader.applied_index() < wanted && began.elapsed() < APPLY_TIMEOUT {
+        while self.reader.applied_index() < wanted && began.elapsed() < self.node.election_timeout()
+        {
             tokio::time::sleep(APPLY_POLL).await;
         }
         if self.reader.member(receiver).is_none() {

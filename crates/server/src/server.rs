@@ -49,14 +49,10 @@ use crate::services::{Services, inspection, limits};
 use crate::storage_thread::Importer;
 use crate::{arbiter, damage, encryption, member_thread};
 
-/// How long running calls may take to end at a stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a damaged member checks whether the others can do without it.
 const MAJORITY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the member waits for a leader before it serves without one.
+/// How long the member waits for a leader before it serves without one. It still becomes ready later.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a removed member keeps running: its last answers and messages have to leave.
-const REMOVAL_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -162,7 +158,9 @@ impl Member {
             self.until_stop(member_thread::deliver_answers(node.clone(), self.client_threads)),
         );
         background::start(&self.config, node, reader, self.tracer.as_ref(), &self.stop, &tasks);
-        tasks.spawn(self.until_stop(inspection::measure_load(self.services.clone())));
+        // It locks the store, which the background runtime must not.
+        let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
+        tasks.spawn_on(measure_load, &threads.handles()[0]);
         let finish = replacement::finish(node.clone(), reader.clone(), self.config.clone());
         tasks.spawn(self.until_stop(finish));
         let encryption = &self.services.encryption;
@@ -226,7 +224,8 @@ impl Member {
         tasks.close();
         tasks.wait().await;
         connections.close();
-        let _ = tokio::time::timeout(STOP_TIMEOUT, connections.wait()).await;
+        // Running calls may need a few round trips to other members.
+        let _ = tokio::time::timeout(self.config.peer_timeout(), connections.wait()).await;
         node.network().stop().await;
         drop(threads);
         // A restart would forget a stop that was requested meanwhile.
@@ -260,7 +259,7 @@ impl Member {
             () = self.lifeline.stop.cancelled() => Reason::End(End::Stopped),
             () = self.services.node.removal().cancelled() => {
                 // The client that removed it gets the answer, and the other members the commit index.
-                tokio::time::sleep(REMOVAL_DELAY).await;
+                tokio::time::sleep(self.config.election_timeout / 2).await;
                 Reason::End(End::Removed)
             }
             damage = self.until_replaceable() => Reason::Damaged(damage),

@@ -15,7 +15,7 @@ use crate::model::Recorder;
 use crate::{Newcomers, Plan};
 
 /// Milliseconds of simulated time.
-const STEP_MS: u64 = 10;
+pub(crate) const STEP_MS: u64 = 10;
 pub(crate) const STEPS_PER_SECOND: u64 = 1000 / STEP_MS;
 /// Steps per tick of Raft's clock: 100 ms, as in the server.
 pub(crate) const STEPS_PER_TICK: u64 = 10;
@@ -60,6 +60,8 @@ pub(crate) struct Environment {
     pub(crate) now: u64,
     /// No faults are injected.
     pub(crate) is_calm: bool,
+    /// An apply that begins earlier ends at this step.
+    pub(crate) applies_end_at: u64,
     pub(crate) checkers: Checkers,
     pub(crate) outbox: Vec<Message>,
     pub(crate) replies: Vec<(u64, Reply)>,
@@ -80,6 +82,7 @@ impl Environment {
             plan,
             now: 0,
             is_calm: false,
+            applies_end_at: 0,
             checkers: Checkers::default(),
             outbox: Vec::new(),
             replies: Vec::new(),
@@ -98,6 +101,19 @@ impl Environment {
         !self.left_out.contains(&(self.actions - 1))
     }
 
+    /// The step at which an apply ends that begins now.
+    pub(crate) fn apply_ends_at(&mut self) -> u64 {
+        if self.is_calm || !self.plan.has_slow_applies {
+            return self.applies_end_at;
+        }
+        self.now
+            + match self.rng.below(60) {
+                0 => self.rng.below(300),
+                1..15 => self.rng.below(20),
+                _ => 0,
+            }
+    }
+
     pub(crate) fn actions(&self) -> u64 {
         self.actions
     }
@@ -112,6 +128,7 @@ impl Environment {
         if self.plan.has_bad_clocks {
             steps = steps * 1000 / CLOCK_RATE_MAX;
         }
+        self.checkers.leases.check_not_revived(lease, called, &mut self.checkers.violations);
         self.checkers.leases.acknowledged(lease, called, steps, self.now);
     }
 

@@ -68,6 +68,10 @@ pub struct Plan {
     pub has_newcomers: bool,
     /// Faults come and go so many times as often as usual.
     pub fault_rate: u64,
+    /// Between members, without the jitter. A run with one also checks that the cluster is available at that distance.
+    pub round_trip_ms: Option<u64>,
+    /// Some applies take seconds.
+    pub has_slow_applies: bool,
 }
 
 impl Plan {
@@ -92,6 +96,8 @@ impl Plan {
             splits_leader_off: false,
             has_newcomers: false,
             fault_rate: 1,
+            round_trip_ms: None,
+            has_slow_applies: false,
         }
     }
 
@@ -115,7 +121,20 @@ impl Plan {
             splits_leader_off: false,
             has_newcomers: false,
             fault_rate: 1,
+            round_trip_ms: None,
+            has_slow_applies: false,
         }
+    }
+
+    /// A run with members 2, 50 or 300 ms apart, most with slow applies. Some have one voter, whose learners come and go.
+    pub fn with_distance(seed: u64) -> Self {
+        let plan = match seed % 7 {
+            0 => Plan { members: 1, changes_members: true, has_damage: false, ..Plan::of(seed) },
+            1 => Plan::with_newcomers(seed),
+            _ => Plan::of(seed),
+        };
+        let round_trip_ms = Some([2, 50, 300][(seed / 3 % 3) as usize]);
+        Plan { round_trip_ms, has_slow_applies: seed % 11 > 2, ..plan }
     }
 
     /// A run that is about observers, arbiters and machines that join by themselves.
@@ -179,6 +198,10 @@ pub struct Counts {
     pub states_compared: usize,
     /// Entries after which the cluster computed by the newest rules.
     pub newest_rules: usize,
+    /// Leases that one stream has kept alive while no member applied anything.
+    pub leases_kept: usize,
+    /// Leaders that were replaced within one term after their process had ended.
+    pub fast_failovers: usize,
 }
 
 /// Statistics of runs with newcomers.
@@ -234,6 +257,8 @@ impl std::ops::AddAssign for Counts {
             newcomers,
             states_compared,
             newest_rules,
+            leases_kept,
+            fast_failovers,
         } = other;
         self.runs += runs;
         self.entries += entries;
@@ -258,6 +283,8 @@ impl std::ops::AddAssign for Counts {
         self.newcomers += newcomers;
         self.states_compared += states_compared;
         self.newest_rules += newest_rules;
+        self.leases_kept += leases_kept;
+        self.fast_failovers += fast_failovers;
     }
 }
 
@@ -300,8 +327,11 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
             .violations
             .push(format!("a cluster without faults commits only {progress} entries"));
     }
-    // Long enough for every lease to expire.
     world.workload.is_quiet = true;
+    if plan.round_trip_ms.is_some() {
+        world.check_availability();
+    }
+    // Long enough for every lease to expire.
     world.run(1200);
     for _ in 0..100 {
         if !world.are_watchers_done() {
@@ -363,5 +393,7 @@ fn counts(world: &World) -> Counts {
         newcomers: world.environment.newcomers,
         states_compared: checkers.states.compared,
         newest_rules: checkers.states.newest_rules(),
+        leases_kept: world.probes.leases_kept,
+        fast_failovers: world.probes.fast_failovers,
     }
 }

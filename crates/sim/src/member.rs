@@ -5,8 +5,9 @@
 //! simulated sync, and a batch for the database is taken in one step and committed in a later one.
 
 pub(crate) mod calls;
+mod renewals;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,21 +18,21 @@ use retcd_api::membershippb::ClusterMemberAttrSetRequest;
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 use retcd_api::walpb;
 use retcd_consensus::{Config, InitialState, Output, ReadState};
-use retcd_mutants::{Mutant, is_on};
-use retcd_replica::Environment as _;
 use retcd_replica::{
-    Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
-    FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests, Waiter, Write,
-    commit_loop, leases, start, with_snapshot,
+    Apply, Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
+    EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests,
+    Waiter, Write, commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
 use retcd_state_machine::cluster::{Kind, Place};
-use retcd_state_machine::lease::KeepAliveError;
 use retcd_state_machine::watch::{self, Hub};
-use retcd_state_machine::{Applied, Config as StateConfig, Reader, Response, StateMachine, lease};
+use retcd_state_machine::{
+    Applied, Config as StateConfig, LongEntry, Reader, Response, StateMachine, lease,
+};
 use retcd_storage::snapshot::SaveTimes;
 
 use self::calls::Calls;
+use self::renewals::Renewals;
 use crate::Plan;
 use crate::disk::{Disk, Opened, StartError, durable_state};
 use crate::encryption::SECRET;
@@ -39,6 +40,7 @@ use crate::environment::{
     CALL_STEPS_MAX, CLOCK_RATE_MAX, CLOCK_RATE_MIN, ELECTION_STEPS, Environment, Reply,
     STEPS_PER_TICK, clock,
 };
+use crate::network::one_way_steps;
 
 /// Applied entries that stay in Raft's memory for members that lag.
 const CATCH_UP_ENTRIES: u64 = 20;
@@ -86,9 +88,13 @@ pub(crate) struct Process {
     pub(crate) hub: Hub,
     /// A write of the log beside which turns are taken.
     write: Option<Write>,
+    /// Likewise an apply, and the step at which it ends.
+    apply: Option<(Apply<u64>, u64)>,
     /// The commit loop's sync, and the storage thread's commit, end at these steps.
     synced_at: u64,
     committed_at: u64,
+    /// Its leader's process has ended.
+    pub(crate) early_election: Option<EarlyElection>,
     pub(crate) local: Local,
 }
 
@@ -109,8 +115,7 @@ pub(crate) struct Local {
     has_stamps: bool,
     last_id: u64,
     requests: Requests<u64>,
-    /// Keep-alives among the calls that wait for a read index: their leases.
-    renewals: BTreeMap<u64, i64>,
+    renewals: Renewals,
     calls: Calls,
     /// Until the next post.
     replies: Vec<(u64, Reply)>,
@@ -247,7 +252,7 @@ impl Process {
         // Small limits, so that many messages and full windows happen.
         let config = Config {
             max_message_bytes: 600,
-            max_inflight: 4,
+            max_inflight: if environment.plan.round_trip_ms.is_some() { 64 } else { 4 },
             is_arbiter: flags.is_arbiter(),
             priority: flags.priority,
             ..Config::new(id, environment.rng.number())
@@ -281,6 +286,8 @@ impl Process {
             writer: DatabaseWriter::new(reader.clone(), snapshots, snapshot.index, log_bytes),
             hub: Hub::new(hub, reader.revision()),
             write: None,
+            apply: None,
+            early_election: None,
             synced_at: 0,
             committed_at: 0,
             local: Local {
@@ -299,7 +306,7 @@ impl Process {
                 has_stamps: environment.plan.protects,
                 last_id: id << 48 | incarnation << 32,
                 requests: Requests::default(),
-                renewals: BTreeMap::new(),
+                renewals: Renewals::default(),
                 calls: Calls::new(),
                 replies: Vec::new(),
                 exports: Vec::new(),
@@ -320,7 +327,7 @@ impl Process {
         self.local.clock(now)
     }
 
-    /// How many ticks of Raft's clock are due. After a pause all come at once, as in the server.
+    /// How many ticks of Raft's clock are due. After a pause all come at once, which is harsher than the server's clock.
     pub(crate) fn ticks(&mut self, now: u64) -> u64 {
         if !self.replica.raft().is_leader() || self.replica.raft().term() != self.local.led.0 {
             self.local.led = (self.replica.raft().term(), now);
@@ -347,6 +354,11 @@ impl Process {
 impl Process {
     pub(crate) fn propose(&mut self, call: u64, request: pb::InternalRaftRequest, now: u64) {
         self.local.propose(Some(call), request, None, now);
+    }
+
+    /// Proposes a request whose answer nobody waits for.
+    pub(crate) fn propose_unattended(&mut self, request: pb::InternalRaftRequest, now: u64) {
+        self.local.propose(None, request, None, now);
     }
 
     /// Publishes the member, as it does after its start, with a level of rules; 0 for a program that knows none.
@@ -384,25 +396,6 @@ impl Process {
         }
     }
 
-    /// Renews a lease by the leader's clock, once it is certain that this member leads and has applied every revoke
-    /// that may be in the log.
-    pub(crate) fn keep_alive(
-        &mut self,
-        call: u64,
-        lease: i64,
-        (follower, term): (u64, u64),
-        disk: &mut Disk,
-        environment: &mut Environment,
-    ) {
-        let is_confirmed = self.replica.is_linearizable_for(follower, term);
-        if is_confirmed || is_on(Mutant::RenewWithoutIndex) {
-            self.local.on(&self.reader, disk, environment).renew(call, lease);
-            return;
-        }
-        self.local.renewals.insert(call, lease);
-        self.with(disk, environment, |replica, around| replica.join_reads(call, around));
-    }
-
     /// Asks this member for the place of a newcomer. Returns the member that it has decided to remove, too.
     pub(crate) fn place_for(
         &mut self,
@@ -432,13 +425,7 @@ impl Process {
         let now = environment.now;
         let clock = self.clock(now);
         let Process { reader, local, .. } = self;
-        leases::revoke_expired(reader, clock, |revoke| {
-            let lease = revoke.id;
-            let request =
-                pb::InternalRaftRequest { lease_revoke: Some(revoke), ..Default::default() };
-            let request_id = local.propose(None, request, Some(term), now);
-            environment.checkers.lease_expires(request_id, lease, now);
-        });
+        leases::revoke_expired(reader, clock, |revoke| local.expire(revoke, term, environment));
         if environment.plan.has_checkpoints {
             leases::write_checkpoints(reader, clock, |checkpoint| {
                 let lease_checkpoint = Some(checkpoint);
@@ -472,6 +459,7 @@ impl Process {
         } else {
             return Ok(());
         }
+        self.apply(disk, environment)?;
         environment.checkers.leads(self.id, &self.replica.raft());
         if self.commit.has_to_write() {
             let stalls = !environment.is_calm && environment.rng.one_in(60);
@@ -487,6 +475,22 @@ impl Process {
             self.writer.installed(index);
         }
         Ok(())
+    }
+
+    /// Applies what is committed, unless an apply is slow.
+    fn apply(&mut self, disk: &mut Disk, environment: &mut Environment) -> Result<(), Failure> {
+        loop {
+            let around = &mut self.local.on(&self.reader, disk, environment);
+            if let Some(apply) = self.commit.begin_apply(around) {
+                self.apply = Some((apply, around.environment.apply_ends_at()));
+            }
+            let now = around.environment.now;
+            let Some((mut apply, _)) = self.apply.take_if(|(_, ends_at)| *ends_at <= now) else {
+                return Ok(());
+            };
+            apply.run(LongEntry::Apply)?;
+            self.commit.end_apply(apply, around)?;
+        }
     }
 
     /// Ends the write that has begun or is due, and takes a turn.
@@ -610,6 +614,13 @@ impl Local {
         id
     }
 
+    /// Proposes a revocation that follows from the clock of the leader of `term`.
+    fn expire(&mut self, revoke: pb::LeaseRevokeRequest, term: u64, environment: &mut Environment) {
+        let request = pb::InternalRaftRequest { lease_revoke: Some(revoke), ..Default::default() };
+        let request_id = self.propose(None, request, Some(term), environment.now);
+        environment.checkers.lease_expires(request_id, revoke.id, environment.now);
+    }
+
     pub(crate) fn on<'a>(
         &'a mut self,
         reader: &'a Reader,
@@ -631,27 +642,6 @@ pub(crate) struct Around<'a> {
 impl Around<'_> {
     pub(crate) fn is_log_full(&self) -> bool {
         self.local.is_log_full
-    }
-
-    fn renew(&mut self, call: u64, lease: i64) {
-        let renewed = self.reader.lessor().keep_alive(lease, self.now());
-        match renewed {
-            Ok(renewed) if renewed.needs_checkpoint_clear => {
-                let checkpoints = vec![pb::LeaseCheckpoint { id: lease, remaining_ttl: 0 }];
-                let request = pb::InternalRaftRequest {
-                    lease_checkpoint: Some(pb::LeaseCheckpointRequest { checkpoints }),
-                    ..Default::default()
-                };
-                self.local.propose(Some(call), request, None, self.environment.now);
-            }
-            Ok(_) => self.environment.reply(call, Reply::Renewed),
-            Err(KeepAliveError::NotFound(_)) => {
-                self.environment.reply(call, Reply::Refused("not found".to_owned()));
-            }
-            Err(KeepAliveError::Expired(_) | KeepAliveError::NotPrimary) => {
-                self.environment.reply(call, Reply::Unknown);
-            }
-        }
     }
 }
 
@@ -678,16 +668,21 @@ impl retcd_replica::Environment for Around<'_> {
 
     fn answer_reads(&mut self, reads: Vec<u64>) {
         for call in reads {
-            match self.local.renewals.remove(&call) {
-                Some(lease) => self.renew(call, lease),
-                None if self.local.calls.answer(call, Ok(Response::default())).is_none() => {}
-                None => self.environment.reply(call, Reply::ReadReady),
+            if !self.local.renewals.confirm(call)
+                && self.local.calls.answer(call, Ok(Response::default())).is_some()
+            {
+                self.environment.reply(call, Reply::ReadReady);
             }
         }
     }
 
     fn longest_connected(&self, members: &[u64]) -> Option<u64> {
         members.first().copied()
+    }
+
+    fn round_trip(&self, member: u64) -> Option<Duration> {
+        let one_way = one_way_steps(self.environment.plan.round_trip_ms);
+        (member != self.local.id).then(|| clock(one_way.start + one_way.end))
     }
 
     fn leaves_for_priority(&mut self, to: u64) {

@@ -4,11 +4,14 @@
 //! which delivers each at most once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_checkers::Rng;
 use retcd_state_machine::backend::MemoryBackend;
+
+use crate::environment::STEP_MS;
 
 /// A message in transit; one with a snapshot includes the database.
 #[derive(Clone)]
@@ -25,9 +28,23 @@ pub(crate) struct Network {
     /// Pairs of sender and receiver that are disconnected.
     cut: BTreeSet<(u64, u64)>,
     pub(crate) is_calm: bool,
+    round_trip_ms: Option<u64>,
+    /// When the last message arrives, by sender and receiver.
+    last_arrivals: BTreeMap<(u64, u64), u64>,
+}
+
+/// The range of steps that a message usually takes.
+pub(crate) fn one_way_steps(round_trip_ms: Option<u64>) -> Range<u64> {
+    let Some(round_trip_ms) = round_trip_ms else { return 1..5 };
+    let least = (round_trip_ms / 2 / STEP_MS).max(1);
+    least..least + 2 + least / 5
 }
 
 impl Network {
+    pub(crate) fn new(round_trip_ms: Option<u64>) -> Self {
+        Network { round_trip_ms, ..Network::default() }
+    }
+
     /// Returns false when the message is lost at once, as some are.
     pub(crate) fn send(&mut self, now: u64, rng: &mut Rng, packet: &Packet) -> bool {
         let copies = match rng.below(20) {
@@ -35,15 +52,22 @@ impl Network {
             1 if !self.is_calm && packet.message.r#type() != MessageType::MsgProp => 2,
             _ => 1,
         };
+        let usual = one_way_steps(self.round_trip_ms);
+        // Availability is checked on connections that only delay.
+        let is_orderly = self.is_calm && self.round_trip_ms.is_some();
         for _ in 0..copies {
-            let delay = match (packet.database.is_some(), rng.one_in(30)) {
+            let jitter = match (packet.database.is_some(), rng.one_in(30) && !is_orderly) {
                 (true, _) => 100,
                 (false, true) => 60,
-                (false, false) => 4,
+                (false, false) => usual.end - usual.start,
             };
+            let mut arrival = now + usual.start + rng.below(jitter);
+            if is_orderly && packet.database.is_none() {
+                let last = self.last_arrivals.entry((packet.message.from, packet.message.to));
+                arrival = *last.and_modify(|last| *last = arrival.max(*last)).or_insert(arrival);
+            }
             self.sent += 1;
-            self.in_transit
-                .insert((now + 1 + rng.below(delay), self.sent), Box::new(packet.clone()));
+            self.in_transit.insert((arrival, self.sent), Box::new(packet.clone()));
         }
         copies > 0
     }

@@ -1,5 +1,6 @@
 //! World: advances members, network and clients in steps of simulated time, and injects faults.
 
+mod availability;
 mod barrier;
 mod newcomers;
 mod replacements;
@@ -13,6 +14,7 @@ use retcd_replica::Replica;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster;
 
+use self::availability::Probes;
 use self::barrier::Barriers;
 use self::newcomers::Machines;
 use self::replacements::Replacements;
@@ -30,8 +32,6 @@ pub(crate) struct World {
     members: Members,
     network: Network,
     pub(crate) workload: Workload,
-    /// Followers that will start an election, since their leader's process has ended: step and member.
-    campaigns: BTreeSet<(u64, u64)>,
     /// Members that are restarted soon after a crash, as by a supervisor: step and member.
     restarts: BTreeSet<(u64, u64)>,
     /// The member whose files were damaged.
@@ -39,6 +39,7 @@ pub(crate) struct World {
     replacements: Replacements,
     machines: Machines,
     barriers: Barriers,
+    pub(crate) probes: Probes,
     pub(crate) crashes: usize,
     pub(crate) disk_failures: usize,
     pub(crate) damage_found: usize,
@@ -69,14 +70,14 @@ impl World {
         World {
             environment,
             members,
-            network: Network::default(),
+            network: Network::new(plan.round_trip_ms),
             workload: Workload::new(plan.seed, plan.members),
-            campaigns: BTreeSet::new(),
             restarts: BTreeSet::new(),
             damage: None,
             replacements: Replacements::default(),
             machines,
             barriers: Barriers::default(),
+            probes: Probes::default(),
             crashes: 0,
             disk_failures: 0,
             damage_found: 0,
@@ -103,7 +104,6 @@ impl World {
             }
         }
         self.deliver();
-        self.campaign();
         while let Some(id) = due(&mut self.restarts, self.environment.now) {
             self.restart(id);
         }
@@ -112,6 +112,7 @@ impl World {
             self.advance(id);
         }
         self.barriers.take(&mut self.environment);
+        self.probes.take(&mut self.environment);
         self.advance_replacements();
         self.advance_newcomers();
         self.workload.step(&mut self.members, &self.network, &mut self.environment);
@@ -135,6 +136,13 @@ impl World {
         if (environment.now + id * 7).is_multiple_of(EXPIRY_STEPS) {
             process.expire_leases(environment);
         }
+        let clock = process.clock(environment.now);
+        if let Some(election) = process.early_election.take_if(|it| it.due() <= clock) {
+            process.early_election = process.with(disk, environment, |replica, around| {
+                replica.campaign_early(election, around)
+            });
+        }
+        process.renew_confirmed(environment);
         process.give_entries(disk, environment);
         // The commit loop is a thread that may have to wait for the processor.
         let may_commit = !environment.rng.one_in(4);
@@ -266,9 +274,9 @@ impl World {
     /// These members take member `id` for dead.
     fn forget_leader(&mut self, id: u64, others: Vec<u64>) {
         for other in others {
-            let place = self.with(other, |replica, around| replica.forget_leader(id, around));
-            if let Some(place) = place.flatten() {
-                self.campaigns.insert((self.environment.now + 3 * place as u64, other));
+            let election = self.with(other, |replica, around| replica.forget_leader(id, around));
+            if let Some(process) = self.members.get_mut(&other).and_then(|it| it.process.as_mut()) {
+                process.early_election = election.flatten().or(process.early_election);
             }
         }
     }
@@ -311,17 +319,6 @@ impl World {
                 self.damage_found += 1;
                 member.is_removed = true;
             }
-        }
-    }
-
-    fn campaign(&mut self) {
-        while let Some(id) = due(&mut self.campaigns, self.environment.now) {
-            self.with(id, |replica, around| {
-                let is_leaderless = replica.raft().leader() == 0;
-                if is_leaderless {
-                    replica.campaign(around);
-                }
-            });
         }
     }
 

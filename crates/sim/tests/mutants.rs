@@ -13,24 +13,31 @@ use retcd_sim::{Plan, simulate};
 /// Seeds to try per mistake: some have an effect only in rare cases.
 const SEEDS: u64 = 3000;
 
+/// These need the server's threads and streams, or an etcd member. `distance.rs` among the process tests finds them.
+const OF_PROCESSES: [Mutant; 3] =
+    [Mutant::MetadataWaitsForStore, Mutant::RenewOneAtATime, Mutant::TrustEtcdLeader];
+
 /// Where to begin, to save time: the mistake was found there once. When histories change, another seed finds it later.
 fn first_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::ForgetVotes => 100,
-        Mutant::JoinRunningRound => 45,
-        Mutant::DatabaseAheadOfSnapshot => 75,
-        Mutant::CutUnconfirmed => 474,
-        Mutant::ReplaceWithoutLimit => 326,
-        Mutant::ArbiterSendsDatabase => 41,
-        Mutant::ArbiterKeepsEntries => 80,
+        Mutant::ForgetVotes => 148,
+        Mutant::RepeatInstalled => 46,
+        Mutant::JoinRunningRound => 303,
+        Mutant::ConfirmByAnyFollower => 126,
+        Mutant::SoleVoterSkipsReadIndex => 175,
+        Mutant::DatabaseAheadOfSnapshot => 211,
+        Mutant::CutUnconfirmed => 833,
+        Mutant::MembersWithoutRaft => 26,
+        Mutant::ReplaceWithoutLimit => 1150,
+        Mutant::ArbiterSendsDatabase => 48,
+        Mutant::ArbiterKeepsEntries => 83,
         Mutant::ArbiterRenewsLeases => 282,
-        Mutant::ReplaceAtOnce => 15,
-        Mutant::ReplaceAgainstOperator => 51,
+        Mutant::ReplaceAtOnce => 21,
+        Mutant::ReplaceAgainstOperator => 57,
         Mutant::CompactByMainRevision => 40,
-        Mutant::ForgetRoleOfUser => 160,
-        Mutant::CheckpointOutlivesRenewal => 735,
-        Mutant::WinWithoutReadIndex => 66,
-        Mutant::TakeOldReadIndex => 1059,
+        Mutant::ForgetRoleOfUser => 192,
+        Mutant::WinWithoutReadIndex => 286,
+        Mutant::CheckpointOutlivesRenewal => 91,
         _ => 0,
     }
 }
@@ -58,6 +65,15 @@ fn plan(mutant: Mutant, seed: u64) -> Plan {
         | Mutant::PreferAtOnce => Plan::with_newcomers(seed),
         Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
         Mutant::LogWithoutKey | Mutant::ForgetLimitUse => Plan::with_protection(seed),
+        Mutant::SoleVoterSkipsReadIndex
+        | Mutant::DiscardLateReadIndex
+        | Mutant::TakeOldReadIndex
+        | Mutant::JoinRunningRound
+        | Mutant::FixedElectionPauses
+        | Mutant::ElectionsWaitForApply
+        | Mutant::RenewalsWaitForApply
+        | Mutant::RenewDespiteRevocation => Plan::with_distance(seed),
+        Mutant::CheckpointOutlivesRenewal => Plan { has_checkpoints: true, ..Plan::of(seed) },
         _ => Plan::of(seed),
     }
 }
@@ -90,7 +106,8 @@ fn every_mutant_is_found() {
     let seeds = from_environment("SIM_MUTANT_SEEDS").map(|seeds| seeds.parse().unwrap());
     let is_wanted =
         |mutant: &&Mutant| only.as_ref().is_none_or(|name| *name == format!("{mutant:?}"));
-    let left = Mutex::new(Mutant::ALL.iter().filter(is_wanted));
+    let left =
+        Mutex::new(Mutant::ALL.iter().filter(|it| !OF_PROCESSES.contains(it)).filter(is_wanted));
     let missed = Mutex::new(Vec::new());
     let search = || {
         while let Some(&mutant) = { left.lock().unwrap().next() } {

@@ -133,6 +133,15 @@ fn leaders_that_are_cut_off_answer_nothing_stale() {
     assert!(sum.runs < 100 || sum.reads > sum.runs * 20, "{sum:?}");
 }
 
+/// The same variables choose the seeds.
+#[test]
+fn distance_and_slow_applies_cost_neither_safety_nor_availability() {
+    let sum = run_seeds(Plan::with_distance, Duration::ZERO);
+    let seeds = sum.runs;
+    assert!(seeds < 100 || sum.reads > seeds * 10 && sum.leases_kept > seeds * 50, "{sum:?}");
+    assert!(seeds < 100 || sum.fast_failovers > seeds / 3, "{sum:?}");
+}
+
 #[test]
 fn encryption_stamps_and_limits_lose_nothing() {
     let sum = run_seeds(Plan::with_protection, Duration::ZERO);

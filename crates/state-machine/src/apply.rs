@@ -16,11 +16,13 @@ use retcd_mutants::{Mutant, is_on};
 use crate::auth::{Action, Caller, required_action};
 use crate::backend::{Change, Failure};
 use crate::check::{charge, txn_keys};
+use crate::cluster::Cluster;
 use crate::entry::{decode_parts, decode_v2};
 use crate::flush::meta_change;
 use crate::lease::{GrantError, Lessor};
 use crate::limits::{LimitTable, capacity};
-use crate::machine::{Applied, Response};
+use crate::machine::{Applied, LongEntry, Response};
+use crate::mvcc::cost::{self, LONG_KEYS};
 use crate::mvcc::pieces::Limits;
 use crate::mvcc::range::{Query, read_revision};
 use crate::mvcc::write::{Writer, into_failure};
@@ -29,27 +31,46 @@ use crate::rejection::Rejection;
 use crate::rules::LIMITS_LEVEL;
 use crate::schema::{Bucket, meta};
 use crate::stamps::Author;
-use crate::store::{Shared, Store};
+use crate::store::Shared;
+use crate::store_lock::ApplyGuard;
 
 /// The inner result is the deterministic response, the outer error a local failure.
 type Outcome = Result<Result<Response, Rejection>, Failure>;
 
 /// Applies entries to the locked store.
-pub(crate) struct Applier<'a> {
+pub(crate) struct Applier<'a, 'l> {
     pub(crate) shared: &'a Shared,
-    pub(crate) store: &'a mut Store,
+    pub(crate) store: &'a mut ApplyGuard<'l>,
+    pub(crate) budget: &'a mut Budget,
     pub(crate) now: Duration,
 }
 
-impl Applier<'_> {
-    /// Applies one entry, unless its effects are there already.
+/// Decides where a slice of entries ends. A slice has either short entries that visit about [`LONG_KEYS`] keys together, or one
+/// long entry.
+pub(crate) struct Budget {
+    visited_keys: u64,
+    long_entry: LongEntry,
+}
+
+impl Budget {
+    pub(crate) fn new(long_entry: LongEntry) -> Self {
+        Budget { visited_keys: 0, long_entry }
+    }
+
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.visited_keys >= LONG_KEYS
+    }
+}
+
+impl<'l> Applier<'_, 'l> {
+    /// Applies one entry, unless its effects are there already. `None`: the entry is long, and must begin another slice.
     pub(crate) fn apply(
         &mut self,
         entry: &Entry,
         is_awaited: impl Fn(u64) -> bool,
-    ) -> Result<Applied, Failure> {
+    ) -> Result<Option<Applied>, Failure> {
         if entry.index <= self.store.applied_index {
-            return Ok(Applied {
+            return Ok(Some(Applied {
                 index: entry.index,
                 request_id: 0,
                 outcome: Ok(self.empty_response()),
@@ -57,20 +78,23 @@ impl Applier<'_> {
                 conf_change: None,
                 is_publication: false,
                 is_skipped: true,
-            });
+            }));
         }
         if let Some(change) = self.store.auth.take_first_revision() {
             self.store.pending.push(change);
         }
         let applied = match entry.r#type() {
             EntryType::EntryNormal => self.normal(entry, is_awaited)?,
-            EntryType::EntryConfChange => self.conf_change(entry)?,
+            EntryType::EntryConfChange => Some(self.conf_change(entry)?),
             EntryType::EntryConfChangeV2 => {
                 return Err(Failure::new("a joint membership change, which etcd never proposes"));
             }
         };
-        self.store.applied_index = entry.index;
-        self.store.applied_term = entry.term;
+        if applied.is_some() {
+            self.store.applied_index = entry.index;
+            self.store.applied_term = entry.term;
+            self.budget.long_entry = LongEntry::Leave;
+        }
         Ok(applied)
     }
 
@@ -78,7 +102,7 @@ impl Applier<'_> {
         &mut self,
         entry: &Entry,
         is_awaited: impl Fn(u64) -> bool,
-    ) -> Result<Applied, Failure> {
+    ) -> Result<Option<Applied>, Failure> {
         let mut applied = Applied {
             index: entry.index,
             request_id: 0,
@@ -90,7 +114,7 @@ impl Applier<'_> {
         };
         // A new leader begins its term with an empty entry.
         if entry.data.is_empty() {
-            return Ok(applied);
+            return Ok(Some(applied));
         }
         // Decoded in place: the message has room for every kind of request, and is slow to move.
         let mut request = pb::InternalRaftRequest::default();
@@ -101,9 +125,9 @@ impl Applier<'_> {
                 // etcd 3.5 publishes members and the cluster version through its v2 store.
                 let request = decode_v2(&entry.data)
                     .ok_or_else(|| Failure::because(format!("log entry {}", entry.index), error))?;
-                let changes = self.store.cluster.apply_v2(&request);
+                let changes = self.cluster().apply_v2(&request);
                 applied.outcome = Ok(self.queue_changes(changes));
-                return Ok(applied);
+                return Ok(Some(applied));
             }
         }
         let header_id = request.header.as_ref().map_or(0, |header| header.id);
@@ -112,16 +136,25 @@ impl Applier<'_> {
         if !self.shared.config.holds_keys
             && (touches_data(&request) || request.lease_checkpoint.is_some())
         {
-            return Ok(applied);
+            return Ok(Some(applied));
         }
+        let cost = self.cost(&request);
+        if cost > LONG_KEYS {
+            match self.budget.long_entry {
+                LongEntry::Apply => self.store.admit_readers(),
+                LongEntry::Leave => return Ok(None),
+            }
+        }
+        self.budget.visited_keys += cost;
         let is_awaited = applied.request_id != 0 && is_awaited(applied.request_id);
         applied.outcome = match self.check(&request) {
             Ok(()) => {
-                let fits_quota = self.shared.fits_quota(self.store, quota_charge(&request));
+                let fits_quota =
+                    self.shared.fits_quota(self.store.pending.bytes(), quota_charge(&request));
                 let (revision, records) = (self.store.revision, self.store.sizes.records);
                 let outcome = self.request(&request, entry.index, is_awaited)?;
                 if let Some(header) = &request.header {
-                    let store = &mut *self.store;
+                    let store = &mut **self.store;
                     if store.revision > revision {
                         store.stamps.push(store.revision, store.sizes.records - records, header);
                     }
@@ -137,7 +170,23 @@ impl Applier<'_> {
             }
             Err(rejection) => Err(rejection),
         };
-        Ok(applied)
+        Ok(Some(applied))
+    }
+
+    /// The keys that a request visits.
+    fn cost(&self, request: &pb::InternalRaftRequest) -> u64 {
+        if let Some(txn) = &request.txn {
+            cost::txn(self.store, txn)
+        } else if let Some(delete) = &request.delete_range {
+            cost::keys(self.store, &delete.key, &delete.range_end)
+        } else if let Some(revoke) = &request.lease_revoke {
+            1 + self.shared.lessor.lock().key_count(revoke.id) as u64
+        } else if request.limits_set.is_some() {
+            // It counts the keys under new prefixes.
+            self.store.index.live_len()
+        } else {
+            1
+        }
     }
 
     /// Counts a write that another member has admitted against the rates of this one, so that they hold for the whole cluster.
@@ -249,15 +298,15 @@ impl Applier<'_> {
                 // It may have run another program, and missed limits.
                 self.replace_limits(&StoredLimits { version: 0, ..self.store.limits.stored() });
             }
-            let changes = self.store.cluster.set_attributes(attributes);
+            let changes = self.cluster().set_attributes(attributes);
             return Ok(Ok(self.queue_changes(changes)));
         }
         if let Some(version) = &request.cluster_version_set {
-            let changes = self.store.cluster.set_version(&version.ver);
+            let changes = self.cluster().set_version(&version.ver);
             return Ok(Ok(self.queue_changes(changes)));
         }
         if let Some(downgrade) = &request.downgrade_info_set {
-            let changes = self.store.cluster.set_downgrade(downgrade);
+            let changes = self.cluster().set_downgrade(downgrade);
             return Ok(Ok(self.queue_changes(changes)));
         }
         if request.downgrade_version_test.is_some() {
@@ -305,7 +354,7 @@ impl Applier<'_> {
         let mut body = Vec::new();
         if is_awaited {
             let query = Query::new(request);
-            query.answer(&*self.store, at, Limits::NONE, &mut body).map_err(into_failure)?;
+            query.answer(&**self.store, at, Limits::NONE, &mut body).map_err(into_failure)?;
         }
         Ok(Ok(Response { revision, body }))
     }
@@ -316,7 +365,7 @@ impl Applier<'_> {
         request: &pb::CompactionRequest,
         index: u64,
     ) -> Result<Response, Rejection> {
-        let (requested, store) = (request.revision, &mut *self.store);
+        let (requested, store) = (request.revision, &mut **self.store);
         if requested <= store.compacted {
             return Err(Rejection::Compacted { requested, compacted: store.compacted });
         }
@@ -395,7 +444,8 @@ impl Applier<'_> {
     }
 
     fn replace_limits(&mut self, stored: &StoredLimits) {
-        let table = Arc::new(LimitTable::new(stored, &self.store.limits, &self.store.index));
+        let table =
+            Arc::new(self.store.read(|store| LimitTable::new(stored, &store.limits, &store.index)));
         self.store.pending.push(table.change());
         *self.shared.limits.write() = table.clone();
         self.store.limits = table;
@@ -406,17 +456,19 @@ impl Applier<'_> {
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => self.store.alarms.list(request.alarm()),
             Ok(AlarmAction::Activate) if request.alarm != pb::AlarmType::None as i32 => {
-                let change = self.store.alarms.activate(member);
+                let change = Arc::make_mut(&mut self.store.alarms).activate(member);
                 self.queue_changes(change);
                 vec![member]
             }
-            Ok(AlarmAction::Deactivate) => match self.store.alarms.deactivate(member) {
-                Some(change) => {
-                    self.queue_changes([change]);
-                    vec![member]
+            Ok(AlarmAction::Deactivate) => {
+                match Arc::make_mut(&mut self.store.alarms).deactivate(member) {
+                    Some(change) => {
+                        self.queue_changes([change]);
+                        vec![member]
+                    }
+                    None => Vec::new(),
                 }
-                None => Vec::new(),
-            },
+            }
             Ok(AlarmAction::Activate) | Err(_) => Vec::new(),
         };
         let answer = pb::AlarmResponse { header: None, alarms };
@@ -435,7 +487,7 @@ impl Applier<'_> {
             .unwrap_or(Err(Rejection::MemberUnreadable));
         match &verdict {
             Ok(()) => {
-                let changes = self.store.cluster.apply(&change)?;
+                let changes = self.cluster().apply(&change)?;
                 self.queue_changes(changes);
                 self.store.pending.awaits_conf_state = true;
             }
@@ -452,7 +504,11 @@ impl Applier<'_> {
         })
     }
 
-    fn writer(&mut self) -> Writer<'_> {
+    fn cluster(&mut self) -> &mut Cluster {
+        Arc::make_mut(&mut self.store.cluster)
+    }
+
+    fn writer(&mut self) -> Writer<'_, 'l> {
         Writer::new(self.store, &self.shared.lessor, self.shared.config.answer_bytes_max)
     }
 

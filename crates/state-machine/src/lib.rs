@@ -30,7 +30,7 @@
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
 //! | `backup` | what the cluster remembers of its continuous backup |
-//! | `store`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
+//! | `store`, `store_lock`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
 //! | `backend`, `schema` | the interface to the database, and its buckets |
 //!
 //! Invariants
@@ -63,11 +63,13 @@ pub mod rules;
 pub mod schema;
 pub mod stamps;
 mod store;
+mod store_lock;
 pub mod watch;
 
 pub use durable::DurableState;
 pub use flush::Flush;
-pub use machine::{Applied, Config, Response, StateMachine};
+pub use machine::{Applied, Config, LongEntry, Response, StateMachine};
 pub use reader::{ReadError, Reader};
 pub use rejection::Rejection;
 pub use store::{Census, Tally};
+pub use store_lock::NoStoreLock;

@@ -1,18 +1,18 @@
 //! Writer of the state machine: applies entries of the log.
 //!
 //! The commit thread owns [`StateMachine`] and is the only one that changes the state; all other threads hold a
-//! [`Reader`]. Both share one store behind a lock. The writer takes it once per batch of entries, and readers for a few
-//! hundred keys at a time, so no thread waits for more than tens of microseconds.
+//! [`Reader`]. Both share one store behind a lock. The writer takes it once per batch of entries, and readers
+//! for a few hundred keys at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb;
 use retcd_failpoints::hit;
 
-use crate::apply::Applier;
+use crate::apply::{Applier, Budget};
 use crate::auth::Tokens;
 use crate::backend::{Backend, Failure};
 use crate::flush::meta_change;
@@ -24,7 +24,8 @@ use crate::reader::Reader;
 use crate::recent_reads::RecentReads;
 use crate::rejection::Rejection;
 use crate::schema::{conf_state_json, meta};
-use crate::store::{Gauges, Shared, Store};
+use crate::store::{Gauges, Metadata, Shared, Store};
+use crate::store_lock::StoreLock;
 
 /// Entries that [`StateMachine::apply`] applies under one lock: few, so that readers do not wait long.
 pub const BATCH_ENTRIES_MAX: usize = 64;
@@ -95,6 +96,14 @@ pub struct Applied {
     pub is_skipped: bool,
 }
 
+/// What to do if a slice begins with an entry that visits thousands of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LongEntry {
+    Apply,
+    /// Apply nothing: the thread has other work that must not wait.
+    Leave,
+}
+
 /// The writer. See the [module](self).
 pub struct StateMachine {
     shared: Arc<Shared>,
@@ -112,7 +121,8 @@ impl StateMachine {
         gauges.set_size(size);
         let shared = Shared {
             limits: RwLock::new(store.limits.clone()),
-            store: RwLock::new(store),
+            metadata: RwLock::new(Metadata::of(&store)),
+            store: StoreLock::new(store),
             lessor: Mutex::new(lessor),
             tokens: Mutex::new(Tokens::new(config.token_ttl)),
             hashes: Mutex::default(),
@@ -144,8 +154,7 @@ impl StateMachine {
         self.shared.store.read().conf_state.clone()
     }
 
-    /// Applies committed entries in order, at most [`BATCH_ENTRIES_MAX`] under one lock, and pushes one [`Applied`]
-    /// per entry to `out`.
+    /// Applies committed entries in order, and pushes one [`Applied`] per entry to `out`.
     ///
     /// `is_awaited` says whether a client waits for the response to a request id; other responses are not built. `now`
     /// is the caller's monotonic clock, which only lease deadlines and token expiry use.
@@ -154,23 +163,54 @@ impl StateMachine {
     /// A failure is local and final: the state may hold half a batch and must be thrown away.
     pub fn apply(
         &mut self,
-        entries: &[raftpb::Entry],
+        mut entries: &[raftpb::Entry],
         is_awaited: impl Fn(u64) -> bool,
         now: Duration,
         out: &mut Vec<Applied>,
     ) -> Result<(), Failure> {
-        out.reserve(entries.len());
-        for batch in entries.chunks(BATCH_ENTRIES_MAX) {
-            let mut guard = self.shared.store.write();
-            let mut applier = Applier { shared: &self.shared, store: &mut guard, now };
-            for entry in batch {
-                out.push(applier.apply(entry, &is_awaited)?);
-            }
-            self.end_batch(&mut guard);
-            // Readers that waited for the batch get the lock first; otherwise a long replay would starve them.
-            RwLockWriteGuard::unlock_fair(guard);
+        while !entries.is_empty() {
+            let count = self.apply_slice(entries, LongEntry::Apply, &is_awaited, now, out)?;
+            entries = &entries[count..];
         }
         Ok(())
+    }
+
+    /// As [`apply`](Self::apply), but only for a slice of the entries: about a millisecond of work, or one long entry. A
+    /// membership change ends the slice. Returns how many entries were applied.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn apply_slice(
+        &mut self,
+        entries: &[raftpb::Entry],
+        long_entry: LongEntry,
+        is_awaited: impl Fn(u64) -> bool,
+        now: Duration,
+        out: &mut Vec<Applied>,
+    ) -> Result<usize, Failure> {
+        let before = out.len();
+        let mut budget = Budget::new(long_entry);
+        for batch in entries.chunks(BATCH_ENTRIES_MAX) {
+            let mut store = self.shared.store.write_entries();
+            let mut applier =
+                Applier { shared: &self.shared, store: &mut store, budget: &mut budget, now };
+            let mut is_over = false;
+            for entry in batch {
+                let applied = applier.apply(entry, &is_awaited)?;
+                is_over = applied.as_ref().is_none_or(|applied| applied.conf_change.is_some())
+                    || applier.budget.is_used_up();
+                out.extend(applied);
+                if is_over {
+                    break;
+                }
+            }
+            self.end_batch(&mut store);
+            store.unlock_fair();
+            if is_over {
+                break;
+            }
+        }
+        Ok(out.len() - before)
     }
 
     /// Stores Raft's configuration after an accepted membership change. Until then nothing after that entry is flushed.
@@ -190,7 +230,7 @@ impl StateMachine {
         }
         let entry = (*applied_index, *applied_term);
         pending.mark(entry, *revision, tail, cluster.levels().is_known());
-        self.shared.gauges.update(store);
+        self.shared.publish(store);
         if has_changes {
             hit("afterWritebackBuf");
         }
@@ -217,7 +257,7 @@ impl StateMachine {
             .tokens
             .lock()
             .retain(|user| auth.is_enabled() && auth.has_same_password(before, user));
-        self.shared.gauges.update(&store);
+        self.shared.publish(&store);
         self.shared.gauges.set_size(size);
         drop(store);
         // Freeing a big index takes a while: only after the lock is released.

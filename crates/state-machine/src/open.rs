@@ -72,9 +72,9 @@ pub(crate) fn open(
             .get(Bucket::Meta, meta::CONF_STATE)?
             .map(|json| parse_conf_state(&json))
             .transpose()?,
-        cluster: stored_cluster(&*backend, applied_index)?,
-        alarms: stored_alarms(&*backend)?,
-        auth: stored_auth(&*backend)?,
+        cluster: stored_cluster(&*backend, applied_index)?.into(),
+        alarms: stored_alarms(&*backend)?.into(),
+        auth: stored_auth(&*backend)?.into(),
         cached_bytes: 0,
         recent_reads,
         is_cache_full: false,

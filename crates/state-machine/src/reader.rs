@@ -14,9 +14,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::MutexGuard;
+use parking_lot::{MutexGuard, RwLockReadGuard};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::ConfChange;
+use retcd_mutants::{Mutant, is_on};
 
 use crate::auth::{Action, Identity};
 use crate::backend::{Backend, Batch, Encoded, Failure, Size};
@@ -25,10 +26,11 @@ use crate::cluster::{Downgrade, Member};
 use crate::flush::Flush;
 use crate::lease::Lessor;
 use crate::machine::Response;
+use crate::mvcc::cost::{self, LONG_KEYS};
 use crate::mvcc::index::Version;
 use crate::mvcc::pieces::{Answer, Hold, Limits, Parts, Pieces};
 use crate::mvcc::range::{Query, read_revision};
-use crate::mvcc::scan::{Item, Projection, Scan, ScanError, View, bounds};
+use crate::mvcc::scan::{Item, Projection, Scan, ScanError, View};
 use crate::mvcc::write::into_failure;
 use crate::mvcc::{
     CompactionStep, HashKv, KeyRange, RangeStream, Record, RecordKey, Revision, txn,
@@ -37,7 +39,7 @@ use crate::rejection::Rejection;
 use crate::rules::NEWEST_LEVEL;
 use crate::schema::Bucket;
 use crate::stamps::{self, Stamp};
-use crate::store::{Census, SLICE, Shared, Store, Tally};
+use crate::store::{Census, Metadata, SLICE, Shared, Store, Tally};
 use crate::watch::{History, HistoryError};
 
 /// Why a read failed: a rejection for the client, or a failure of this member.
@@ -122,7 +124,7 @@ impl Reader {
 
     /// Whether a write of this [charge](crate::check::charge) fits the quota.
     pub fn fits_quota(&self, charge: u64) -> bool {
-        self.shared.fits_quota(&self.shared.store.read(), charge)
+        self.shared.fits_quota(self.pending_bytes(), charge)
     }
 
     /// Sets the Raft term for response headers of watches.
@@ -134,6 +136,13 @@ impl Reader {
         Arc::clone(&self.shared.store.read().backend)
     }
 
+    fn metadata(&self) -> RwLockReadGuard<'_, Metadata> {
+        if is_on(Mutant::MetadataWaitsForStore) {
+            drop(self.shared.store.read());
+        }
+        self.shared.metadata.read()
+    }
+
     /// The leases. Never call a method of this reader while holding the guard.
     pub fn lessor(&self) -> MutexGuard<'_, Lessor> {
         self.shared.lessor.lock()
@@ -142,15 +151,12 @@ impl Reader {
 
 impl Shared {
     /// Compares the quota with the size of the file and of everything that is not written yet.
-    pub(crate) fn fits_quota(&self, store: &Store, charge: u64) -> bool {
+    pub(crate) fn fits_quota(&self, pending_bytes: usize, charge: u64) -> bool {
         let Some(quota) = self.config.quota_bytes else { return true };
-        let used = self.gauges.size().total_bytes + store.pending.bytes() as u64;
+        let used = self.gauges.size().total_bytes + pending_bytes as u64;
         charge == 0 || used + charge < quota
     }
 }
-
-/// Ranges of more keys are [long](Reader::is_long_range).
-const LONG_KEYS: u64 = 2000;
 
 /// # Reads
 impl Reader {
@@ -182,40 +188,12 @@ impl Reader {
     /// Whether a range visits so many keys that it takes longer than a millisecond: it should not run on a thread that
     /// others wait for.
     pub fn is_long_range(&self, request: &pb::RangeRequest) -> bool {
-        self.visited_keys(request) > LONG_KEYS
-    }
-
-    fn visited_keys(&self, request: &pb::RangeRequest) -> u64 {
-        let range = KeyRange::new(&request.key, &request.range_end);
-        if range.is_single() {
-            return 1;
-        }
-        let (from, to) = bounds(range);
-        let store = self.shared.store.read();
-        let most = Query::new(request).visited_keys_max(store.revision);
-        if most <= 1 { most } else { store.index.count_range(from, to).min(most) }
+        !request.range_end.is_empty() && cost::range(&self.shared.store.read(), request) > LONG_KEYS
     }
 
     /// The same for a transaction.
     pub fn is_long_txn(&self, request: &pb::TxnRequest) -> bool {
-        self.visited_by_txn(request) > LONG_KEYS
-    }
-
-    fn visited_by_txn(&self, request: &pb::TxnRequest) -> u64 {
-        use pb::request_op::Request;
-        let compares = request.compare.iter().map(|compare| {
-            if compare.range_end.is_empty() {
-                return 1;
-            }
-            let (key, range_end) = (compare.key.clone(), compare.range_end.clone());
-            self.visited_keys(&pb::RangeRequest { key, range_end, ..Default::default() })
-        });
-        let ops = request.success.iter().chain(&request.failure).map(|op| match &op.request {
-            Some(Request::RequestRange(range)) => self.visited_keys(range),
-            Some(Request::RequestTxn(nested)) => self.visited_by_txn(nested),
-            Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => 0,
-        });
-        compares.chain(ops).sum()
+        cost::txn(&self.shared.store.read(), request) > LONG_KEYS
     }
 
     /// The response in chunks at one revision. `chunk_bytes` is the intended size of a chunk (max-request-bytes).
@@ -439,7 +417,11 @@ impl Reader {
         if next.main < store.tail.covers_from() {
             return false;
         }
-        for record in store.tail.since(*next).take(SLICE) {
+        // A long entry admits readers before its revision is complete.
+        let complete_since = |from| {
+            store.tail.since(from).take_while(|record| record.revision.main <= store.revision)
+        };
+        for record in complete_since(*next).take(SLICE) {
             if out.len() >= full && record.revision.main > next.main {
                 *next = Revision::new(next.main + 1, 0);
                 return true;
@@ -447,7 +429,7 @@ impl Reader {
             *next = Revision::new(record.revision.main, record.revision.sub + 1);
             out.push(record.clone());
         }
-        if store.tail.since(*next).next().is_none() {
+        if complete_since(*next).next().is_none() {
             *next = Revision::new(store.revision + 1, 0);
             return true;
         }
@@ -499,40 +481,42 @@ impl Reader {
 }
 
 /// # Members and alarms
+///
+/// These methods, and those about authentication, do not lock the store.
 impl Reader {
     /// Sorted by id.
     pub fn members(&self) -> Vec<Member> {
-        self.shared.store.read().cluster.members().cloned().collect()
+        self.metadata().cluster.members().cloned().collect()
     }
 
     pub fn member(&self, id: u64) -> Option<Member> {
-        self.shared.store.read().cluster.member(id).cloned()
+        self.metadata().cluster.member(id).cloned()
     }
 
     /// Ids that were members once and can never be again.
     pub fn removed_members(&self) -> Vec<u64> {
-        self.shared.store.read().cluster.removed().collect()
+        self.metadata().cluster.removed().collect()
     }
 
     /// Text such as `3.7.0`; `None` while undecided.
     pub fn cluster_version(&self) -> Option<String> {
-        self.shared.store.read().cluster.version().map(str::to_owned)
+        self.metadata().cluster.version().map(str::to_owned)
     }
 
     /// By which [rules](crate::rules) the cluster computes.
     pub fn rules_level(&self) -> u32 {
-        self.shared.store.read().cluster.rules_level()
+        self.metadata().cluster.rules_level()
     }
 
     /// A member that has run and is not known to understand observers and arbiters.
     pub fn member_without_kinds(&self) -> Option<Member> {
-        self.shared.store.read().cluster.member_without_kinds().cloned()
+        self.metadata().cluster.member_without_kinds().cloned()
     }
 
     /// What a member still has to publish of its rules level, in this order.
     pub fn missing_rules_levels(&self, member: u64) -> &'static [u32] {
-        let store = self.shared.store.read();
-        let levels = store.cluster.levels();
+        let metadata = self.metadata();
+        let levels = metadata.cluster.levels();
         match levels.of(member) {
             _ if !levels.is_known() => &[0, NEWEST_LEVEL],
             Some(NEWEST_LEVEL) => &[],
@@ -542,27 +526,26 @@ impl Reader {
 
     /// What the cluster remembers of its continuous backup.
     pub fn backup(&self) -> Backup {
-        self.shared.store.read().cluster.backup().clone()
+        self.metadata().cluster.backup().clone()
     }
 
     pub fn downgrade(&self) -> Downgrade {
-        self.shared.store.read().cluster.downgrade().clone()
+        self.metadata().cluster.downgrade().clone()
     }
 
     /// All active alarms.
     pub fn alarms(&self) -> Vec<pb::AlarmMember> {
-        self.shared.store.read().alarms.list(pb::AlarmType::None)
+        self.metadata().alarms.list(pb::AlarmType::None)
     }
 
     /// Whether an alarm of this kind is active for any member.
     pub fn has_alarm(&self, kind: pb::AlarmType) -> bool {
-        self.shared.store.read().alarms.has(kind)
+        self.metadata().alarms.has(kind)
     }
 
     /// Why a conf change would be refused when applied now: the check that the leader makes before proposing.
     pub fn check_conf_change(&self, change: &ConfChange) -> Result<(), ReadError> {
-        let store = self.shared.store.read();
-        Ok(store.cluster.check(change, self.shared.config.learners_max)??)
+        Ok(self.metadata().cluster.check(change, self.shared.config.learners_max)??)
     }
 }
 
@@ -580,22 +563,22 @@ impl Reader {
 
     /// Checks whether a caller may do that now. `None` is an unauthenticated caller.
     pub fn permit(&self, caller: Option<&Identity>, action: Action<'_>) -> Result<(), Rejection> {
-        let store = self.shared.store.read();
-        store.auth.check(caller.into(), action, &self.shared.lessor.lock())
+        let lessor = self.shared.lessor.lock();
+        self.metadata().auth.check(caller.into(), action, &lessor)
     }
 
     /// The identity under which the member itself changes data.
     pub fn own_identity(&self) -> Option<Identity> {
-        self.shared.store.read().auth.own_identity()
+        self.metadata().auth.own_identity()
     }
 
     /// The hash that a password is compared with at a login, and the auth revision at which it was read.
     pub fn password_hash(&self, user: &str) -> Result<(Bytes, u64), Rejection> {
-        let store = self.shared.store.read();
-        if !store.auth.is_enabled() {
+        let auth = &self.metadata().auth;
+        if !auth.is_enabled() {
             return Err(Rejection::AuthNotEnabled);
         }
-        Ok((store.auth.password_hash(user)?, store.auth.revision()))
+        Ok((auth.password_hash(user)?, auth.revision()))
     }
 
     /// The user of a simple token, whose lifetime starts again. `now` is the clock of

@@ -1,7 +1,8 @@
 //! Store: the state that the writer and the readers share.
 //!
-//! Lock order: the store, then the lessor, then the tokens, the limits or the holds. The writer holds the store's lock for one batch of entries,
-//! a reader for [`SLICE`] keys. Numbers that are read often are copied to atomics when a batch ends.
+//! Lock order: the store, then the lessor, then the tokens, the limits, the metadata or the holds. The writer holds the store's
+//! lock for one batch of entries, a reader for [`SLICE`] keys. When a batch ends, the [`Gauges`] and the [`Metadata`] are
+//! published, and can be read without that lock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -25,6 +26,7 @@ use crate::mvcc::{Compactions, Hashes};
 use crate::recent_reads::RecentReads;
 use crate::rules::LIMITS_LEVEL;
 use crate::stamps;
+use crate::store_lock::StoreLock;
 
 /// Keys that a reader visits under one lock, while the writer waits.
 pub(crate) const SLICE: usize = 128;
@@ -47,9 +49,10 @@ pub(crate) struct Store {
     pub(crate) applied_index: u64,
     pub(crate) applied_term: u64,
     pub(crate) conf_state: Option<ConfState>,
-    pub(crate) cluster: Cluster,
-    pub(crate) alarms: Alarms,
-    pub(crate) auth: Auth,
+    /// These three are shared with the [`Metadata`], and copied on write.
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) alarms: Arc<Alarms>,
+    pub(crate) auth: Arc<Auth>,
     pub(crate) limits: Arc<LimitTable>,
     pub(crate) stamps: stamps::Unflushed,
     /// Bytes of the values in the index.
@@ -128,7 +131,7 @@ impl Store {
 /// Everything behind [`Reader`](crate::Reader) and [`StateMachine`](crate::StateMachine).
 pub(crate) struct Shared {
     pub(crate) config: Config,
-    pub(crate) store: RwLock<Store>,
+    pub(crate) store: StoreLock,
     pub(crate) lessor: Mutex<Lessor>,
     pub(crate) tokens: Mutex<Tokens>,
     pub(crate) hashes: Mutex<Hashes>,
@@ -138,7 +141,39 @@ pub(crate) struct Shared {
     pub(crate) recent_reads: Arc<RecentReads>,
     /// Likewise.
     pub(crate) limits: RwLock<Arc<LimitTable>>,
+    pub(crate) metadata: RwLock<Metadata>,
     pub(crate) gauges: Gauges,
+}
+
+impl Shared {
+    /// Makes the state at the end of a batch visible to those who do not lock the store.
+    pub(crate) fn publish(&self, store: &Store) {
+        if !self.metadata.read().is_of(store) {
+            // Dropped after the lock is released.
+            let _old = std::mem::replace(&mut *self.metadata.write(), Metadata::of(store));
+        }
+        self.gauges.update(store);
+    }
+}
+
+/// Members, alarms and users as of the last batch.
+pub(crate) struct Metadata {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) alarms: Arc<Alarms>,
+    pub(crate) auth: Arc<Auth>,
+}
+
+impl Metadata {
+    pub(crate) fn of(store: &Store) -> Self {
+        let Store { cluster, alarms, auth, .. } = store;
+        Metadata { cluster: cluster.clone(), alarms: alarms.clone(), auth: auth.clone() }
+    }
+
+    fn is_of(&self, store: &Store) -> bool {
+        Arc::ptr_eq(&self.cluster, &store.cluster)
+            && Arc::ptr_eq(&self.alarms, &store.alarms)
+            && Arc::ptr_eq(&self.auth, &store.auth)
+    }
 }
 
 /// Copies of numbers in the store that can be read without its lock. They may lag by one batch.

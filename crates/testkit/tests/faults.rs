@@ -429,3 +429,21 @@ fn is_ours() -> bool {
     let version = Command::new(server_binary()).arg("--version").output();
     String::from_utf8_lossy(&version.expect("the server can be run").stdout).contains("retcd")
 }
+
+#[tokio::test]
+async fn distant_members_lose_their_leader() {
+    for round_trip in [2, 50, 300].map(Duration::from_millis) {
+        let name = format!("members {round_trip:?} apart");
+        test_fault(&name, Plan::new(3), async |cluster, _| {
+            cluster.links().set_round_trip(round_trip);
+            let_fault_last().await;
+            let leader = cluster.leader().await;
+            cluster.kill(leader);
+            cluster.leader_among(&cluster.others(&[leader])).await;
+            cluster.start_again(leader);
+            cluster.leader().await;
+            cluster.links().set_round_trip(Duration::ZERO);
+        })
+        .await;
+    }
+}

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::member::{CLUSTER, DEADLINE, Member, run};
 use crate::client::{self, Client};
-use crate::{Follower, KeptConnections, LeaseError};
+use crate::{KeptConnections, LeaseError};
 
 /// Sends a raw request and returns the response: status, headers in lower case, body.
 async fn exchange(member: &Member, head: &str, body: &[u8]) -> (u16, String, String) {
@@ -219,18 +219,26 @@ fn calls_between_members_are_answered() {
             client::Error::Lease(error) => error,
             other => panic!("{other}"),
         };
-        let (follower, kept) = (Some(Follower { id: 2, term: 3 }), KeptConnections::default());
-        assert_eq!(client.renew_lease(7, follower, &kept).await.unwrap(), 73);
-        assert_eq!(client.renew_lease(7, None, &kept).await.unwrap(), 70);
+        let kept = KeptConnections::default();
+        let ids = crate::Ids { cluster: CLUSTER, member: 2 };
+        assert_eq!(
+            client.renew_leases(ids, 3, &[7, -8], &kept).await.unwrap().unwrap(),
+            [723, -777]
+        );
+        let stranger = crate::Ids { cluster: CLUSTER + 1, ..ids };
+        assert!(client.renew_leases(stranger, 3, &[7], &kept).await.is_err());
+        assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 70);
+        let of_older_release = "POST /leases HTTP/1.1\nX-Server-From: 2\nX-Raft-Term: 3";
+        assert_eq!(exchange(&a, of_older_release, b"\x08\x07").await.2, "\x10\x07\x18\x49");
         for (id, reason) in
             [(1, LeaseError::NotFound), (2, LeaseError::NotPrimary), (3, LeaseError::ApplyTimeout)]
         {
-            assert_eq!(lease(client.renew_lease(id, follower, &kept).await.unwrap_err()), reason);
+            assert_eq!(lease(client.renew_lease(id, &kept).await.unwrap_err()), reason);
         }
-        let answer = client.lease_time_to_live(7, true).await.unwrap();
+        let answer = client.lease_time_to_live(7, true, &kept).await.unwrap();
         assert_eq!((answer.ttl, answer.granted_ttl, answer.keys.len()), (7, 9, 1));
         assert!(answer.header.is_some());
-        let refused = client.lease_time_to_live(2, false).await.unwrap_err();
+        let refused = client.lease_time_to_live(2, false, &kept).await.unwrap_err();
         assert_eq!(lease(refused), LeaseError::NotPrimary);
 
         let hash = client.hash_kv(CLUSTER, 5).await.unwrap();
@@ -299,7 +307,7 @@ fn renewals_use_a_connection_as_long_as_it_lasts() {
         let kept = KeptConnections::default();
         let renew = async {
             for _ in 0..5 {
-                assert_eq!(client.renew_lease(7, None, &kept).await.unwrap(), 9);
+                assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 9);
             }
         };
         let (connections, ()) = tokio::join!(serve_renewals(listener, 5), renew);

@@ -221,6 +221,11 @@ impl PeerRequests for Recorder {
         })
     }
 
+    fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>> {
+        let ttl = |id: &i64| id * 100 + (follower.id * 10 + follower.term).cast_signed();
+        Box::pin(std::future::ready(ids.iter().map(ttl).collect()))
+    }
+
     fn renew_lease(
         &self,
         id: i64,

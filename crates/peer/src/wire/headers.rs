@@ -114,12 +114,7 @@ pub fn sender(headers: &HeaderMap) -> Option<(u64, Vec<String>)> {
     Some((id, peer_urls(headers)))
 }
 
-/// Says who sends a request to its leader.
-pub fn add_follower(headers: &mut HeaderMap, follower: Follower) {
-    headers.insert(SERVER_FROM, id_value(follower.id));
-    headers.insert(RAFT_TERM, follower.term.into());
-}
-
+/// Who has sent a renewal to `/leases`. Only older releases say it.
 pub fn follower(headers: &HeaderMap) -> Option<Follower> {
     let id = text(headers, &SERVER_FROM).and_then(parse_id)?;
     let term = text(headers, &RAFT_TERM)?.parse().ok()?;

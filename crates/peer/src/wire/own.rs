@@ -4,6 +4,8 @@ use retcd_api::raftpb;
 
 /// [`Reads`] → [`Topics`]
 pub const READS: &str = "/retcd/reads";
+/// [`Renewals`] → [`Ttls`]
+pub const LEASES: &str = "/retcd/leases";
 /// [`Offer`] → [`Progress`]
 pub const OFFER: &str = "/retcd/database/offer";
 /// [`Open`] → [`Opened`]
@@ -28,6 +30,23 @@ pub struct Reads {
 pub struct Topics {
     #[prost(fixed32, repeated, tag = "1")]
     pub topics: Vec<u32>,
+}
+
+/// A follower asks its leader to renew leases.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Renewals {
+    /// The follower's term after its clients had sent all of these renewals.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(sfixed64, repeated, tag = "2")]
+    pub leases: Vec<i64>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Ttls {
+    /// One for each lease. 0 means only that it was not renewed, not that it is gone.
+    #[prost(int64, repeated, tag = "1")]
+    pub secs: Vec<i64>,
 }
 
 /// A leader asks a member to fetch a database. It repeats this until that has ended.

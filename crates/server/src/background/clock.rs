@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::node::NodeHandle;
 
-/// How long the first election waits for connections to other members.
+/// How long the first election may be brought forward. After that, only the election timeout starts it.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 const PEERS_POLL: Duration = Duration::from_millis(10);
 
 /// Never ends.
 pub(super) async fn tick(node: NodeHandle, interval: Duration) {
     let mut interval = tokio::time::interval(interval);
+    // As in etcd. A burst of ticks after a pause would leave no time for a round trip.
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         interval.tick().await;
         node.tick();

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node::{NodeHandle, Request};
 
-/// How often the leader looks for expired leases.
+/// How often the leader looks for expired leases, as in etcd.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until `stop`. `writes_checkpoints`: the remaining times of long leases are written to the log periodically.
@@ -52,9 +52,5 @@ pub(crate) async fn advance_lease_clock(node: NodeHandle, reader: Reader, by: Du
 }
 
 fn revoke_expired(node: &NodeHandle, reader: &Reader, term: u64) {
-    leases::revoke_expired(reader, node.now(), |revoke| {
-        if node.propose_as_leader(term, Request::LeaseRevoke, &revoke).is_ok() {
-            node.metrics().server_lease_expired_total.increment();
-        }
-    });
+    leases::revoke_expired(reader, node.now(), |revoke| node.propose_expiry(term, revoke));
 }

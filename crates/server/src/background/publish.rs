@@ -17,9 +17,10 @@ use retcd_state_machine::rules::NEWEST_LEVEL;
 use super::versions::set_own_version;
 use crate::node::{NodeHandle, Request};
 
+/// These two poll only local state.
 const LEADER_POLL: Duration = Duration::from_millis(1);
 const MEMBER_POLL: Duration = Duration::from_millis(5);
-/// Pause after a proposal that failed.
+/// Pause after a proposal has failed, however long that took.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How often a member checks whether it must publish its rules again.
 const RULES_POLL: Duration = Duration::from_secs(1);

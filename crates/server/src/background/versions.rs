@@ -15,13 +15,12 @@ use retcd_state_machine::cluster::Member;
 
 use crate::node::{NodeHandle, Request};
 
-/// How often the leader requests the versions.
+/// Pause between two rounds in which the leader requests the versions. A round waits for its responses.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// The same while the version could rise, but some member has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 /// How often a member checks whether it leads.
 const POLL: Duration = Duration::from_millis(100);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first cluster version if some member does not answer.
 const MINIMUM: Minor = Minor { major: 3, minor: 0 };
 
@@ -186,17 +185,17 @@ async fn versions(node: &NodeHandle, members: &[Member]) -> Vec<(u64, Option<Min
         let urls: Vec<Url> =
             member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let id = member.id;
-        let dialer = node.network().dialer().clone();
-        requests.spawn(async move { (id, fetch_version(&dialer, &urls).await) });
+        let (dialer, limit) = (node.network().dialer().clone(), node.peer_timeout());
+        requests.spawn(async move { (id, fetch_version(&dialer, &urls, limit).await) });
     }
     let mut versions = vec![(node.member_id(), Minor::parse(ETCD_VERSION))];
     versions.extend(requests.join_all().await);
     versions
 }
 
-async fn fetch_version(dialer: &Dialer, urls: &[Url]) -> Option<Minor> {
+async fn fetch_version(dialer: &Dialer, urls: &[Url], limit: Duration) -> Option<Minor> {
     for url in urls {
-        if let Ok(answer) = (Client { dialer, url, limit: REQUEST_TIMEOUT }).version().await {
+        if let Ok(answer) = (Client { dialer, url, limit }).version().await {
             return Minor::parse(&answer.etcdserver);
         }
     }

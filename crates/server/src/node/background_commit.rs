@@ -11,10 +11,11 @@
 //!
 //! Heartbeats must not wait for a disk that hangs. So the turns are taken outside of the runtime, which another thread can
 //! run meanwhile: as long as the background thread takes turns, the commit thread looks after it once in a
-//! [`WATCH_INTERVAL`]. The tasks of the runtime find their waiting calls on whichever thread runs them
+//! [`watch_interval`]. The tasks of the runtime find their waiting calls on whichever thread runs them
 //! ([`WaitingCalls`]).
 //!
-//! After several turns in a row, or a slow sync, the commit thread takes over, and the two work side by side.
+//! After several turns in a row, a slow sync, or at a long entry, the commit thread takes over, and the two work side by side. The
+//! tasks of the runtime never lock the store, which [`NoStoreLock`] checks.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -23,6 +24,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use retcd_state_machine::NoStoreLock;
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -34,8 +36,11 @@ use super::short_timer::ShortTimer;
 
 /// After a sync that took longer, the commit thread takes the turns.
 const SYNC_MAX: Duration = Duration::from_millis(2);
-/// How often the commit thread looks whether the background thread is stuck. Shorter than the time between two heartbeats.
-pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How often the commit thread looks whether the background thread is stuck: twice between two heartbeats.
+pub(super) fn watch_interval(node: &NodeHandle) -> Duration {
+    node.shared.limits.heartbeat_interval / 2
+}
 
 /// The background thread runs its runtime.
 const IN_RUNTIME: u8 = 0;
@@ -114,9 +119,9 @@ impl BackgroundCommit {
     }
 
     /// For the commit thread: runs the runtime of the background thread as long as that is stuck in a turn.
-    pub(super) fn stand_in(&self, now: Duration) {
+    pub(super) fn stand_in(&self, now: Duration, watch_interval: Duration) {
         let since = self.away_since.load(Ordering::Acquire);
-        if since == 0 || millis(now).saturating_sub(since) < millis(WATCH_INTERVAL) / 2 {
+        if since == 0 || millis(now).saturating_sub(since) < millis(watch_interval) / 2 {
             return;
         }
         let Some((number, runtime)) = self.place.get() else { return };
@@ -125,6 +130,7 @@ impl BackgroundCommit {
         tracing::debug!("a write to the log hangs, the commit thread goes on with messages");
         calls.enter();
         enter_runtime(*number);
+        let _no_store = NoStoreLock::enter();
         runtime.block_on(async {
             while self.away_since.load(Ordering::Acquire) == since {
                 self.has_returned.notified().await;
@@ -178,6 +184,7 @@ pub(crate) fn run<T>(
             }
             background.poll_requested(context).map(|()| None)
         });
+        let no_store = NoStoreLock::enter();
         let ended = runtime.block_on(async {
             let Some(due) = due else { return requested.await };
             tokio::select! {
@@ -186,6 +193,7 @@ pub(crate) fn run<T>(
                 () = timer.sleep(node.until(due)) => None,
             }
         });
+        drop(no_store);
         if let Some(ended) = ended {
             break ended;
         }
@@ -214,7 +222,7 @@ fn take_turns(node: &NodeHandle, committer: &Mutex<Committer>) -> Option<Duratio
     }
     commit_thread::take_turns(node, committer, true, |committer| {
         background.leave(node.now());
-        let progress = committer.turn();
+        let progress = committer.short_turn();
         background.come_back();
         progress
     })
@@ -226,6 +234,8 @@ mod tests {
 
     use super::*;
     use crate::node::mailbox::{self, Pending, WaitsFor};
+
+    const WATCH_INTERVAL: Duration = Duration::from_millis(50);
 
     #[test]
     fn the_commit_thread_runs_the_runtime_while_its_own_thread_is_stuck() {
@@ -243,7 +253,8 @@ mod tests {
 
         background.leave(Duration::ZERO);
         let commit_thread = background.clone();
-        let commit_thread = std::thread::spawn(move || commit_thread.stand_in(WATCH_INTERVAL));
+        let commit_thread =
+            std::thread::spawn(move || commit_thread.stand_in(WATCH_INTERVAL, WATCH_INTERVAL));
         let (thread, waiting) = cancelled.recv_timeout(Duration::from_secs(60)).unwrap();
         assert_eq!((thread, waiting), (commit_thread.thread().id(), 0));
 
@@ -257,7 +268,7 @@ mod tests {
     fn a_short_turn_needs_no_other_thread() {
         let background = BackgroundCommit::default();
         background.leave(Duration::ZERO);
-        background.stand_in(Duration::from_millis(1));
+        background.stand_in(Duration::from_millis(1), WATCH_INTERVAL);
         background.come_back();
         assert!(background.calls.lock().is_none());
     }

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use retcd_replica::{CommitLoop, Progress, commit_loop};
-use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::{LongEntry, StateMachine};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::Wal;
 
-use super::background_commit::WATCH_INTERVAL;
+use super::background_commit::watch_interval;
 use super::environment::ServerEnvironment;
 use super::handle::NodeHandle;
 use super::mailbox::ReplyTo;
-use super::slow_disk::WRITE_MAX;
+use super::slow_disk::STEP_MAX;
 
 /// How long a commit index may wait for entries to be written with, before it is written by itself.
 const IDLE_WRITE: Duration = Duration::from_millis(100);
@@ -34,12 +34,44 @@ pub(crate) struct Loop {
 }
 
 impl Loop {
-    pub(super) fn is_writing(&self) -> bool {
-        self.commit.is_writing()
+    /// The thread that does so has released the loop for that time.
+    pub(super) fn is_writing_or_applying(&self) -> bool {
+        self.commit.is_writing() || self.commit.is_applying()
     }
 
-    pub(super) fn turn(&mut self) -> Result<Progress, Failure> {
-        self.step(CommitLoop::turn)
+    /// The write that is due, if any, one turn, and the apply of what is committed. With [`LongEntry::Leave`] only one slice is
+    /// applied, and [`Progress::Stalled`] asks for the commit thread if more is left.
+    ///
+    /// # Errors
+    /// As [`run`].
+    pub(super) fn advance(
+        locked: &mut MutexGuard<'_, Loop>,
+        long_entry: LongEntry,
+    ) -> Result<Progress, Failure> {
+        if let Some(mut write) = locked.step(CommitLoop::begin_write)? {
+            let Loop { commit, node, .. } = &**locked;
+            let is_late =
+                commit.is_applying() || commit.write_took().is_some_and(|took| took > STEP_MAX);
+            // Alone, a member can commit nothing meanwhile.
+            node.shared.proposals.slow_disk().set_late(is_late && !node.is_sole_voter());
+            MutexGuard::unlocked(locked, || write.run());
+            locked.step(|commit, environment| commit.end_write(write, environment))?;
+        }
+        let mut progress = locked.step(CommitLoop::turn)?;
+        while locked.commit.has_to_apply() {
+            let begun = locked.step(|commit, environment| Ok(commit.begin_apply(environment)))?;
+            let mut apply = begun.expect("there are entries to apply");
+            let result = MutexGuard::unlocked(locked, || catch_panic(|| apply.run(long_entry)));
+            locked.step(|commit, environment| {
+                result.and_then(|()| commit.end_apply(apply, environment))
+            })?;
+            if long_entry == LongEntry::Leave && locked.commit.has_to_apply() {
+                return Ok(Progress::Stalled);
+            }
+            // Raft has to learn what is applied.
+            progress = Progress::Busy;
+        }
+        Ok(progress)
     }
 
     /// A step that fails may leave anything half done. So the member fails under the loop's lock, and no other step follows.
@@ -53,20 +85,21 @@ impl Loop {
         if self.node.failed().is_some() {
             return Err(Failure::new("the member has failed before"));
         }
-        // Caught here, since a thread that takes a turn has more to put back than unwinding does.
-        let done = catch_unwind(AssertUnwindSafe(|| step(&mut self.commit, &mut self.environment)));
-        done.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked"))).inspect_err(
-            |failure| {
-                self.node.fail(failure);
-            },
-        )
+        catch_panic(|| step(&mut self.commit, &mut self.environment)).inspect_err(|failure| {
+            self.node.fail(failure);
+        })
     }
 }
 
-/// Who has this writes the log and takes the turns. The loop itself is free during a write, for the thread of
+/// A thread that takes a turn has more to put back than unwinding does.
+fn catch_panic<T>(step: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    let done = catch_unwind(AssertUnwindSafe(step));
+    done.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")))
+}
+
+/// Who has this writes the log and takes the turns. The loop itself is free during a write or an apply, for the thread of
 /// [`slow_disk`](super::slow_disk) alone.
 pub(crate) struct Committer {
-    node: NodeHandle,
     commit_loop: Arc<Mutex<Loop>>,
 }
 
@@ -82,7 +115,7 @@ impl Committer {
         let commit = CommitLoop::new(replica, machine, wal, snapshots, settings);
         let environment = ServerEnvironment::of_commit_loop(node.clone());
         let commit_loop = Arc::new(Mutex::new(Loop { commit, environment, node: node.clone() }));
-        Committer { node: node.clone(), commit_loop }
+        Committer { commit_loop }
     }
 
     /// For [`slow_disk::run`](super::slow_disk::run).
@@ -90,20 +123,14 @@ impl Committer {
         self.commit_loop.clone()
     }
 
-    /// The write that is due, if any, and one turn.
-    ///
-    /// # Errors
-    /// As [`run`].
-    pub(super) fn turn(&mut self) -> Result<Progress, Failure> {
-        let mut locked = self.commit_loop.lock();
-        if let Some(mut write) = locked.step(CommitLoop::begin_write)? {
-            let was_late = locked.commit.write_took().is_some_and(|took| took > WRITE_MAX);
-            // Alone, a member can commit nothing meanwhile.
-            self.node.shared.proposals.slow_disk().set_late(was_late && !self.node.is_sole_voter());
-            MutexGuard::unlocked(&mut locked, || write.run());
-            locked.step(|commit, environment| commit.end_write(write, environment))?;
-        }
-        locked.turn()
+    /// See [`Loop::advance`].
+    fn turn(&mut self, long_entry: LongEntry) -> Result<Progress, Failure> {
+        Loop::advance(&mut self.commit_loop.lock(), long_entry)
+    }
+
+    /// The same for a thread that also serves clients or other members: it leaves long entries to the commit thread.
+    pub(super) fn short_turn(&mut self) -> Result<Progress, Failure> {
+        self.turn(LongEntry::Leave)
     }
 }
 
@@ -158,6 +185,7 @@ pub(super) fn take_turns(
 /// A failure of the disk or damaged data. The member has failed.
 pub(crate) fn run(node: &NodeHandle, committer: &Mutex<Committer>) -> Result<(), Failure> {
     let background = node.shared.proposals.background();
+    let watch_interval = watch_interval(node);
     let mut timeout = Some(Duration::ZERO);
     // A turn follows after the timeout, whether there is work or not.
     let mut is_due = true;
@@ -165,9 +193,9 @@ pub(crate) fn run(node: &NodeHandle, committer: &Mutex<Committer>) -> Result<(),
     loop {
         let is_idle = !node.shared.proposals.wait(timeout) && !is_due;
         if is_idle {
-            background.stand_in(node.now());
+            background.stand_in(node.now(), watch_interval);
             if background.needs_watch() {
-                timeout = Some(WATCH_INTERVAL);
+                timeout = Some(watch_interval);
                 has_unwritten = true;
                 continue;
             }
@@ -176,12 +204,12 @@ pub(crate) fn run(node: &NodeHandle, committer: &Mutex<Committer>) -> Result<(),
         if is_idle && has_unwritten {
             committer.commit_loop.lock().commit.write_commit_index();
         }
-        (timeout, is_due) = match committer.turn()? {
+        (timeout, is_due) = match committer.turn(LongEntry::Apply)? {
             Progress::Busy => (Some(Duration::ZERO), true),
             Progress::Idle { due: Some(due), .. } => (Some(node.until(due)), true),
             Progress::Idle { has_unwritten: is_unwritten, .. } => {
                 has_unwritten = is_unwritten;
-                let watches = background.needs_watch().then_some(WATCH_INTERVAL);
+                let watches = background.needs_watch().then_some(watch_interval);
                 (watches.or_else(|| has_unwritten.then_some(IDLE_WRITE)), false)
             }
             Progress::Stalled => {
@@ -197,9 +225,9 @@ pub(crate) fn run(node: &NodeHandle, committer: &Mutex<Committer>) -> Result<(),
 /// Waits for the commit loop, and runs the background runtime if its thread has the loop and is stuck.
 fn lock<'a>(node: &NodeHandle, committer: &'a Mutex<Committer>) -> MutexGuard<'a, Committer> {
     loop {
-        if let Some(committer) = committer.try_lock_for(WATCH_INTERVAL) {
+        if let Some(committer) = committer.try_lock_for(watch_interval(node)) {
             return committer;
         }
-        node.shared.proposals.background().stand_in(node.now());
+        node.shared.proposals.background().stand_in(node.now(), watch_interval(node));
     }
 }

@@ -12,7 +12,7 @@ use retcd_config::logging;
 use retcd_failpoints::hit;
 use retcd_http_server::memory_budget::Use;
 use retcd_replica::{
-    Backlog, CommitEnvironment, Environment, LogWrite, Outcome, Proposal, READ_RETRY, Requests,
+    Backlog, CommitEnvironment, Environment, LogWrite, Outcome, Proposal, Requests,
 };
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::{Applied, StateMachine};
@@ -92,11 +92,15 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
         self.shared().network.longest_connected(members)
     }
 
-    fn read_index_overdue(&mut self, context: u64) {
+    fn round_trip(&self, member: u64) -> Option<Duration> {
+        self.shared().network.round_trip(member)
+    }
+
+    fn read_index_overdue(&mut self, context: u64, timeout: Duration) {
         self.shared().metrics.server_slow_read_indexes_total.increment();
         tracing::warn!(
             sent_request_id = context,
-            retry_timeout = %logging::took(READ_RETRY),
+            retry_timeout = %logging::took(timeout),
             "waiting for ReadIndex response took too long, retrying"
         );
     }
@@ -204,7 +208,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         storage.applied(entries.last().map_or(0, |entry| entry.index));
     }
 
-    fn caught_up(&mut self, took: Duration, pending_bytes: usize) {
+    fn slice_applied(&mut self, took: Duration, pending_bytes: usize) {
         let Shared { metrics, limits, .. } = self.shared();
         limits.memory.set(Use::Unwritten, pending_bytes);
         if took > limits.apply_warning {

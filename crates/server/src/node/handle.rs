@@ -40,6 +40,8 @@ use crate::storage_thread::{Exporter, StorageHandle};
 pub(crate) struct Limits {
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
+    /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).
+    pub(crate) peer_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) election_timeout: Duration,
     /// An apply that takes longer is logged.
@@ -196,6 +198,14 @@ impl NodeHandle {
 
     pub(crate) fn mailboxes(&self) -> &Mailboxes {
         &self.shared.mailboxes
+    }
+
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.shared.limits.election_timeout
+    }
+
+    pub(crate) fn peer_timeout(&self) -> Duration {
+        self.shared.limits.peer_timeout
     }
 
     pub(crate) fn term(&self) -> u64 {

@@ -10,10 +10,10 @@
 //!
 //! The commit loop has a lock, so only one thread takes a turn at a time. A thread that finds it taken leaves its
 //! requests to the one that has it, which looks for more after its turns. So batches form without the commit thread, too.
-//! With many calls on a thread, or after many turns in a row, the commit thread takes over.
+//! With many calls on a thread, after many turns in a row, or at a long entry, the commit thread takes over.
 //!
 //! While a turn syncs, the thread's other connections wait. That is bounded: a thread waits only for a disk whose last
-//! sync was fast ([`SYNC_MAX`]), and only on a sole voter. In a cluster it proposes and sends, and leaves the write to the
+//! sync was fast ([`SYNC_MAX`]), and only on a sole voter without leases. In a cluster it proposes and sends, and leaves the write to the
 //! background thread ([`background_commit`](super::background_commit)): reads go on there while a disk hangs.
 
 use std::cell::{Cell, RefCell};
@@ -50,6 +50,12 @@ pub(crate) fn may_commit(node: &NodeHandle) -> bool {
     LOCAL.with(|local| local.is_running.get())
         && mailbox::waiting() <= CALLS_MAX
         && node.syncs_within(SYNC_MAX)
+        && (may_write(node) || !node.is_sole_voter())
+}
+
+/// Lease renewals on this thread must not wait for a disk that hangs: their leases would expire meanwhile.
+fn may_write(node: &NodeHandle) -> bool {
+    node.is_sole_voter() && !node.shared.replica.has_leases()
 }
 
 /// Has [`run`] commit the proposals that wait.
@@ -80,8 +86,7 @@ pub(crate) async fn run(node: NodeHandle, committer: Arc<Mutex<Committer>>) {
             node.shared.proposals.wake_commit_thread();
             None
         } else {
-            let may_write = node.is_sole_voter();
-            commit_thread::take_turns(&node, &committer, may_write, Committer::turn)
+            commit_thread::take_turns(&node, &committer, may_write(&node), Committer::short_turn)
         };
     }
 }

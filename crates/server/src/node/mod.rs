@@ -15,7 +15,7 @@
 //! - The **commit thread** ([`commit_thread`]) is the only writer of the log and of the state machine. While it waits for
 //!   the disk, requests queue up and become the next batch: no timer, no tuning. A call that is alone is committed by
 //!   its own thread ([`inline_commit`]). In a cluster that has little to do, the background thread takes the place of the
-//!   commit thread ([`background_commit`]). While a write of the log is late, yet another thread goes on ([`slow_disk`]).
+//!   commit thread ([`background_commit`]). While a write or an apply is late, yet another thread goes on ([`slow_disk`]).
 //! - The **Raft node** has a lock that is never held during disk I/O, so ticks and messages of peers ([`peers`]) do not
 //!   wait for the disk.
 //! - The **storage thread** ([`storage_thread`](crate::storage_thread)) writes the applied state to the database later.
@@ -38,6 +38,7 @@ pub(crate) mod mailbox;
 pub(crate) mod peers;
 pub(crate) mod proposals;
 mod reads;
+mod renewals;
 mod request;
 mod short_timer;
 pub(crate) mod slow_disk;

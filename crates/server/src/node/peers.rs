@@ -5,7 +5,7 @@
 //!
 //! Leadership changes sooner than by Raft's timeouts in five cases:
 //! - a leader's **process has ended** (its streams broke and its port refuses connections): its followers start
-//!   elections one after the other, a few milliseconds apart. With pre-vote this is harmless if the leader still runs;
+//!   an [`EarlyElection`];
 //! - a leader's **disk stalls** for an election timeout: it transfers the leadership, since it still sends heartbeats
 //!   and no other member would start an election;
 //! - a leader's **disk is full**: it transfers the leadership once, to a member that may have room;
@@ -22,22 +22,17 @@ use retcd_config::logging;
 use retcd_consensus::{MissingEntries, Role, Status};
 use retcd_net::Url;
 use retcd_peer::joining::PlaceRequest;
-use retcd_peer::{Follower, Inbox, Network};
-use retcd_replica::Command;
+use retcd_peer::{Inbox, Network};
+use retcd_replica::{Command, EarlyElection};
 use retcd_state_machine::cluster::{Kind, Member, Place};
 use retcd_storage::wal::Excerpt;
 use tokio_util::sync::CancellationToken;
 
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, millis};
-use super::slow_disk::WRITE_MAX;
+use super::slow_disk::STEP_MAX;
 
-/// Between the elections that followers start when their leader's process has ended: enough for a round of pre-votes on
-/// one site.
-const STAGGER: Duration = Duration::from_millis(25);
-/// How long an early election may take before the next one, if the disks are busy; each further one has twice as long.
-const PATIENCE: Duration = Duration::from_millis(150);
-/// How often calls that need a leader look for one.
+/// How often calls that need a leader look for one. This and the next poll only local state.
 const LEADER_POLL: Duration = Duration::from_millis(5);
 /// How often a leadership transfer is checked for its end.
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
@@ -77,12 +72,12 @@ impl Inbox for NodeInbox {
 
     fn peer_died(&self, id: u64) {
         let replica = &self.node.shared.replica;
-        let Some(place) = replica.forget_leader(id, &mut ServerEnvironment::new(&self.node)) else {
+        let Some(election) = replica.forget_leader(id, &mut ServerEnvironment::new(&self.node))
+        else {
             return;
         };
         tracing::info!(leader = %format!("{id:x}"), "the leader's process has ended, standing for election early");
-        let place = STAGGER * u32::try_from(place).unwrap_or(u32::MAX);
-        tokio::spawn(self.node.clone().stand_early(place));
+        tokio::spawn(self.node.clone().campaign_early(election));
     }
 
     fn local_removed(&self) {
@@ -210,14 +205,9 @@ impl NodeHandle {
         self.shared.replica.is_linearizable()
     }
 
-    /// This member, for a request to its leader.
-    pub(crate) fn as_follower(&self) -> Follower {
-        Follower { id: self.member_id(), term: self.shared.replica.raft().term() }
-    }
-
-    /// Whether local reads are linearizable for this request of a follower.
-    pub(crate) fn is_linearizable_for(&self, follower: Follower) -> bool {
-        self.shared.replica.is_linearizable_for(follower.id, follower.term)
+    /// Raft's present term. [`term`](Self::term) may lag.
+    pub(crate) fn raft_term(&self) -> u64 {
+        self.shared.replica.raft().term()
     }
 
     pub(crate) fn is_learner(&self) -> bool {
@@ -290,28 +280,11 @@ impl NodeHandle {
 
 /// Leadership.
 impl NodeHandle {
-    /// Stands for election after a moment and, as long as nobody wins, again until elections by timeout begin. Who supports
-    /// another candidate lets it try first: two that stand at the same time would have half of the votes each.
-    async fn stand_early(self, place: Duration) {
-        let began = self.now();
-        let mut pause = place;
-        let mut patience = PATIENCE;
-        let mut supported = self.shared.replica.raft().supported_count();
-        while self.now() + pause < began + self.shared.limits.election_timeout {
-            tokio::time::sleep(pause).await;
-            let (leader, count) = {
-                let raft = self.shared.replica.raft();
-                (raft.leader(), raft.supported_count())
-            };
-            if leader != 0 {
-                return;
-            }
-            if count == supported {
-                self.campaign();
-            }
-            supported = count;
-            pause = patience + place;
-            patience *= 2;
+    async fn campaign_early(self, first: EarlyElection) {
+        let mut next = Some(first);
+        while let Some(election) = next {
+            tokio::time::sleep(self.until(election.due())).await;
+            next = self.shared.replica.campaign_early(election, &mut ServerEnvironment::new(&self));
         }
     }
 
@@ -319,7 +292,10 @@ impl NodeHandle {
     pub(crate) fn tick(&self) {
         let is_leader = self.shared.replica.tick(&mut ServerEnvironment::new(self));
         self.note_heartbeats(is_leader);
-        if self.shared.replica.stalled_for(self.now()) > WRITE_MAX && !self.is_sole_voter() {
+        let (replica, now) = (&self.shared.replica, self.now());
+        if replica.stalled_for(now).max(replica.applying_for(now)) > STEP_MAX
+            && !self.is_sole_voter()
+        {
             self.shared.proposals.slow_disk().set_late(true);
         }
         if is_leader {

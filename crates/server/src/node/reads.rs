@@ -1,6 +1,6 @@
 //! The read barrier of linearizable reads.
 //!
-//! On a single member the state is always fresh, and the barrier returns at once: no lock, no other thread. Otherwise Raft
+//! On the only member of a cluster the state is always fresh, and the barrier returns at once: no lock, no other thread. Otherwise Raft
 //! first names the index that must be applied ([`Replica::join_reads`](retcd_replica::Replica::join_reads)).
 
 use retcd_api::error::RpcError;
@@ -8,7 +8,7 @@ use retcd_state_machine::watch::Topic;
 
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, RUNTIME, millis};
-use super::mailbox::{Pending, WaitsFor};
+use super::mailbox::{Pending, ReplyTo, WaitsFor};
 
 impl NodeHandle {
     /// Waits until this member's state holds everything that the cluster had acknowledged before the call.
@@ -16,10 +16,14 @@ impl NodeHandle {
         if self.is_linearizable() {
             return Ok(());
         }
-        let deadline = millis(self.now() + self.shared.limits.request_timeout);
-        let (pending, reply_to) = Pending::new(RUNTIME.get(), deadline, WaitsFor::Read);
+        let (pending, reply_to) = self.new_read();
         self.shared.replica.join_reads(reply_to, &mut ServerEnvironment::new(self));
         pending.await.map(drop)
+    }
+
+    pub(super) fn new_read(&self) -> (Pending, ReplyTo) {
+        let deadline = millis(self.now() + self.shared.limits.request_timeout);
+        Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)
     }
 
     /// Has progress sent to the watchers whose client may wait for the revision that a read has returned. They may be at any

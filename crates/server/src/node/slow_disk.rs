@@ -1,8 +1,9 @@
-//! Slow disk: while a write of the log is late, a thread of its own takes the turns of the commit loop.
+//! Slow disk or slow apply: while a write of the log or an apply is late, a thread of its own does the other steps of the commit loop.
 //!
-//! The thread that writes has nothing else to do meanwhile, and as long as disks are fast that is best: requests collect and
-//! make the next batch. But the other members can commit without this one, so a late write must not hold up requests, answers
-//! and reads. A write is late from its start if the one before it was, and otherwise when a tick finds it so.
+//! The thread that writes or applies has nothing else to do meanwhile, and as long as both are fast that is best: requests collect
+//! and make the next batch. But the other members can commit without this one, so a late write must not hold up requests, answers
+//! and reads. Nor must a late apply hold up votes and replication. A write is late from its start if the one before it was. Otherwise a
+//! tick finds a step late.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,13 +12,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_replica::Progress;
+use retcd_state_machine::LongEntry;
 use retcd_state_machine::backend::Failure;
 
 use super::commit_thread::Loop;
 use super::handle::NodeHandle;
 
-/// A write that takes longer is late.
-pub(super) const WRITE_MAX: Duration = Duration::from_millis(10);
+/// A write or an apply that takes longer is late. Both are local.
+pub(super) const STEP_MAX: Duration = Duration::from_millis(10);
 
 /// What the thread and those that have work for it share.
 #[derive(Default)]
@@ -32,7 +34,7 @@ impl SlowDisk {
         self.is_late.load(Ordering::SeqCst)
     }
 
-    /// Whether the present write is late.
+    /// Whether the present write or apply is late.
     pub(super) fn set_late(&self, is_late: bool) {
         if is_late || self.is_late() {
             self.is_late.store(is_late, Ordering::SeqCst);
@@ -40,7 +42,7 @@ impl SlowDisk {
         }
     }
 
-    /// Has a turn taken, if a write is late.
+    /// Has a turn taken, if a step is late.
     pub(super) fn request(&self) {
         if self.is_late()
             && let Some(thread) = self.thread.get()
@@ -63,17 +65,24 @@ pub(crate) fn run(node: &NodeHandle, commit_loop: &Mutex<Loop>) -> Result<(), Fa
             Some(due) => std::thread::park_timeout(node.until(due)),
             None => std::thread::park(),
         }
+        let mut progress = None;
         due = loop {
             let mut commit_loop = commit_loop.lock();
-            // The thread that has written takes the next turn.
-            if !commit_loop.is_writing() {
+            if !commit_loop.is_writing_or_applying() {
                 slow_disk.set_late(false);
+                // The late step may have ended during one of this thread, and its thread sleeps again.
+                if progress.is_some() {
+                    node.shared.proposals.wake_commit_thread();
+                }
                 break None;
             }
-            match commit_loop.turn()? {
-                Progress::Busy => {}
-                Progress::Idle { due, .. } => break due,
-                Progress::Stalled | Progress::Closed => break None,
+            progress = Some(Loop::advance(&mut commit_loop, LongEntry::Apply)?);
+            match progress {
+                Some(Progress::Idle { due, .. }) if commit_loop.is_writing_or_applying() => {
+                    break due;
+                }
+                Some(Progress::Stalled) if commit_loop.is_writing_or_applying() => break None,
+                _ => {}
             }
         };
     }

@@ -21,8 +21,8 @@ use retcd_storage::wal;
 
 use super::search::Search;
 use super::{
-    ANSWER_TIMEOUT, BETWEEN_WARNINGS, Error, History, PAUSE, Prepared, ask_place, forget, joined,
-    load, new_id, save, urls_of,
+    BETWEEN_WARNINGS, Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id,
+    save, urls_of,
 };
 use crate::bootstrap::PeerAccess;
 
@@ -165,7 +165,7 @@ impl Replacement<'_> {
                     // One of them leads, and may find that the learner is gone.
                     let request = PlaceRequest { newcomer: plan.new, chosen: None };
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
-                        ask_place(self.dialer, urls, request).await;
+                        ask_place(self.dialer, urls, request, self.config.peer_timeout()).await;
                     }
                     self.wait(Some(Reason::OtherLearner)).await;
                 }
@@ -242,10 +242,10 @@ impl Replacement<'_> {
     async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<Membership> {
         let mut requests = tokio::task::JoinSet::new();
         for urls in self.others.clone() {
-            let dialer = self.dialer.clone();
+            let (dialer, limit) = (self.dialer.clone(), self.config.peer_timeout());
             requests.spawn(async move {
                 for url in &urls {
-                    match (Client { dialer: &dialer, url, limit: ANSWER_TIMEOUT }).members().await {
+                    match (Client { dialer: &dialer, url, limit }).members().await {
                         Ok(membership) => return Some(membership),
                         Err(error) => tracing::debug!(%error, "could not fetch the member list"),
                     }
@@ -280,7 +280,8 @@ impl Replacement<'_> {
         self.proposals += 1;
         let Some(member) = others.get(self.proposals % others.len().max(1)) else { return };
         for url in urls_of(member) {
-            let client = Client { dialer: self.dialer, url: &url, limit: ANSWER_TIMEOUT };
+            let client =
+                Client { dialer: self.dialer, url: &url, limit: self.config.peer_timeout() };
             match client.propose(ids, member.id, change).await {
                 Ok(()) => return,
                 Err(error) => {

@@ -34,9 +34,9 @@ use crate::bootstrap::Joined;
 use crate::damage;
 
 /// Between two looks at the others.
+/// Between two steps, each of which waits for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
 const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a member is not replaced, or cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -96,9 +96,9 @@ fn new_id(peer_urls: &[String]) -> u64 {
 }
 
 /// Asks the member at these URLs for the place of a newcomer. A member of etcd replaces nobody.
-async fn ask_place(dialer: &Dialer, urls: &[Url], request: PlaceRequest) -> Place {
+async fn ask_place(dialer: &Dialer, urls: &[Url], request: PlaceRequest, limit: Duration) -> Place {
     for url in urls {
-        if let Ok(place) = (Client { dialer, url, limit: ANSWER_TIMEOUT }).place(request).await {
+        if let Ok(place) = (Client { dialer, url, limit }).place(request).await {
             return place.unwrap_or(Place::Additional);
         }
     }

@@ -5,17 +5,14 @@ use std::time::{Duration, Instant};
 use retcd_config::Config;
 use retcd_net::{Dialer, InitialCluster, Url};
 use retcd_peer::client::{Client, Membership};
-use retcd_peer::joining::{self, Applicant, Application, Denial};
+use retcd_peer::joining::{Applicant, Application, Denial};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::joining::{Waiting, founds};
 use tokio::task::JoinSet;
 
-use super::{ANSWER_TIMEOUT, BETWEEN_WARNINGS, Error, PAUSE, new_id, urls_of};
+use super::{BETWEEN_WARNINGS, Error, PAUSE, new_id, urls_of};
 use crate::arbiter;
 use crate::bootstrap::PeerAccess;
-
-/// Members forget for a moment which programs the others are, after one of them has received a database.
-const PROGRAMS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The configuration of a member that founds a cluster alone. Its id is new, so that no member of an earlier cluster at the same
 /// addresses takes it for its own.
@@ -50,11 +47,7 @@ impl<'a> Search<'a> {
         peer_urls.sort();
         let (url, kind) = (peer_urls[0].clone(), arbiter::kind(config));
         let own = Applicant { url, kind, process: retcd_tokens::random_letters() };
-        let mut answers = JoinSet::new();
-        for (bound, tls_mode) in access.listeners {
-            let listener = bound.lend().map_err(Error::Listen)?;
-            answers.spawn(joining::answer_as(own.clone(), listener, tls_mode.clone()));
-        }
+        let answers = access.answer_as(Some(&own), config).map_err(Error::Listen)?;
         Ok(Search { config, dialer: access.dialer, own, peer_urls, _answers: answers })
     }
 
@@ -71,9 +64,10 @@ impl<'a> Search<'a> {
                 match self.apply(url, found).await {
                     Ok(Some(plan)) => return Ok(Some(plan)),
                     Ok(None) => {}
+                    // Members forget which programs the others run after one has received a database, until all publish again.
                     Err(Error::Denied(Denial::OtherProgram(_)))
                         if denied.get_or_insert_with(Instant::now).elapsed()
-                            < PROGRAMS_PATIENCE => {}
+                            < self.config.request_timeout() => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -99,9 +93,9 @@ impl<'a> Search<'a> {
     async fn ask_all(&self) -> Vec<(Url, Answer)> {
         let mut requests = JoinSet::new();
         for url in self.config.joining.urls.clone() {
-            let dialer = self.dialer.clone();
+            let (dialer, limit) = (self.dialer.clone(), self.config.peer_timeout());
             requests.spawn(async move {
-                let answer = ask(&dialer, &url).await;
+                let answer = ask(&dialer, &url, limit).await;
                 (url, answer)
             });
         }
@@ -128,7 +122,7 @@ impl<'a> Search<'a> {
         let issuer = others.iter().find(|member| Some(member.id) == issuer);
         let application = Application { kind, token };
         for url in issuer.map(|member| urls_of(member)).unwrap_or_default().iter().chain([url]) {
-            let client = Client { dialer: self.dialer, url, limit: ANSWER_TIMEOUT };
+            let client = Client { dialer: self.dialer, url, limit: self.config.peer_timeout() };
             match client.admission(&application).await {
                 Ok(None) if !kind.is_full() => {
                     return Err(Denial::OtherProgram(url.to_string()).into());
@@ -145,7 +139,7 @@ impl<'a> Search<'a> {
     /// The member that this one replaces must not be another machine that runs.
     async fn check_own_urls(&self) -> Result<(), Error> {
         for url in &self.config.initial_advertise_peer_urls {
-            match ask(self.dialer, url).await {
+            match ask(self.dialer, url, self.config.peer_timeout()).await {
                 Answer::Applicant(applicant) if applicant == self.own => {}
                 // Not every machine can reach its own public address.
                 Answer::Nothing(_) => {}
@@ -158,8 +152,8 @@ impl<'a> Search<'a> {
     }
 }
 
-async fn ask(dialer: &Dialer, url: &Url) -> Answer {
-    let client = Client { dialer, url, limit: ANSWER_TIMEOUT };
+async fn ask(dialer: &Dialer, url: &Url, limit: Duration) -> Answer {
+    let client = Client { dialer, url, limit };
     match client.members().await {
         Ok(found) => Answer::Member(found),
         Err(retcd_peer::client::Error::Status { .. }) => client

@@ -31,8 +31,15 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>
             let mut task = plan.while_running(own, &members, &removed, config.learners_max());
             if let Task::AskLeader(chosen) = task {
                 let request = PlaceRequest { newcomer: own, chosen };
-                task = plan
-                    .placed(ask_place(node.network().dialer(), &node.leader_urls(), request).await);
+                task = plan.placed(
+                    ask_place(
+                        node.network().dialer(),
+                        &node.leader_urls(),
+                        request,
+                        config.peer_timeout(),
+                    )
+                    .await,
+                );
             }
             match task {
                 Task::End => break,

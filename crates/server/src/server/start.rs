@@ -29,7 +29,7 @@ use crate::services::Services;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::{arbiter, damage};
 
-/// See [`commit_loop::Settings`].
+/// See [`commit_loop::Settings`]. Both only delay a message to save others, and wait for no response.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
 const NOTICE_WAIT: Duration = Duration::from_millis(10);
 
@@ -84,6 +84,7 @@ impl Member {
         let limits = Limits {
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
+            peer_timeout: config.peer_timeout(),
             heartbeat_interval: config.heartbeat_interval,
             election_timeout: config.election_timeout,
             apply_warning: config.warning_apply_duration,
@@ -96,7 +97,7 @@ impl Member {
                 cluster_id: ids.cluster,
                 peer_urls: config.initial_advertise_peer_urls.to_strings(),
                 dialer: listeners.dialer.clone(),
-                dial_timeout: Duration::from_secs(1) + config.election_timeout,
+                dial_timeout: config.peer_timeout(),
                 read_timeout: config.raft_read_timeout,
                 write_timeout: config.raft_write_timeout,
             },

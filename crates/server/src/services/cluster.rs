@@ -18,11 +18,11 @@ use retcd_state_machine::cluster::{Kind, Member, member_id};
 
 use super::{Answer, HeaderKind, Services, admission, decode, guard};
 
-/// How long a member must have been connected to count as healthy.
+/// How long a member must have been connected to count as healthy, as in etcd. No request has to finish within it.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// The part of the leader's log that a learner must have to be promoted, in percent.
 const CAUGHT_UP_PERCENT: u64 = 90;
-/// Pause between attempts to forward or propose a change.
+/// Pause after an attempt to forward or propose a change has failed, however long that took.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn member_list(

@@ -92,6 +92,7 @@ pub(super) struct RequireLeader {
 
 type NextLeader = Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>;
 
+/// Polls only local state.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl RequireLeader {
@@ -308,9 +309,6 @@ pub(super) async fn authenticate_with(
 /// First pause between checks whether the log entry that created a token is applied. It doubles each time.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How long to wait for a token once the index in it is applied: the entry that creates it is that one or the next.
-const TOKEN_GRACE: Duration = Duration::from_millis(500);
-
 /// Looks a simple token up. This member may not yet have applied the log entry that creates a new token, so it waits
 /// until the index in the token is applied, at most for the request timeout.
 async fn simple_token(services: &Services, token: &str) -> Option<Identity> {
@@ -325,7 +323,8 @@ async fn simple_token(services: &Services, token: &str) -> Option<Identity> {
             if found.is_some() || applied > index {
                 return found;
             }
-            deadline = deadline.min(now + TOKEN_GRACE);
+            // The entry that creates the token is that one or the next, which the leader has sent by now.
+            deadline = deadline.min(now + services.config.election_timeout / 2);
         }
         if now >= deadline {
             return None;

@@ -18,9 +18,6 @@ use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
 
-/// How long another member may take to tell its state.
-const STATE_TIMEOUT: Duration = Duration::from_secs(1);
-
 pub(super) async fn children(
     services: &Services,
     metadata: &Metadata,
@@ -96,7 +93,8 @@ pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<
     // All are asked at the same time.
     let asked = services.reader.members().into_iter().map(|member| {
         let urls = member.peer_urls.clone();
-        let state = (member.id != own_id).then(|| tokio::spawn(ask(dialer.clone(), urls)));
+        let state = (member.id != own_id)
+            .then(|| tokio::spawn(ask(dialer.clone(), urls, services.config.peer_timeout())));
         (member, state)
     });
     let mut members = Vec::new();
@@ -159,18 +157,23 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
         |member: &Member| !member.is_learner && member.id != services.node.member_id();
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
-        let state = ask(services.node.network().dialer().clone(), member.peer_urls).await;
+        let state = ask(
+            services.node.network().dialer().clone(),
+            member.peer_urls,
+            services.config.peer_timeout(),
+        )
+        .await;
         applied = applied.min(state.status.map_or(0, |status| status.raft_applied_index));
     }
     applied.min(services.reader.applied_index())
 }
 
 /// The state of another member, as it tells it.
-async fn ask(dialer: Dialer, urls: Vec<String>) -> pb::MemberState {
+async fn ask(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::MemberState {
     let unknown = |error: String| pb::MemberState { error, ..Default::default() };
     let mut error = "the member has no usable peer URL".to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = client::Client { dialer: &dialer, url: &url, limit: STATE_TIMEOUT };
+        let client = client::Client { dialer: &dialer, url: &url, limit };
         match client.state().await {
             Ok(state) => return state,
             Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {

@@ -32,7 +32,6 @@ mod watch_counts;
 use std::sync::Arc;
 
 use retcd_api::etcdserverpb::ResponseHeader;
-use retcd_net::descriptors;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Kind;
 use tokio::sync::Semaphore;
@@ -41,8 +40,6 @@ pub(crate) use self::answer::{Answer, decode};
 pub(crate) use self::guard::known_user;
 pub(crate) use self::header::HeaderKind;
 use retcd_config::Config;
-use retcd_peer::KeptConnections;
-use retcd_ports::connection_limit::forwards_max;
 use retcd_tokens::{PasswordHasher, Tokens};
 
 use self::admission::JoinTokens;
@@ -74,9 +71,7 @@ pub(crate) struct Services {
     join_tokens: JoinTokens,
     replacements: replacement::History,
     backup: Option<backup::BackupStatus>,
-    /// A permit for each request about a lease that is forwarded to the leader.
-    lease_forwards: Semaphore,
-    leader_connections: KeptConnections,
+    forwarder: lease::Forwarder,
 }
 
 impl Services {
@@ -109,8 +104,7 @@ impl Services {
             join_tokens: JoinTokens::default(),
             replacements,
             backup,
-            lease_forwards: Semaphore::new(forwards_max(descriptors::limit())),
-            leader_connections: KeptConnections::default(),
+            forwarder: lease::Forwarder::new(),
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
@@ -12,16 +11,11 @@ use retcd_peer::joining::{Application, Denial, PlaceRequest};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::cluster::{Member, Place};
-use retcd_state_machine::lease::KeepAliveError;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::{Services, admission, cluster, guard, inspection, lease};
 use crate::node::mailbox::Mailbox;
-
-/// How long the renewal of an expired lease waits for its revoke.
-const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
-const REVOKE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Serves requests of other members with the functions that serve clients.
 pub(crate) struct PeerService {
@@ -66,13 +60,30 @@ impl PeerRequests for PeerService {
         self.services.node.place_for(request, self.services.config.joining.replace_after)
     }
 
+    fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>> {
+        let services = self.services.clone();
+        Box::pin(async move {
+            let mut confirmation = services.node.confirm_by(follower);
+            let ttls = lease::renewal::as_leader(&services, &ids, &mut confirmation).await;
+            ttls.unwrap_or_else(|_| vec![0; ids.len()])
+        })
+    }
+
     fn renew_lease(
         &self,
         id: i64,
         follower: Option<Follower>,
     ) -> BoxFuture<Result<i64, LeaseError>> {
         let services = self.services.clone();
-        Box::pin(async move { renew(&services, id, follower).await })
+        Box::pin(async move {
+            let confirmation = follower.and_then(|follower| services.node.confirm_by(follower));
+            match lease::renewal::for_trusting_follower(&services, id, confirmation).await {
+                Ok(0) => Err(LeaseError::NotFound),
+                Ok(ttl) => Ok(ttl),
+                Err(RpcError::NotLeader | RpcError::NoLeader) => Err(LeaseError::NotPrimary),
+                Err(_) => Err(LeaseError::ApplyTimeout),
+            }
+        })
     }
 
     fn lease_time_to_live(
@@ -112,28 +123,5 @@ impl PeerRequests for PeerService {
             services.node.read_barrier().await?;
             Ok(services.reader.downgrade().is_enabled)
         })
-    }
-}
-
-/// Renews a lease as the leader. An expired lease is reported as not found once it is revoked.
-async fn renew(
-    services: &Services,
-    id: i64,
-    follower: Option<Follower>,
-) -> Result<i64, LeaseError> {
-    let deadline = services.node.now() + REVOKE_TIMEOUT;
-    if !follower.is_some_and(|follower| services.node.is_linearizable_for(follower)) {
-        services.node.read_barrier().await.map_err(|_| LeaseError::ApplyTimeout)?;
-    }
-    loop {
-        match lease::renew(services, id).await {
-            Ok(ttl) => return Ok(ttl),
-            Err(KeepAliveError::NotPrimary) => return Err(LeaseError::NotPrimary),
-            Err(KeepAliveError::NotFound(_)) => return Err(LeaseError::NotFound),
-            Err(KeepAliveError::Expired(_)) if services.node.now() >= deadline => {
-                return Err(LeaseError::NotFound);
-            }
-            Err(KeepAliveError::Expired(_)) => tokio::time::sleep(REVOKE_POLL_INTERVAL).await,
-        }
     }
 }

@@ -12,7 +12,8 @@ const MEMBERS_MAX: usize = 16;
 /// Exports to clients at once; more are refused. Each takes a thread and pins a state, and slow clients must not delay
 /// members.
 const CLIENTS_MAX: usize = 16;
-/// How long the log keeps the entries after a database that was sent, as in etcd: the receiver requests them next.
+/// How long the log keeps the entries after a database that was sent, as in etcd: the receiver requests them next. A round trip
+/// is negligible beside it.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// The exports of a member. Clones share it.

@@ -1,7 +1,7 @@
 //! Checks that no lease expires before its time to live is over.
 //!
 //! An acknowledged grant or keep-alive guarantees the time to live from the start of the call on. Leases that a client
-//! revokes are not checked.
+//! revokes are not checked. No lease is renewed once a client could know of its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,8 @@ pub(crate) struct Leases {
     expiries: BTreeMap<u64, (i64, u64)>,
     /// When such a revocation was first applied.
     gone: BTreeMap<i64, u64>,
+    /// When a client was first told that it does not exist any more.
+    reported_gone: BTreeMap<i64, u64>,
 }
 
 impl Leases {
@@ -38,6 +40,19 @@ impl Leases {
         }
         let guaranteed = self.guaranteed.entry(lease).or_default();
         *guaranteed = (*guaranteed).max(called + steps);
+    }
+
+    pub(crate) fn report_gone(&mut self, lease: i64, now: u64) {
+        self.reported_gone.entry(lease).or_insert(now);
+    }
+
+    /// A call that started at `called` has renewed the lease.
+    pub(crate) fn check_not_revived(&self, lease: i64, called: u64, violations: &mut Violations) {
+        let ended = self.gone.get(&lease).into_iter().chain(self.reported_gone.get(&lease)).min();
+        if let Some(ended) = ended.filter(|ended| **ended < called) {
+            violations
+                .push(format!("lease {lease} was renewed at {called}, after its end at {ended}"));
+        }
     }
 
     /// Some clock has jumped: what it had measured counts for nothing.
@@ -60,9 +75,18 @@ impl Leases {
     }
 
     /// A client got "lease not found" for a call that started at `called`.
-    pub(crate) fn missed(&self, lease: i64, called: u64, now: u64, violations: &mut Violations) {
+    pub(crate) fn missed(
+        &mut self,
+        lease: i64,
+        called: u64,
+        now: u64,
+        violations: &mut Violations,
+    ) {
         let is_granted = self.granted.get(&lease).is_some_and(|granted| *granted < called);
         let may_be_over = self.first_end.get(&lease).is_some_and(|end| *end <= now);
+        if is_granted {
+            self.report_gone(lease, now);
+        }
         if is_granted && !may_be_over {
             violations.push(format!("lease {lease} was granted, and is gone without an end"));
         }
@@ -150,6 +174,15 @@ mod tests {
         let mut revoked = expired(149);
         revoked.revoke_called(7, 148);
         assert!(violations(&revoked).is_empty());
+    }
+
+    #[test]
+    fn a_renewal_after_the_end_is_found() {
+        let mut violations = Violations::new();
+        expired(150).check_not_revived(7, 150, &mut violations);
+        assert!(violations.is_empty());
+        expired(150).check_not_revived(7, 151, &mut violations);
+        assert_eq!(violations.len(), 1);
     }
 
     #[test]

@@ -245,7 +245,7 @@ impl LockClients {
             Some(Payload::KeepAlive(lease)) => {
                 call.incarnation = process.incarnation;
                 let own = process.id;
-                renew(id, lease, own, members, network, environment);
+                renew(id, vec![lease], own, members, network, environment);
             }
         }
     }

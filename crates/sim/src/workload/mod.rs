@@ -28,9 +28,9 @@ const WATCHERS: usize = 4;
 pub(crate) const KEYS: [&str; 4] = ["k/0", "k/1", "k/2", "k/3"];
 
 /// Leases are renewed by the leader, to which the member `own` forwards the call.
-fn renew(
+pub(crate) fn renew(
     call: u64,
-    lease: i64,
+    leases: Vec<i64>,
     own: u64,
     members: &mut Members,
     network: &Network,
@@ -48,7 +48,7 @@ fn renew(
     match members.get_mut(&leader).filter(|leader| is_reached && is_able(leader)) {
         Some(leader) => {
             let (leader, disk) = leader.parts();
-            leader.keep_alive(call, lease, (own, term), disk, environment);
+            leader.keep_alive(call, leases, (own, term), disk, environment);
         }
         None => environment.reply(call, Reply::Unknown),
     }
@@ -241,7 +241,7 @@ impl Workload {
         call.incarnation = process.incarnation;
         if let Action::KeepAlive { lease, .. } = call.action {
             let own = process.id;
-            renew(id, lease, own, members, network, environment);
+            renew(id, vec![lease], own, members, network, environment);
             return;
         }
         requests::submit(id, &call.action, process, disk, environment);
@@ -288,7 +288,8 @@ impl Workload {
         let state = &mut self.clients[client];
         state.call = None;
         state.idle_until = state.idle_until.max(now + 1 + environment.rng.below(20));
-        if matches!(result, CallResult::Unknown | CallResult::Failed(_)) {
+        let moves = environment.plan.round_trip_ms.is_some() && environment.rng.one_in(10);
+        if moves || matches!(result, CallResult::Unknown | CallResult::Failed(_)) {
             let known: Vec<u64> = environment.known.iter().copied().collect();
             state.member = known[environment.rng.index(known.len())];
         }
@@ -321,6 +322,9 @@ impl Workload {
         let (returned, outcome) = match result {
             CallResult::Answer(answer) => {
                 self.newest = self.newest.max(answer.revision());
+                if let Op::Revoke { lease } = &op {
+                    environment.checkers.leases.report_gone(*lease, now);
+                }
                 if let (Op::Get { key }, retcd_checkers::history::Answer::Read { found, .. }) =
                     (&op, &answer)
                 {

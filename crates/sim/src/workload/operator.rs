@@ -4,6 +4,7 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_state_machine::cluster::Member;
 
 use super::{Members, Workload};
+use crate::FAULT_STEPS;
 use crate::environment::Environment;
 use crate::member::Process;
 
@@ -24,11 +25,13 @@ impl Workload {
         let leader = processes.find(|process| process.replica.raft().is_leader())?;
         let conf_state = leader.replica.raft().conf_state().clone();
         let (voters, learner) = (conf_state.voters, conf_state.learners.first().copied());
+        // A cluster never shrinks to one voter, so one that begins so stays so for a while.
+        let may_grow = environment.plan.members > 1 || environment.now > FAULT_STEPS * 2 / 3;
         let change = match (environment.rng.below(4), learner) {
-            (0, Some(id)) if has_caught_up(leader, id) => promotion(id),
+            (0, Some(id)) if may_grow && has_caught_up(leader, id) => promotion(id),
             (1, Some(id)) => removal(id),
             (2, _) if voters.len() > 2 => removal(voters[environment.rng.index(voters.len())]),
-            (3, _) if voters.len() < 6 => {
+            (3, _) if may_grow && voters.len() < 6 => {
                 self.next_member += 1;
                 addition(self.next_member - 1, false)
             }

@@ -33,12 +33,13 @@ mod token;
 mod user;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use retcd_api::authpb;
 
 pub(crate) use self::action::Caller;
 pub use self::action::{Action, Identity};
-pub(crate) use self::requests::required_action;
+pub(crate) use self::requests::{changes_permissions, required_action};
 pub(crate) use self::token::Tokens;
 use crate::auth::permission::Permissions;
 use crate::backend::{Change, Failure};
@@ -49,7 +50,7 @@ use crate::schema::{Bucket, auth as keys};
 pub const ROOT: &str = "root";
 
 /// The replicated users and roles.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Auth {
     is_enabled: bool,
     /// 1 in a fresh cluster.
@@ -60,7 +61,7 @@ pub(crate) struct Auth {
     roles: BTreeMap<String, authpb::Role>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct User {
     /// Its roles are sorted.
     stored: authpb::User,
@@ -137,9 +138,12 @@ impl Auth {
     }
 
     /// The auth revision of a new cluster, once: it is stored with the first entry.
-    pub(crate) fn take_first_revision(&mut self) -> Option<Change> {
-        let is_stored = std::mem::replace(&mut self.is_revision_stored, true);
-        (!is_stored).then(|| self.revision_change())
+    pub(crate) fn take_first_revision(self: &mut Arc<Self>) -> Option<Change> {
+        if self.is_revision_stored {
+            return None;
+        }
+        Arc::make_mut(self).is_revision_stored = true;
+        Some(self.revision_change())
     }
 
     /// Turns authentication on.

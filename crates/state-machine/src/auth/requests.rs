@@ -1,5 +1,7 @@
 //! Log entries about authentication: users, roles and logins.
 
+use std::sync::Arc;
+
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
 
@@ -17,23 +19,28 @@ pub(crate) fn required_action(request: &pb::InternalRaftRequest) -> Option<Actio
     if let Some(get) = &request.auth_role_get {
         return Some(Action::ReadRole(&get.role));
     }
-    let administers = request.auth_enable.is_some()
+    let administers = changes_permissions(request)
+        || request.auth_user_list.is_some()
+        || request.auth_role_list.is_some();
+    administers.then_some(Action::Administer)
+}
+
+/// Whether a request changes users or roles, or switches authentication on or off.
+pub(crate) fn changes_permissions(request: &pb::InternalRaftRequest) -> bool {
+    request.auth_enable.is_some()
         || request.auth_disable.is_some()
         || request.auth_user_add.is_some()
         || request.auth_user_delete.is_some()
         || request.auth_user_change_password.is_some()
         || request.auth_user_grant_role.is_some()
         || request.auth_user_revoke_role.is_some()
-        || request.auth_user_list.is_some()
-        || request.auth_role_list.is_some()
         || request.auth_role_add.is_some()
         || request.auth_role_delete.is_some()
         || request.auth_role_grant_permission.is_some()
-        || request.auth_role_revoke_permission.is_some();
-    administers.then_some(Action::Administer)
+        || request.auth_role_revoke_permission.is_some()
 }
 
-impl Applier<'_> {
+impl Applier<'_, '_> {
     /// Executes a request about authentication; `None` when it is another request.
     pub(crate) fn auth(
         &mut self,
@@ -62,7 +69,7 @@ impl Applier<'_> {
 
     fn change_auth(&mut self, request: &pb::InternalRaftRequest) -> Option<Changes> {
         let rules_level = self.store.cluster.rules_level();
-        let auth = &mut self.store.auth;
+        let auth = Arc::make_mut(&mut self.store.auth);
         Some(if request.auth_enable.is_some() {
             auth.enable()
         } else if request.auth_disable.is_some() {

@@ -70,8 +70,8 @@ pub struct Renewed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeToLive {
     pub granted_ttl_secs: i64,
-    /// Whole seconds, rounded towards zero; 0 or negative when the revoke is pending. `None` when this member is not
-    /// the primary.
+    /// Whole seconds, rounded down. 0 while the revocation is pending: clients take -1 for a lease that is gone, but the next
+    /// leader may still renew this one. `None` when this member is not the primary.
     pub remaining_secs: Option<i64>,
 }
 
@@ -224,6 +224,11 @@ impl Lessor {
         Some(TimeToLive { granted_ttl_secs: entry.ttl_secs, remaining_secs })
     }
 
+    /// The number of attached keys; 0 when there is no such lease.
+    pub fn key_count(&self, id: i64) -> usize {
+        self.leases.get(&id).map_or(0, |entry| entry.keys.len())
+    }
+
     /// The attached keys, ascending. `None` when there is no such lease.
     pub fn keys(&self, id: i64) -> Option<impl Iterator<Item = &[u8]> + '_> {
         Some(self.leases.get(&id)?.keys.iter().map(|key| &**key))
@@ -252,7 +257,7 @@ impl Lessor {
     /// Makes this lessor the primary. Every lease gets its full or checkpointed time plus `extend` from `now` on; many
     /// equal expiries are spread over time.
     ///
-    /// `extend` is one election timeout: for that long the old leader may still have renewed leases.
+    /// `extend` is for how long the old leader may still renew leases.
     pub fn promote(&mut self, now: Duration, extend: Duration) {
         self.demote();
         self.is_primary = true;
@@ -269,6 +274,20 @@ impl Lessor {
         spread(&mut expiries);
         for (item, expiry) in items.into_iter().zip(expiries) {
             self.set_expiry(item.id, expiry, now);
+        }
+    }
+
+    /// Gives the extension of the promotion also to the leases that were granted by earlier leaders, but applied here after
+    /// the promotion. To be called once all entries of earlier leaders are applied.
+    pub fn extend_inherited(&mut self) {
+        if !self.is_primary {
+            return;
+        }
+        for entry in self.leases.values_mut().filter(|entry| entry.remaining_ttl_secs == 0) {
+            // The revocation of a lease that was returned as expired may be in the log.
+            if entry.queued <= entry.expiry {
+                entry.expiry = entry.expiry.max(after(self.promoted, entry.ttl_secs));
+            }
         }
     }
 
@@ -308,6 +327,19 @@ impl Lessor {
             self.expiries.push(Item { time: entry.queued, ..item });
         }
         expired
+    }
+
+    /// As [`take_expired`](Self::take_expired) for one lease, ahead of the others. Returns whether the caller proposes to revoke
+    /// it.
+    pub fn take_if_expired(&mut self, id: i64, now: Duration) -> bool {
+        let now = self.instant(now);
+        let Some(entry) = self.leases.get_mut(&id) else { return false };
+        if entry.expiry > now || entry.queued > entry.expiry {
+            return false;
+        }
+        entry.queued = now.saturating_add(instant(self.config.revoke_retry).max(1));
+        self.expiries.push(Item { time: entry.queued, grant: entry.grant, id });
+        true
     }
 
     /// Lets so much time pass for all leases at once.
@@ -419,10 +451,9 @@ fn after(time: Instant, secs: i64) -> Instant {
     time.saturating_add(nanos).min(NEVER - 1)
 }
 
-/// Whole seconds from `now` to a time, rounded towards zero.
+/// Whole seconds from `now` to a time; 0 if the time has passed.
 fn seconds_until(time: Instant, now: Instant) -> i64 {
-    let secs = i64::try_from(time.abs_diff(now) / NANOS_PER_SEC).unwrap_or(i64::MAX);
-    if time < now { -secs } else { secs }
+    i64::try_from(time.saturating_sub(now) / NANOS_PER_SEC).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -491,6 +522,38 @@ mod tests {
         lessor.demote();
         lessor.promote(400 * SECOND, SECOND);
         assert!(!needs_clear(&mut lessor, 401));
+    }
+
+    #[test]
+    fn a_grant_of_an_earlier_leader_is_extended_like_the_other_leases() {
+        let mut lessor = lessor();
+        lessor.promote(10 * SECOND, 2 * SECOND);
+        lessor.grant(1, 5, 10 * SECOND).unwrap();
+        lessor.extend_inherited();
+        assert_eq!(lessor.take_expired(16 * SECOND, 10), [0; 0]);
+        assert_eq!(lessor.take_expired(17 * SECOND, 10), [1]);
+    }
+
+    #[test]
+    fn an_expired_lease_is_not_reported_as_gone_before_its_revocation() {
+        let mut lessor = lessor();
+        lessor.promote(Duration::ZERO, Duration::ZERO);
+        lessor.grant(1, 5, Duration::ZERO).unwrap();
+        assert_eq!(lessor.time_to_live(1, 60 * SECOND).unwrap().remaining_secs, Some(0));
+    }
+
+    #[test]
+    fn an_expired_lease_can_be_taken_ahead_of_the_others_once() {
+        let mut lessor = lessor();
+        lessor.promote(Duration::ZERO, Duration::ZERO);
+        for id in [1, 2] {
+            lessor.grant(id, 5, Duration::ZERO).unwrap();
+        }
+        assert!(!lessor.take_if_expired(2, 4 * SECOND));
+        assert!(lessor.take_if_expired(2, 5 * SECOND));
+        assert!(!lessor.take_if_expired(2, 6 * SECOND));
+        assert_eq!(lessor.take_expired(6 * SECOND, 10), [1]);
+        assert_eq!(lessor.take_expired(12 * SECOND, 10), [2], "its revocation was lost");
     }
 
     #[test]

@@ -11,9 +11,11 @@
 //!
 //! The lessor has no clock of its own: `now` is any monotonic time of this member, passed by the caller.
 
+mod changes;
 mod expiry;
 mod lessor;
 
+pub use changes::{Change, changes_of};
 pub use lessor::{
     Config, GrantError, KeepAliveError, Lease, Lessor, MAX_TTL_SECS, NotFound, Renewed, TimeToLive,
 };

@@ -13,6 +13,7 @@
 
 mod block_sums;
 mod compaction;
+pub(crate) mod cost;
 mod hash;
 pub(crate) mod index;
 mod key_range;

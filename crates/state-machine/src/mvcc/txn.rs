@@ -184,7 +184,7 @@ fn for_each_op<'t>(
 }
 
 /// Checks an operation against the state before the transaction.
-fn check(writer: &Writer<'_>, request: &Request) -> Result<(), Rejection> {
+fn check(writer: &Writer<'_, '_>, request: &Request) -> Result<(), Rejection> {
     match request {
         Request::RequestRange(range) => {
             check_range(range.revision, writer.store().revision, writer.store().compacted)
@@ -195,7 +195,7 @@ fn check(writer: &Writer<'_>, request: &Request) -> Result<(), Rejection> {
 }
 
 /// Checks that the lease of a put exists, and its key when the old value or lease is to be kept.
-pub(crate) fn check_put(writer: &Writer<'_>, put: &pb::PutRequest) -> Result<(), Rejection> {
+pub(crate) fn check_put(writer: &Writer<'_, '_>, put: &pb::PutRequest) -> Result<(), Rejection> {
     if !writer.lease_exists(put.lease) {
         return Err(Rejection::LeaseNotFound(put.lease));
     }
@@ -226,17 +226,17 @@ pub(crate) fn check_capacity(
 
 /// Executes a transaction. The response body is built when a client waits for it (`is_awaited`).
 pub(crate) fn apply(
-    writer: &mut Writer<'_>,
+    writer: &mut Writer<'_, '_>,
     txn: &pb::TxnRequest,
     is_awaited: bool,
 ) -> Result<Result<Vec<u8>, Rejection>, Failure> {
-    let path = path(writer, writer.newest_revision(), txn).map_err(into_failure)?;
+    let path = writer.read(|store| path(store, store.newest, txn)).map_err(into_failure)?;
     let checked = for_each_op(txn, &mut path.iter().copied(), &mut |op| check(writer, op));
     if let Err(rejection) = checked {
         return Ok(Err(rejection));
     }
     if writer.store().enforces_capacity()
-        && let Err(exceeded) = check_capacity(writer.store(), txn, &path)
+        && let Err(exceeded) = writer.read(|store| check_capacity(store, txn, &path))
     {
         return Ok(Err(Rejection::OverLimit(exceeded.into())));
     }
@@ -247,7 +247,7 @@ pub(crate) fn apply(
 
 /// Executes one branch and appends `TxnResponse` without its header.
 fn run(
-    writer: &mut Writer<'_>,
+    writer: &mut Writer<'_, '_>,
     txn: &pb::TxnRequest,
     path: &mut impl Iterator<Item = bool>,
     mut out: Option<&mut Vec<u8>>,
@@ -268,7 +268,7 @@ fn run(
 
 /// Executes one operation and appends its response with its header. Returns the number of its field in `ResponseOp`.
 fn run_op(
-    writer: &mut Writer<'_>,
+    writer: &mut Writer<'_, '_>,
     op: &pb::RequestOp,
     path: &mut impl Iterator<Item = bool>,
     out: Option<&mut Vec<u8>>,
@@ -279,7 +279,9 @@ fn run_op(
                 put_header(writer.newest_revision(), out);
                 let (query, at) = (Query::new(request), read_at(request, writer.newest_revision()));
                 let limits = Limits { whole_bytes: writer.answer_left(), ..Limits::NONE };
-                let rest = query.answer(writer, at, limits, out).map_err(into_failure)?;
+                let rest = writer
+                    .read(|store| query.answer(store, at, limits, out))
+                    .map_err(into_failure)?;
                 writer.may_answer(out.len() as u64 + rest.as_ref().map_or(0, Rest::len));
             }
             Ok(1)
@@ -329,7 +331,7 @@ fn read_at(request: &pb::RangeRequest, current: i64) -> i64 {
 
 /// Executes a put that [`check_put`] has accepted, and appends `PutResponse` without header.
 pub(crate) fn put(
-    writer: &mut Writer<'_>,
+    writer: &mut Writer<'_, '_>,
     request: &pb::PutRequest,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
@@ -351,7 +353,7 @@ pub(crate) fn put(
 
 /// Deletes a range and appends `DeleteRangeResponse` without header.
 pub(crate) fn delete_range(
-    writer: &mut Writer<'_>,
+    writer: &mut Writer<'_, '_>,
     request: &pb::DeleteRangeRequest,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {

@@ -1,7 +1,6 @@
 //! Writes: puts and deletes of one request, which share a main revision and are numbered by sub revisions.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use retcd_btree::Slot;
@@ -9,18 +8,19 @@ use retcd_btree::Slot;
 use super::index::{Entry, Version};
 use super::key_range::KeyRange;
 use super::kv::KeyValue;
-use super::scan::{Projection, Scan, ScanError, View, bounds};
+use super::scan::{Projection, Scan, ScanError, bounds};
 use super::{Record, Revision};
-use crate::backend::{Backend, Encoded, Failure};
+use crate::backend::{Encoded, Failure};
 use crate::lease::Lessor;
 use crate::limits::capacity;
 use crate::machine::Response;
 use crate::rejection::Rejection;
-use crate::store::Store;
+use crate::store::{SLICE, Store};
+use crate::store_lock::ApplyGuard;
 
 /// Executes one write request. A new revision is used only when it changes something.
-pub(crate) struct Writer<'a> {
-    store: &'a mut Store,
+pub(crate) struct Writer<'a, 'l> {
+    store: &'a mut ApplyGuard<'l>,
     lessor: &'a Mutex<Lessor>,
     sub: i64,
     /// Bytes that the answer may still take; `None` when it was too large.
@@ -28,9 +28,9 @@ pub(crate) struct Writer<'a> {
     answer_bytes_max: usize,
 }
 
-impl<'a> Writer<'a> {
+impl<'a, 'l> Writer<'a, 'l> {
     pub(crate) fn new(
-        store: &'a mut Store,
+        store: &'a mut ApplyGuard<'l>,
         lessor: &'a Mutex<Lessor>,
         answer_bytes_max: usize,
     ) -> Self {
@@ -55,6 +55,11 @@ impl<'a> Writer<'a> {
 
     pub(crate) fn store(&self) -> &Store {
         self.store
+    }
+
+    /// Runs a scan that may take long. Readers go on meanwhile, and do not see the changes of this request.
+    pub(crate) fn read<T>(&mut self, scan: impl FnOnce(&Store) -> T) -> T {
+        self.store.read(scan)
     }
 
     pub(crate) fn lease_exists(&self, lease: i64) -> bool {
@@ -88,19 +93,19 @@ impl<'a> Writer<'a> {
         range: KeyRange<'_>,
     ) -> Result<Vec<Encoded>, Failure> {
         let mut scan = Scan::new(range, self.newest_revision(), Projection::Records);
-        scan.step(self.store, usize::MAX);
+        self.read(|store| scan.step(store, usize::MAX));
         let bytes = scan.items.iter().map(|item| item.found().put_bytes()).sum();
         if !self.may_answer(bytes) {
             return Ok(Vec::new());
         }
-        scan.fetch(self).map_err(into_failure)?;
+        self.read(|store| scan.fetch(store)).map_err(into_failure)?;
         Ok(scan.into_records())
     }
 
     fn records(&self, range: KeyRange<'_>) -> Result<Vec<Encoded>, Failure> {
         let mut scan = Scan::new(range, self.newest_revision(), Projection::Records);
         scan.step(self.store, usize::MAX);
-        scan.fetch(self).map_err(into_failure)?;
+        scan.fetch(self.store()).map_err(into_failure)?;
         Ok(scan.into_records())
     }
 
@@ -115,7 +120,7 @@ impl<'a> Writer<'a> {
             value,
             lease,
         };
-        let Store { index, scratch, cached_bytes, sizes, limits, .. } = &mut *self.store;
+        let Store { index, scratch, cached_bytes, sizes, limits, .. } = &mut **self.store;
         let mut replaced = 0;
         let (version, encoded, old_lease) = index.upsert(key, |slot| match slot {
             Slot::Occupied(entry) => {
@@ -175,11 +180,13 @@ impl<'a> Writer<'a> {
         let mut keys = Vec::new();
         let (from, to) = bounds(range);
         if !range.is_empty() {
-            let _ = self.store.index.for_each_range(from, to, |key, entry| {
-                if entry.is_live() {
-                    keys.push(key.to_vec());
-                }
-                ControlFlow::Continue(())
+            let _ = self.read(|store| {
+                store.index.for_each_range(from, to, |key, entry| {
+                    if entry.is_live() {
+                        keys.push(key.to_vec());
+                    }
+                    ControlFlow::Continue(())
+                })
             });
         }
         for key in &keys {
@@ -213,6 +220,10 @@ impl<'a> Writer<'a> {
         let tombstone = KeyValue { key, ..KeyValue::default() }.to_encoded(&mut self.store.scratch);
         self.record(version, tombstone);
         self.move_lease(key, old_lease, 0);
+        if self.sub.cast_unsigned().is_multiple_of(SLICE as u64) {
+            // Lets the readers in that wait.
+            self.read(|_| ());
+        }
         true
     }
 
@@ -231,16 +242,6 @@ impl<'a> Writer<'a> {
             is_tombstone: version.is_tombstone(),
             kv,
         });
-    }
-}
-
-impl View for Writer<'_> {
-    fn scan_slice(&self, scan: &mut Scan<'_>) -> Result<bool, ScanError> {
-        self.store.scan_slice(scan)
-    }
-
-    fn backend(&self) -> Result<Arc<dyn Backend>, ScanError> {
-        self.store.backend()
     }
 }
 

@@ -267,7 +267,7 @@ impl World {
             let ttl = lessor.time_to_live(*id, model.now).unwrap();
             assert_eq!(ttl.granted_ttl_secs, lease.granted);
             let left = lease.expiry.as_nanos().cast_signed() - model.now.as_nanos().cast_signed();
-            let remaining = i64::try_from(left / 1_000_000_000).unwrap();
+            let remaining = i64::try_from(left.max(0) / 1_000_000_000).unwrap();
             assert_eq!(ttl.remaining_secs, model.is_primary.then_some(remaining));
         }
     }

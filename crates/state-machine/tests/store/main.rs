@@ -9,6 +9,7 @@ mod histories;
 mod inspection;
 mod large_answers;
 mod limits;
+mod long_entries;
 mod member;
 mod model;
 mod odd_entries;

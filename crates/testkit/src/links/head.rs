@@ -8,12 +8,15 @@ use tokio::net::TcpStream;
 /// Far more than the head of any request between members; what is longer is not HTTP.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
+/// The first byte of a connection with TLS.
+const TLS_HANDSHAKE: u8 = 0x16;
+
 /// The first bytes of a connection.
 #[derive(Debug)]
 pub(super) struct Head {
     /// The head, and what was read along with it.
     bytes: Vec<u8>,
-    /// The head's length, including the empty line at its end.
+    /// The head's length, including the empty line at its end. 0 with TLS.
     len: usize,
 }
 
@@ -25,6 +28,9 @@ impl Head {
             if let Some(at) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
                 return Ok(Some(Head { bytes, len: at + 4 }));
             }
+            if bytes.first() == Some(&TLS_HANDSHAKE) {
+                return Ok(Some(Head { bytes, len: 0 }));
+            }
             if bytes.len() > HEAD_BYTES_MAX {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "no end of the head"));
             }
@@ -32,6 +38,10 @@ impl Head {
                 return Ok(None);
             }
         }
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        self.len == 0
     }
 
     /// The names of the sender: its id, then its peer URLs.

@@ -14,7 +14,7 @@
 //! Requests without a sender (`/version`, `/members`, probes, forwarded lease renewals) get a connection for one
 //! request only, by a `Connection: close` that the proxy adds, so that requests with and without a sender never share a
 //! connection. They pass only while no direction from or to the member behind the proxy is cut: a partition blocks them
-//! all, even those from the member's own side.
+//! all, even those from the member's own side. Connections with TLS have no sender either.
 //!
 //! [`Fault`] describes the faults. Memory is bounded: a direction holds at most 64 chunks of 16 KiB, and a sender that
 //! has more waits, as it would for a full TCP window.
@@ -36,7 +36,7 @@ pub use rules::Fault;
 
 use crate::Port;
 use proxy::Proxy;
-use rules::Rules;
+use rules::{ANYONE, Rules};
 
 /// The proxies in front of all members. Dropping it closes all their connections.
 #[derive(Debug)]
@@ -117,9 +117,19 @@ impl Links {
         });
     }
 
-    /// Ends all faults.
+    /// Puts all members so far apart, with a jitter of a tenth. This holds for each direction without another fault, also with TLS.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.set(ANYONE, ANYONE, Fault::Delayed { mean: round_trip / 2, spread: round_trip / 20 });
+    }
+
+    /// Closes the port of a member's proxy for good, so that new connections are refused by the kernel.
+    pub fn close_port(&self, member: usize) {
+        self.rules.close(member);
+    }
+
+    /// Ends all faults. The round-trip time stays.
     pub fn heal(&self) {
-        self.rules.change(std::collections::BTreeMap::clear);
+        self.rules.change(|faults| faults.retain(|(from, _), _| *from == ANYONE));
     }
 }
 

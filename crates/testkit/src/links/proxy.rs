@@ -4,13 +4,13 @@ use std::io;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::head::Head;
 use super::pump::pump;
-use super::rules::{Direction, Rules};
+use super::rules::{ANYONE, Direction, Rules};
 use retcd_checkers::Rng;
 
 /// The limit of bytes kept before the handshake succeeds. Members send less before they wait for a response.
@@ -35,7 +35,13 @@ pub(super) fn run(mut proxies: mpsc::UnboundedReceiver<Proxy>, rules: &Rules) {
         .expect("a runtime can be made");
     runtime.block_on(async {
         while let Some(proxy) = proxies.recv().await {
-            tokio::spawn(accept(proxy, rules.clone()));
+            let rules = rules.clone();
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = rules.wait_until_closed(proxy.member) => {}
+                    () = accept(proxy, rules.clone()) => {}
+                }
+            });
         }
     });
 }
@@ -69,10 +75,14 @@ async fn serve(mut client: TcpStream, to: usize, peer_port: u16, rules: &Rules) 
             result = forward_between_members(client, peer_port, head.into_bytes(), forward, backward) => result,
         }
     } else {
+        let direction = rules.direction(ANYONE, to);
+        // At a distance, a new connection for each request would distort the timing.
+        let keeps_connection = head.is_tls() || direction.fault().is_some();
+        let first = if keeps_connection { head.into_bytes() } else { head.into_last_request() };
         tokio::select! {
             biased;
             () = rules.wait_until_cut(to) => Ok(()),
-            result = forward_one_request(client, peer_port, head.into_last_request()) => result,
+            result = forward_between_members(client, peer_port, first, direction.clone(), direction) => result,
         }
     }
 }
@@ -127,19 +137,6 @@ async fn collect(client: &mut TcpStream, early: &mut Vec<u8>) -> io::Result<()> 
         }
     }
     std::future::pending().await
-}
-
-/// Forwards a connection whose client is unknown. The member closes it after the request.
-async fn forward_one_request(
-    mut client: TcpStream,
-    peer_port: u16,
-    request: Vec<u8>,
-) -> io::Result<()> {
-    let mut server = connect(peer_port).await?;
-    client.set_nodelay(true)?;
-    server.write_all(&request).await?;
-    tokio::io::copy_bidirectional(&mut client, &mut server).await?;
-    Ok(())
 }
 
 async fn connect(peer_port: u16) -> io::Result<TcpStream> {

@@ -1,6 +1,6 @@
 //! The current fault of each direction, and the names that members use in their requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -61,23 +61,41 @@ impl Fault {
 /// Faults by (from, to). Directions that are not in the map have no fault.
 pub(super) type Faults = BTreeMap<(usize, usize), Fault>;
 
+/// Stands for a sender that is not known. The fault from it to itself holds for all directions that have no other.
+pub(super) const ANYONE: usize = usize::MAX;
+
 /// The faults and names, shared by [`super::Links`] and all proxies.
 #[derive(Debug, Clone)]
 pub(super) struct Rules {
     faults: watch::Sender<Faults>,
+    /// Members whose proxies do not listen any more.
+    closed: watch::Sender<BTreeSet<usize>>,
     /// Members by id in hex and by advertised URL.
     names: Arc<Mutex<BTreeMap<String, usize>>>,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Rules { faults: watch::Sender::new(Faults::new()), names: Arc::default() }
+        Rules {
+            faults: watch::Sender::new(Faults::new()),
+            closed: watch::Sender::default(),
+            names: Arc::default(),
+        }
     }
 }
 
 impl Rules {
     pub(super) fn change(&self, change: impl FnOnce(&mut Faults)) {
         self.faults.send_modify(change);
+    }
+
+    pub(super) fn close(&self, member: usize) {
+        self.closed.send_if_modified(|closed| closed.insert(member));
+    }
+
+    pub(super) async fn wait_until_closed(&self, member: usize) {
+        // `self` has the sender.
+        let _ = self.closed.subscribe().wait_for(|closed| closed.contains(&member)).await;
     }
 
     pub(super) fn register_name(&self, name: &str, member: usize) {
@@ -118,7 +136,8 @@ pub(super) struct Direction {
 
 impl Direction {
     pub(super) fn fault(&self) -> Option<Fault> {
-        self.faults.borrow().get(&(self.from, self.to)).copied()
+        let faults = self.faults.borrow();
+        faults.get(&(self.from, self.to)).or_else(|| faults.get(&(ANYONE, ANYONE))).copied()
     }
 
     /// Waits until the direction is not silent.

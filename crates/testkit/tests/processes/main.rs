@@ -15,6 +15,7 @@ mod consistent_lists;
 mod corruption;
 mod database_files;
 mod discovery;
+mod distance;
 mod elections;
 mod encryption;
 mod etcdctl_commands;

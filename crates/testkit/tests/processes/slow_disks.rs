@@ -1,8 +1,11 @@
 //! What a majority has synced is answered, although the disk of the member that was asked has not done its part.
 
+use std::time::Duration;
+
+use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_client::Client;
-use retcd_testkit::{Cluster, MemberPlan, Plan, TIMEOUT, hanging_disk, skip};
+use retcd_testkit::{Cluster, LeaseKeeper, MemberPlan, Plan, TIMEOUT, hanging_disk, skip};
 
 use crate::fixture::is_ours;
 
@@ -14,6 +17,28 @@ fn a_leader_answers_while_its_disk_hangs() {
 #[test]
 fn a_follower_answers_while_its_disk_hangs() {
     answers_while_its_disk_hangs(1);
+}
+
+#[test]
+fn a_single_member_renews_leases_while_its_disk_hangs() {
+    hanging_disk(|disk| {
+        let test = async {
+            let cluster = Cluster::start(Plan::new(1)).await;
+            let keeper = LeaseKeeper::start(cluster.channel(0), 3, None);
+            keeper.grant(1..2).await;
+            // The put shares its connection, and so its thread, with the renewals.
+            let mut kv = KvClient::new(cluster.channel(0));
+            let hang = disk.hang();
+            let written = tokio::spawn(async move { kv.put(put(0)).await });
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            drop(hang);
+            written.await.unwrap().unwrap();
+            // Behind a revocation, if one was proposed.
+            KvClient::new(cluster.channel(0)).put(put(1)).await.unwrap();
+            assert_eq!(keeper.report().await.alive, 1);
+        };
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+    });
 }
 
 /// The disk is that of member 0.

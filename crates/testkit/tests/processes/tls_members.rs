@@ -21,7 +21,7 @@ const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 const LOOPBACK: &[&str] = &["127.0.0.1", "localhost"];
 
 /// Flags for mutual authentication between members.
-fn flags(authority: &Authority, name: &str) -> Vec<String> {
+pub(crate) fn flags(authority: &Authority, name: &str) -> Vec<String> {
     let (cert, key) = (format!("{name}.crt"), format!("{name}.key"));
     [("peer-cert-file", &*cert), ("peer-key-file", &key), ("peer-trusted-ca-file", "ca.crt")]
         .into_iter()
@@ -30,7 +30,7 @@ fn flags(authority: &Authority, name: &str) -> Vec<String> {
         .collect()
 }
 
-fn plan(binary: &Path, flags: &[String], more: &[&str]) -> MemberPlan {
+pub(crate) fn plan(binary: &Path, flags: &[String], more: &[&str]) -> MemberPlan {
     let flags: Vec<&str> = flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
     MemberPlan::of(binary).with_peer_tls(&flags)
 }

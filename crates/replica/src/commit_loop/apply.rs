@@ -1,0 +1,227 @@
+//! Apply: step 4 of the commit loop. Committed entries go to the state machine in slices, and their results to the callers.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::time::Duration;
+
+use retcd_api::error::RpcError;
+use retcd_api::raftpb::{ConfChange, Entry, EntryType};
+use retcd_failpoints::hit;
+use retcd_state_machine::backend::Failure;
+use retcd_state_machine::{Applied, LongEntry, StateMachine};
+
+use super::{CommitLoop, Proposed, Waiters};
+use crate::environment::CommitEnvironment;
+use crate::requests::{LATENCY_MAX, Proposal, fitting_count};
+
+/// Applied bytes that are not in the database yet, at which a flush is requested early.
+const FLUSH_BYTES: usize = 16 << 20;
+/// How often waiters are dropped whose deadline has passed by that much. It only frees memory.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The apply of one slice of entries. It has the state machine until it is [ended](CommitLoop::end_apply).
+pub struct Apply<R> {
+    machine: StateMachine,
+    entries: VecDeque<Entry>,
+    waiters: Waiters<R>,
+    began: Duration,
+    /// The store's revision and its compacted revision before the slice.
+    before: (i64, i64),
+    results: Vec<Applied>,
+}
+
+impl<R> Apply<R> {
+    /// Applies the slice, which is empty if a long entry is left.
+    ///
+    /// # Errors
+    /// As [`CommitLoop::turn`].
+    pub fn run(&mut self, long_entry: LongEntry) -> Result<(), Failure> {
+        let Apply { machine, entries, waiters, began, results, .. } = self;
+        let is_awaited = |id| waiters.contains_key(&id);
+        let entries = entries.make_contiguous();
+        machine.apply_slice(entries, long_entry, is_awaited, *began, results).map(drop)
+    }
+}
+
+impl<R: Copy + Ord> CommitLoop<R> {
+    /// Whether an apply has begun and not ended.
+    pub fn is_applying(&self) -> bool {
+        self.machine.is_none()
+    }
+
+    /// Whether an apply can begin.
+    pub fn has_to_apply(&self) -> bool {
+        !self.committed.is_empty() && !self.is_applying()
+    }
+
+    /// The next slice of committed entries, if any: to be [run](Apply::run), and then [ended](Self::end_apply).
+    pub fn begin_apply(
+        &mut self,
+        environment: &impl CommitEnvironment<ReplyTo = R>,
+    ) -> Option<Apply<R>> {
+        let machine = self.machine.take_if(|_| !self.committed.is_empty())?;
+        let began = environment.now();
+        self.replica.apply_begins(began);
+        self.applying_count = self.waiters.len();
+        let reader = &self.replica.reader;
+        Some(Apply {
+            machine,
+            entries: mem::take(&mut self.committed),
+            waiters: mem::take(&mut self.waiters),
+            began,
+            before: (reader.revision(), reader.compacted_revision()),
+            results: mem::take(&mut self.results),
+        })
+    }
+
+    /// Takes an apply that has run, and posts its answers.
+    ///
+    /// # Errors
+    /// As [`turn`](Self::turn).
+    pub fn end_apply(
+        &mut self,
+        apply: Apply<R>,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) -> Result<(), Failure> {
+        let Apply { mut machine, mut entries, waiters, began, before, mut results } = apply;
+        let newer = mem::replace(&mut self.waiters, waiters);
+        self.waiters.extend(newer);
+        self.applying_count = 0;
+        let took = environment.now().saturating_sub(began);
+        let applied = &entries.make_contiguous()[..results.len()];
+        let term = applied.last().map_or(self.term, |entry| entry.term);
+        if !applied.is_empty() {
+            environment.applied(applied, &results, took);
+        }
+        entries.drain(..results.len());
+        entries.append(&mut self.committed);
+        self.committed = entries;
+        self.answer_applied(&mut machine, &mut results, began, environment)?;
+        self.applied_index = machine.applied_index();
+        (self.machine, self.results) = (Some(machine), results);
+
+        let replica = self.replica.clone();
+        let reader = &replica.reader;
+        replica.apply_ended(self.committed.is_empty());
+        let pending_bytes = reader.pending_bytes();
+        environment.slice_applied(took, pending_bytes);
+        if mem::replace(&mut self.term, term) < term {
+            if replica.leading_term() == Some(term) {
+                reader.lessor().extend_inherited();
+            }
+            self.repeat_lost_proposals(environment);
+            environment.term_began();
+        }
+        replica.check_linearizable(self.term);
+        replica.answer_applied_reads(environment);
+        let (revision, compacted) = before;
+        environment.post(reader.revision() != revision);
+        // Old records can be dropped behind the flush.
+        if pending_bytes >= FLUSH_BYTES || reader.compacted_revision() != compacted {
+            environment.flush_soon();
+        }
+        self.drop_expired_waiters(began);
+        Ok(())
+    }
+
+    pub(super) fn add_committed(&mut self, entries: Vec<Entry>) {
+        for entry in &entries {
+            hit(match entry.r#type() {
+                EntryType::EntryNormal => "beforeApplyOneEntryNormal",
+                EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
+                    "beforeApplyOneConfChange"
+                }
+            });
+        }
+        if self.committed.is_empty() {
+            self.committed = entries.into();
+        } else {
+            self.committed.extend(entries);
+        }
+    }
+
+    /// Empties `results`.
+    fn answer_applied(
+        &mut self,
+        machine: &mut StateMachine,
+        results: &mut Vec<Applied>,
+        began: Duration,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) -> Result<(), Failure> {
+        let waiting = self.waiters.len();
+        let mut first_deadline = None;
+        for entry in results.drain(..) {
+            // A membership change ends its slice, so Raft learns of it before a later entry is applied.
+            if let Some(change) = &entry.conf_change {
+                self.apply_conf_change(machine, change, entry.index, environment)?;
+            }
+            if entry.is_publication {
+                self.replica.load_members();
+            }
+            if entry.exceeds_quota {
+                environment.quota_exceeded();
+            }
+            if entry.request_id != 0
+                && let Some(proposed) = self.waiters.remove(&entry.request_id)
+            {
+                first_deadline.get_or_insert(proposed.waiter.deadline);
+                let outcome = entry.outcome.map_err(|rejection| RpcError::from(&rejection));
+                environment.answer(proposed.waiter.reply_to, outcome);
+            }
+        }
+        if let Some(deadline) = first_deadline {
+            let latency = (began + self.settings.request_timeout).saturating_sub(deadline);
+            let latency_max = LATENCY_MAX.max(self.replica.election_timeout / 2);
+            self.waiting_max = fitting_count(self.waiting_max, waiting, latency, latency_max);
+        }
+        Ok(())
+    }
+
+    /// A proposal that was lost on the way to the leader is never applied; its caller has timed out before.
+    fn drop_expired_waiters(&mut self, now: Duration) {
+        if now >= self.sweep_due {
+            self.sweep_due = now + SWEEP_INTERVAL;
+            self.waiters.retain(|_, proposed| proposed.waiter.deadline + SWEEP_INTERVAL > now);
+        }
+    }
+
+    /// A new leader's first entry is applied. Proposals of earlier terms that did not come before it are proposed again if
+    /// it is certain that they never will be applied. The other callers need not wait for the timeout.
+    fn repeat_lost_proposals(&mut self, environment: &mut impl CommitEnvironment<ReplyTo = R>) {
+        let term = self.term;
+        let mut lost: Vec<_> =
+            self.waiters.extract_if(|_, proposed| proposed.term < term).collect();
+        lost.sort_unstable_by_key(|(id, _)| *id);
+        for (id, Proposed { waiter, data, .. }) in lost {
+            if let Some(data) = data {
+                self.held_bytes += data.len();
+                let waiter = Some(waiter);
+                self.held.push(Proposal { id, data, waiter, leaders_term: None });
+            } else {
+                environment.answer(waiter.reply_to, Err(RpcError::TimeoutDueToLeaderFail));
+            }
+        }
+    }
+
+    fn apply_conf_change(
+        &self,
+        machine: &mut StateMachine,
+        change: &ConfChange,
+        index: u64,
+        environment: &mut impl CommitEnvironment<ReplyTo = R>,
+    ) -> Result<(), Failure> {
+        self.replica.members_will_change();
+        let mut raft = self.replica.raft();
+        let conf_state = raft.apply_conf_change(change);
+        // At once, not in the next turn: Raft takes the next change only when this one counts as applied.
+        raft.applied(index);
+        raft.keep_first_entry_back();
+        drop(raft);
+        let conf_state =
+            conf_state.map_err(|error| Failure::because("apply a membership change", error))?;
+        machine.set_conf_state(&conf_state);
+        self.replica.members_changed(&conf_state);
+        environment.members_changed(&conf_state);
+        Ok(())
+    }
+}

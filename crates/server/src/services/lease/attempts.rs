@@ -1,0 +1,47 @@
+//! [`Attempts`]: the pauses between the attempts of a request about leases, and its deadline.
+
+use std::time::Duration;
+
+use retcd_api::error::RpcError;
+
+use crate::node::NodeHandle;
+use crate::services::Services;
+
+/// Most attempts fail only because an entry is about to be applied. Each further pause is twice as long.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+
+pub(super) struct Attempts<'a> {
+    node: &'a NodeHandle,
+    timeout: Duration,
+    deadline: Duration,
+    pause: Duration,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(services: &'a Services) -> Self {
+        let (node, timeout) = (&services.node, services.config.request_timeout());
+        Attempts { node, timeout, deadline: node.now() + timeout, pause: FIRST_PAUSE }
+    }
+
+    /// Starts the timeout again.
+    pub(super) fn extend_deadline(&mut self) {
+        self.deadline = self.node.now() + self.timeout;
+    }
+
+    /// Waits before the next attempt.
+    ///
+    /// # Errors
+    /// The request has timed out.
+    pub(super) async fn pause(&mut self) -> Result<(), RpcError> {
+        if self.node.now() >= self.deadline {
+            return Err(self.timeout_error());
+        }
+        tokio::time::sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(self.node.poll_interval());
+        Ok(())
+    }
+
+    pub(super) fn timeout_error(&self) -> RpcError {
+        if self.node.leader().is_some() { RpcError::Timeout } else { RpcError::NoLeader }
+    }
+}

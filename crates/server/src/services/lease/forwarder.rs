@@ -1,0 +1,213 @@
+//! [`Forwarder`]: a follower's requests about leases to its leader.
+//!
+//! Renewals of all streams collect in one queue. A few tasks each send what is in the queue as one request, so the number of round trips
+//! does not depend on the number of leases or clients. They are tasks, and not part of a stream, because a stream whose client does not read
+//! is not polled.
+//!
+//! An etcd leader and older releases take one lease per request. An etcd leader also renews without a quorum, and before it has applied
+//! a revocation. So a read index is obtained beside those requests, and a renewal counts only if the lease exists as of that index.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use retcd_api::etcdserverpb as pb;
+use retcd_net::{Url, descriptors};
+use retcd_peer::client::{self, Client};
+use retcd_peer::{Ids, KeptConnections, LeaseError};
+use retcd_ports::connection_limit::forwards_max;
+use retcd_replica::LeaseState;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::node::NodeHandle;
+use crate::services::Services;
+
+/// Requests with renewals that are in flight at a time. With more than one, a renewal rarely waits for a whole round trip.
+const SENDERS_MAX: usize = 4;
+/// A request takes no further batch once it has so many leases: the leader needs about a millisecond for them.
+const REQUEST_LEASES: usize = 8192;
+/// Connections to a leader that takes one lease per request.
+const CONNECTIONS_MAX: usize = 256;
+
+pub(in crate::services) struct Forwarder {
+    /// Bounded by what the streams may have in flight.
+    queue: Mutex<Queue>,
+    /// The last term whose leader took only one lease per request.
+    single_lease_term: AtomicU64,
+    /// A permit for each request about a single lease.
+    permits: Semaphore,
+    connections: KeptConnections,
+}
+
+#[derive(Default)]
+struct Queue {
+    batches: VecDeque<Batch>,
+    senders: usize,
+}
+
+struct Batch {
+    leases: Vec<i64>,
+    /// Dropped if no leader has answered.
+    ttls: oneshot::Sender<Vec<i64>>,
+}
+
+impl Forwarder {
+    pub(in crate::services) fn new() -> Self {
+        Forwarder {
+            queue: Mutex::default(),
+            single_lease_term: AtomicU64::new(0),
+            permits: Semaphore::new(forwards_max(descriptors::limit()).min(CONNECTIONS_MAX)),
+            connections: KeptConnections::default(),
+        }
+    }
+
+    /// The batches for the next request. `None` ends the sender.
+    fn take(&self) -> Option<Vec<Batch>> {
+        let mut queue = self.queue.lock();
+        let (mut taken, mut count) = (Vec::new(), 0);
+        while count < REQUEST_LEASES
+            && let Some(batch) = queue.batches.pop_front()
+        {
+            if !batch.ttls.is_closed() {
+                count += batch.leases.len();
+                taken.push(batch);
+            }
+        }
+        queue.senders -= usize::from(taken.is_empty());
+        Some(taken).filter(|taken| !taken.is_empty())
+    }
+}
+
+/// One attempt at the leader. Returns the TTL of each lease, 0 if it was not renewed. `None` if no leader has answered.
+pub(super) async fn renew(services: &Arc<Services>, leases: &[i64]) -> Option<Vec<i64>> {
+    let (sender, ttls) = oneshot::channel();
+    {
+        let mut queue = services.forwarder.queue.lock();
+        queue.batches.push_back(Batch { leases: leases.to_vec(), ttls: sender });
+        if queue.senders < SENDERS_MAX {
+            queue.senders += 1;
+            tokio::spawn(services.node.vital(send_queued(services.clone())));
+        }
+    }
+    ttls.await.ok()
+}
+
+/// One attempt to get the remaining time of a lease from the leader.
+pub(super) async fn time_to_live(
+    services: &Services,
+    request: &pb::LeaseTimeToLiveRequest,
+) -> Option<pb::LeaseTimeToLiveResponse> {
+    let Services { node, forwarder, .. } = services;
+    let ask = async {
+        let permit = tokio::time::timeout(node.peer_timeout(), forwarder.permits.acquire());
+        let _permit = permit.await.ok()?;
+        for url in node.leader_urls() {
+            let limit = services.config.request_timeout();
+            let client = Client { limit, ..client_of(node, &url) };
+            match client.lease_time_to_live(request.id, request.keys, &forwarder.connections).await
+            {
+                Ok(response) => return Some(response),
+                Err(client::Error::Lease(LeaseError::NotFound)) => break,
+                Err(error) => tracing::debug!(%error, "could not ask the leader about a lease"),
+            }
+        }
+        None
+    };
+    under_same_leader(node, ask).await
+}
+
+async fn send_queued(services: Arc<Services>) {
+    while let Some(batches) = services.forwarder.take() {
+        let leases: Vec<i64> = batches.iter().flat_map(|batch| &batch.leases).copied().collect();
+        let Some(ttls) = under_same_leader(&services.node, send(&services, &leases)).await else {
+            continue;
+        };
+        let mut ttls = ttls.into_iter();
+        for batch in batches {
+            // The stream may have ended.
+            let _ = batch.ttls.send(ttls.by_ref().take(batch.leases.len()).collect());
+        }
+    }
+}
+
+async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
+    let Services { node, forwarder, .. } = services;
+    let ids = Ids { cluster: node.cluster_id(), member: node.member_id() };
+    let term = node.raft_term();
+    for url in node.leader_urls() {
+        if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
+            match client_of(node, &url)
+                .renew_leases(ids, term, leases, &forwarder.connections)
+                .await
+            {
+                Ok(Some(ttls)) => return Some(ttls),
+                Ok(None) => forwarder.single_lease_term.store(term, Ordering::Relaxed),
+                Err(error) => {
+                    tracing::debug!(%error, "could not renew leases at the leader");
+                    continue;
+                }
+            }
+        }
+        return Box::pin(send_singly(services, leases)).await;
+    }
+    None
+}
+
+async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
+    let Services { node, forwarder, .. } = services;
+    let urls = node.leader_urls();
+    let renew_one = async |position: usize| {
+        let _permit = forwarder.permits.acquire().await;
+        for url in &urls {
+            match client_of(node, url).renew_lease(leases[position], &forwarder.connections).await {
+                Ok(ttl) => return (position, ttl.max(0)),
+                Err(client::Error::Lease(_)) => break,
+                Err(error) => tracing::debug!(%error, "could not renew a lease at the leader"),
+            }
+        }
+        (position, 0)
+    };
+    let renewals = stream::iter(0..leases.len()).map(renew_one);
+    let renewals = renewals.buffer_unordered(CONNECTIONS_MAX).collect::<Vec<_>>();
+    let (confirmation, renewed) = tokio::join!(node.confirm(), renewals);
+    let confirmation = confirmation.ok()?;
+    let mut attempts = super::Attempts::new(services);
+    let mut states = node.lease_states(confirmation, leases);
+    // The entries up to the index may be on their way. A later index could always be ahead of this member.
+    while states.iter().all(|state| *state == LeaseState::Undecided) {
+        attempts.pause().await.ok()?;
+        states = node.lease_states(confirmation, leases);
+    }
+    let mut ttls = vec![0; leases.len()];
+    for (position, ttl) in renewed {
+        if states[position] == LeaseState::Exists {
+            ttls[position] = ttl;
+        }
+    }
+    Some(ttls)
+}
+
+fn client_of<'a>(node: &'a NodeHandle, url: &'a Url) -> Client<'a> {
+    Client { dialer: node.network().dialer(), url, limit: node.peer_timeout() }
+}
+
+/// Waits for a call to the leader, which may hang. Its result counts only if this member has not learned of a later term meanwhile.
+async fn under_same_leader<T>(
+    node: &NodeHandle,
+    call: impl Future<Output = Option<T>>,
+) -> Option<T> {
+    let (leader, term) = (node.leader()?, node.raft_term());
+    let mut call = pin!(call);
+    loop {
+        let result = tokio::time::timeout(node.poll_interval(), &mut call).await;
+        if node.leader() != Some(leader) || node.raft_term() != term {
+            return None;
+        }
+        if let Ok(result) = result {
+            return result;
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The lease service. Grants and revocations are proposed to the log; renewals are decided by the leader alone.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `keep_alive` | the stream: reads requests in batches, and writes the responses in order |
+//! | `renewal` | one batch: its authorization, and attempts until each lease is renewed or gone |
+//! | `forwarder` | a follower's requests to the leader, which all streams share |
+//! | `attempts` | pauses and the deadline of a request |
+
+mod attempts;
+mod forwarder;
+mod keep_alive;
+pub(super) mod renewal;
+
+use bytes::Bytes;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb as pb;
+use retcd_http_server::grpc::Metadata;
+use retcd_state_machine::auth::Action;
+use retcd_state_machine::check;
+use retcd_state_machine::lease::MAX_TTL_SECS;
+use retcd_state_machine::limits::Call;
+
+use self::attempts::Attempts;
+pub(super) use self::forwarder::Forwarder;
+pub(super) use self::keep_alive::KeepAlive;
+use super::kv::encoded;
+use super::limits::{self, Demand};
+use super::{Answer, HeaderKind, Services, decode, guard};
+use crate::node::Request;
+
+pub(super) async fn grant(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let mut request: pb::LeaseGrantRequest = decode(message)?;
+    guard::check_quota(services, check::charge::LEASE_GRANT).await?;
+    if request.ttl > MAX_TTL_SECS {
+        return Err(RpcError::LeaseTtlTooLarge);
+    }
+    let caller = guard::require_authenticated(services, metadata).await?;
+    let demand = Demand::new(metadata, caller.as_ref(), None, Call::Write(0));
+    limits::admit(services, demand).await?;
+    let is_id_generated = request.id == 0;
+    loop {
+        if is_id_generated {
+            request.id = services.node.new_lease_id();
+        }
+        let pending = services.node.propose_by(
+            demand.author,
+            Request::LeaseGrant,
+            &encoded(&request),
+            caller.as_ref(),
+        )?;
+        let outcome = pending.await;
+        match outcome {
+            // The generated id is taken: try another one.
+            Err(RpcError::LeaseExist) if is_id_generated => {}
+            outcome => return outcome.map(Answer::from),
+        }
+    }
+}
+
+pub(super) async fn revoke(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    decode::<pb::LeaseRevokeRequest>(message.clone())?;
+    let caller = guard::require_authenticated(services, metadata).await?;
+    let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
+    services
+        .node
+        .propose_by(author, Request::LeaseRevoke, &message, caller.as_ref())?
+        .await
+        .map(Answer::from)
+}
+
+pub(super) async fn time_to_live(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let request: pb::LeaseTimeToLiveRequest = decode(message)?;
+    let auth_revision = services.reader.auth_revision();
+    guard::require_authenticated(services, metadata).await?;
+    if request.keys {
+        // This member may not know yet which keys the lease has.
+        if services.reader.auth_is_enabled() {
+            services.node.read_barrier().await?;
+        }
+        guard::authorize(services, metadata, Action::ReadLease(request.id)).await?;
+    }
+    let (response, revision) = if services.node.is_leader() {
+        services.node.read_barrier().await?;
+        read_time_to_live(services, request.id, request.keys)
+    } else {
+        let response = time_to_live_from_leader(services, &request).await?;
+        (response, services.reader.revision())
+    };
+    if request.keys
+        && services.reader.auth_is_enabled()
+        && auth_revision != services.reader.auth_revision()
+    {
+        return Err(RpcError::AuthOldRevision);
+    }
+    Ok(Answer::message(HeaderKind::Full { revision }, &response))
+}
+
+/// Reads a lease from this member, with the revision of the read. Only the leader knows the remaining time.
+pub(super) fn read_time_to_live(
+    services: &Services,
+    id: i64,
+    keys: bool,
+) -> (pb::LeaseTimeToLiveResponse, i64) {
+    retcd_failpoints::hit("beforeLookupWhenLeaseTimeToLive");
+    let mut response = pb::LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() };
+    let revision = services.reader.revision();
+    let lessor = services.reader.lessor();
+    if let Some(lease) = lessor.time_to_live(id, services.node.now()) {
+        response.ttl = lease.remaining_secs.unwrap_or(lease.granted_ttl_secs);
+        response.granted_ttl = lease.granted_ttl_secs;
+        if keys {
+            let keys = lessor.keys(id).into_iter().flatten();
+            response.keys = keys.map(Bytes::copy_from_slice).collect();
+        }
+    }
+    (response, revision)
+}
+
+/// Asks the leader for the remaining time of a lease, for a follower's client.
+async fn time_to_live_from_leader(
+    services: &Services,
+    request: &pb::LeaseTimeToLiveRequest,
+) -> Result<pb::LeaseTimeToLiveResponse, RpcError> {
+    let mut attempts = Attempts::new(services);
+    loop {
+        if let Some(response) = forwarder::time_to_live(services, request).await {
+            // etcd counts on below zero until the revocation, and -1 would mean that the lease is gone.
+            let ttl = response.ttl.max(0);
+            return Ok(pb::LeaseTimeToLiveResponse { header: None, ttl, ..response });
+        }
+        // The leader's word that a lease is gone is not enough: an etcd leader may have been deposed.
+        services.node.read_barrier().await.map_err(|_| attempts.timeout_error())?;
+        let (response, _) = read_time_to_live(services, request.id, request.keys);
+        if response.ttl < 0 || services.node.is_leader() {
+            return Ok(response);
+        }
+        attempts.pause().await?;
+    }
+}
+
+pub(super) async fn leases(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
+    guard::require_authenticated(services, metadata).await?;
+    services.node.read_barrier().await?;
+    let caller = guard::authorize(services, metadata, Action::ReadAllLeases).await?;
+    let leases =
+        services.reader.lessor().leases().into_iter().map(|id| pb::LeaseStatus { id }).collect();
+    let header = HeaderKind::Full { revision: services.reader.revision() };
+    guard::check_auth_revision(services, caller.as_ref())?;
+    Ok(Answer::message(header, &pb::LeaseLeasesResponse { header: None, leases }))
+}

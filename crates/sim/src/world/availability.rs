@@ -1,0 +1,167 @@
+//! Availability: a cluster without faults serves reads, keeps leases and replaces its leader, at any distance and while its
+//! members apply nothing.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use retcd_api::etcdserverpb as pb;
+
+use super::World;
+use crate::environment::{CALL_STEPS_MAX, ELECTION_STEPS, Environment, Reply, STEPS_PER_SECOND};
+use crate::member::{Member, Process};
+use crate::network::one_way_steps;
+use crate::workload::renew;
+
+/// Ids of the probes' calls, and of their leases, so that they differ from all others.
+const CALLS: Range<u64> = 1 << 60..1 << 61;
+const FIRST_LEASE: i64 = 1 << 50;
+const TTL_SECS: u64 = 4;
+
+/// Calls that must succeed within the request timeout.
+#[derive(Default)]
+pub(crate) struct Probes {
+    last_call: u64,
+    /// What each call is, and when it began.
+    open: BTreeMap<u64, (String, u64)>,
+    pub(crate) leases_kept: usize,
+    pub(crate) fast_failovers: usize,
+}
+
+impl Probes {
+    fn begin(&mut self, what: String, now: u64) -> u64 {
+        self.last_call += 1;
+        self.open.insert(CALLS.start + self.last_call, (what, now));
+        CALLS.start + self.last_call
+    }
+
+    /// Takes the results of probes out of the replies.
+    pub(super) fn take(&mut self, environment: &mut Environment) {
+        let Environment { replies, checkers, now, .. } = environment;
+        replies.retain(|(call, reply)| {
+            let Some((what, _)) = self.open.remove(call) else { return !CALLS.contains(call) };
+            if !matches!(reply, Reply::ReadReady | Reply::Renewed | Reply::Applied(_)) {
+                checkers.violations.push(format!("without faults, {what} ends in {reply:?}"));
+            }
+            false
+        });
+        if let Some((what, began)) = self.open.values().next()
+            && began + CALL_STEPS_MAX < *now
+        {
+            checkers.violations.push(format!("without faults, {what} gets no answer"));
+        }
+    }
+}
+
+impl World {
+    /// To be called when the faults are over and the clients are quiet.
+    pub(crate) fn check_availability(&mut self) {
+        // Until the last calls, membership changes and transfers have ended.
+        self.run(4 * CALL_STEPS_MAX);
+        self.check_reads();
+        // Checkpoints are cleared through the log.
+        if !self.environment.plan.has_checkpoints {
+            self.check_renewals();
+        }
+        self.check_failover();
+    }
+
+    fn check_reads(&mut self) {
+        for id in self.serving().repeat(3) {
+            let call = self.probes.begin(format!("a read at {id}"), self.environment.now);
+            if let Some(member) = self.members.get_mut(&id) {
+                let (process, disk) = member.parts();
+                process.read_barrier(call, disk, &mut self.environment);
+            }
+            self.run(7);
+        }
+        self.wait_for_probes();
+    }
+
+    /// One stream renews all leases for longer than their TTL.
+    fn check_renewals(&mut self) {
+        let count = if self.environment.plan.seed.is_multiple_of(16) { 2000 } else { 20 };
+        let leases: Vec<i64> = (FIRST_LEASE..).take(count).collect();
+        for &id in &leases {
+            let grant = pb::LeaseGrantRequest { id, ttl: TTL_SECS.cast_signed() };
+            let now = self.environment.now;
+            let call = self.probes.begin(format!("the grant of {id}"), now);
+            let Some(leader) = self.leader() else { return };
+            leader.propose(
+                call,
+                pb::InternalRaftRequest { lease_grant: Some(grant), ..<_>::default() },
+                now,
+            );
+        }
+        self.wait_for_probes();
+        let interval = TTL_SECS * STEPS_PER_SECOND / 3;
+        self.stall_applies(5 * interval);
+        let serving = self.serving();
+        for &id in serving.iter().cycle().take(5) {
+            let call = self.probes.begin(format!("a keep-alive at {id}"), self.environment.now);
+            let World { members, network, environment, .. } = self;
+            renew(call, leases.clone(), id, members, network, environment);
+            self.run(interval);
+        }
+        self.wait_for_probes();
+        self.probes.leases_kept += count;
+    }
+
+    /// The followers of a leader whose process ends elect another one in the next term, without a timeout.
+    fn check_failover(&mut self) {
+        let Some(old) = self.leader().map(|leader| leader.replica.status()) else { return };
+        let serving = self.serving();
+        let voters = &old.conf_state.voters;
+        // An arbiter may need a term of its own.
+        if voters.len() < 3 || !voters.iter().all(|voter| serving.contains(voter)) {
+            return;
+        }
+        // Leases expire first: followers whose logs differ may need a second attempt.
+        self.run((TTL_SECS + 4) * STEPS_PER_SECOND);
+        let round_trip = 2 * one_way_steps(self.environment.plan.round_trip_ms).end;
+        self.stall_applies(3 * ELECTION_STEPS);
+        self.run(2 * round_trip + 20);
+        self.members.entry(old.id).and_modify(Member::end);
+        // The messages that it has sent arrive before the end of its connections.
+        self.run(round_trip / 2);
+        self.forget_leader(old.id, serving);
+        self.run(3 * round_trip + ELECTION_STEPS / 3);
+        match self.leader().map(|leader| leader.replica.term()) {
+            Some(term) if term == old.term + 1 => self.probes.fast_failovers += 1,
+            term => {
+                let text = format!("the leader of term {} is followed by {term:?}", old.term);
+                self.environment.checkers.violations.push(text);
+            }
+        }
+        self.restart(old.id);
+    }
+
+    /// In a run with slow applies, every member begins an apply that takes so many steps.
+    fn stall_applies(&mut self, steps: u64) {
+        let now = self.environment.now;
+        if self.environment.plan.has_slow_applies
+            && let Some(leader) = self.leader()
+        {
+            let alarm = Some(pb::AlarmRequest::default());
+            leader.propose_unattended(pb::InternalRaftRequest { alarm, ..<_>::default() }, now);
+            self.environment.applies_end_at = now + steps;
+        }
+    }
+
+    fn wait_for_probes(&mut self) {
+        while !self.probes.open.is_empty() && self.environment.checkers.violations.is_empty() {
+            self.step();
+        }
+    }
+
+    fn leader(&mut self) -> Option<&mut Process> {
+        let processes = self.members.values_mut().filter_map(|member| member.process.as_mut());
+        processes.filter(|it| it.replica.is_leader()).max_by_key(|it| it.replica.term())
+    }
+
+    /// The members of the cluster that run and serve clients.
+    fn serving(&mut self) -> Vec<u64> {
+        let members = self.leader().map(|leader| leader.reader.members()).unwrap_or_default();
+        let ids = members.into_iter().map(|member| member.id);
+        ids.filter(|id| self.members.get(id).is_some_and(Member::serves_clients)).collect()
+    }
+}
