@@ -130,7 +130,7 @@ impl<R: Copy + Ord> Replica<R> {
         self.is_linearizable().then(|| Confirmation { index: 0, leading_term: self.leading_term() })
     }
 
-    /// The confirmation that lies in a request which `follower` has sent in `term`, if this member leads and the two are a quorum.
+    /// Counts a request that `follower` has sent in `term` as a confirmation, if this member leads and the two are a quorum.
     pub fn confirm_by(&self, follower: u64, term: u64) -> Option<Confirmation> {
         let raft = self.raft();
         let index = raft.index_for(follower, term).filter(|_| self.may_lead())?;

@@ -48,7 +48,7 @@ pub struct Replica<R> {
     is_linearizable: AtomicBool,
     /// Since when the log has something to write, in milliseconds of the member's clock, plus one; 0: it has nothing.
     unwritten_since: AtomicU64,
-    /// Likewise since when there are committed entries to apply.
+    /// Since when committed entries wait to be applied, encoded like `unwritten_since`.
     unapplied_since: AtomicU64,
     has_leases: AtomicBool,
     /// The entry that the other members were sent to see whose disk works, while this leader's stalls; 0 is none.

@@ -54,7 +54,7 @@ pub(super) async fn for_client(
     }
 }
 
-/// Renews one lease for a follower that takes this leader's word for a lease that is gone. Returns its TTL, or 0 for that.
+/// Renews one lease for a follower that does not check itself whether the lease is gone. Returns its TTL, or 0 if it is gone.
 ///
 /// # Errors
 /// [`RpcError::NotLeader`], or a timeout.
