@@ -145,6 +145,13 @@ impl Process {
         describe(&state.lines[state.lines.len().saturating_sub(count)..])
     }
 
+    /// The lines on both streams after the first `skipped` ones, without their line ends.
+    pub fn lines_after(&self, skipped: usize) -> Vec<String> {
+        let state = self.output.lock();
+        let lines = state.lines.iter().skip(skipped);
+        lines.map(|(_, line)| String::from_utf8_lossy(line).trim_end().to_owned()).collect()
+    }
+
     /// Everything written to stdout so far.
     pub fn stdout(&self) -> Vec<u8> {
         self.written_to(Stream::Stdout)

@@ -16,6 +16,9 @@
 //! connection. They pass only while no direction from or to the member behind the proxy is cut: a partition blocks them
 //! all, even those from the member's own side. Connections with TLS have no sender either.
 //!
+//! On Linux a test can [register the process](Links::register_process) of a member instead. Every connection that this process
+//! opens then has a sender, also with TLS.
+//!
 //! [`Fault`] describes the faults. Memory is bounded: a direction holds at most 64 chunks of 16 KiB, and a sender that
 //! has more waits, as it would for a full TCP window.
 //!
@@ -25,6 +28,7 @@ mod head;
 mod proxy;
 mod pump;
 mod rules;
+mod sockets;
 
 use std::net::TcpListener;
 use std::thread::JoinHandle;
@@ -85,6 +89,11 @@ impl Links {
     /// proxy is registered already.
     pub fn register_name(&self, name: &str, member: usize) {
         self.rules.register_name(name, member);
+    }
+
+    /// Registers the process of a member, in place of an earlier one. It must be a child of this process.
+    pub fn register_process(&self, process_id: u32, member: usize) {
+        self.rules.register_process(process_id, member);
     }
 
     /// Sets the fault for the bytes that `from` sends to `to`, in place of an earlier one.

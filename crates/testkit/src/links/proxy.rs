@@ -63,7 +63,9 @@ async fn accept(proxy: Proxy, rules: Rules) {
 
 async fn serve(mut client: TcpStream, to: usize, peer_port: u16, rules: &Rules) -> io::Result<()> {
     let Some(head) = Head::read(&mut client).await? else { return Ok(()) };
-    let from = head.names().find_map(|name| rules.member(name));
+    let connection = (client.peer_addr()?, client.local_addr()?);
+    let named = head.names().find_map(|name| rules.member(name));
+    let from = named.or_else(|| rules.member_that_opened(connection));
     if let Some(from) = from {
         let forward = rules.direction(from, to);
         let backward = rules.direction(to, from);

@@ -5,6 +5,7 @@
 //! also holds the chunks that were sent before it began.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +19,8 @@ use retcd_checkers::Rng;
 const CHUNK_BYTES_MAX: usize = 16 * 1024;
 /// The length of the queue. With a delay of 125 ms it still allows 8 MiB a second; when it is full, the sender waits.
 const CHUNKS_MAX: usize = 64;
+/// The runtime rounds a shorter sleep up to this.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
 
 struct Chunk {
     arrival: Instant,
@@ -68,9 +71,9 @@ async fn read_chunks(
 }
 
 /// The delay of the next chunk. An error if it was lost so often that TCP would give up.
-fn delay(direction: &Direction, dice: &mut Rng) -> io::Result<std::time::Duration> {
+fn delay(direction: &Direction, dice: &mut Rng) -> io::Result<Duration> {
     match direction.fault() {
-        None => Ok(std::time::Duration::ZERO),
+        None => Ok(Duration::ZERO),
         Some(fault) => fault
             .delay(dice)
             .ok_or_else(|| io::Error::new(io::ErrorKind::ConnectionReset, "lost too often")),
@@ -85,6 +88,11 @@ async fn write_chunks(
     while let Some(Chunk { arrival, bytes }) = chunks.recv().await {
         if arrival > Instant::now() {
             sleep_until(arrival).await;
+        }
+        // Decided here, so that the queue drains at once when the fault ends.
+        let transfer_time = direction.fault().map(|fault| fault.transfer_time(bytes.len()));
+        if let Some(time) = transfer_time.filter(|time| *time >= TIMER_RESOLUTION) {
+            tokio::time::sleep(time).await;
         }
         direction.wait_until_passable().await;
         sink.write_all(&bytes).await?;

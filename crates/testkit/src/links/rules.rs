@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::sockets::{Connection, has_opened};
 use retcd_checkers::Rng;
 
 /// A fault of one direction between two members.
@@ -23,6 +24,8 @@ pub enum Fault {
     /// 800 ms, and delays all later ones. A fourth loss closes the connection. Each packet of the handshake counts as a
     /// chunk.
     Lossy { percent: u8 },
+    /// Each connection carries at most so many bytes per second.
+    Throttled { bytes_per_second: u32 },
 }
 
 /// The delay of the first retransmission: the smallest that Linux uses.
@@ -34,7 +37,7 @@ impl Fault {
     /// The delay of one chunk. `None` if it is lost for good, which closes the connection.
     pub(super) fn delay(self, dice: &mut Rng) -> Option<Duration> {
         match self {
-            Fault::Silent | Fault::Refused => Some(Duration::ZERO),
+            Fault::Silent | Fault::Refused | Fault::Throttled { .. } => Some(Duration::ZERO),
             Fault::Delayed { mean, spread } => {
                 let width = u64::try_from(2 * spread.as_micros()).expect("a short time");
                 let offset = Duration::from_micros(dice.below(width + 1));
@@ -51,6 +54,12 @@ impl Fault {
                 None
             }
         }
+    }
+
+    /// How long a chunk of this length occupies the link.
+    pub(super) fn transfer_time(self, len: usize) -> Duration {
+        let Fault::Throttled { bytes_per_second } = self else { return Duration::ZERO };
+        Duration::from_secs(len as u64) / bytes_per_second
     }
 
     fn is_cut(self) -> bool {
@@ -72,6 +81,8 @@ pub(super) struct Rules {
     closed: watch::Sender<BTreeSet<usize>>,
     /// Members by id in hex and by advertised URL.
     names: Arc<Mutex<BTreeMap<String, usize>>>,
+    /// Process ids by member.
+    processes: Arc<Mutex<BTreeMap<usize, u32>>>,
 }
 
 impl Default for Rules {
@@ -80,6 +91,7 @@ impl Default for Rules {
             faults: watch::Sender::new(Faults::new()),
             closed: watch::Sender::default(),
             names: Arc::default(),
+            processes: Arc::default(),
         }
     }
 }
@@ -108,6 +120,16 @@ impl Rules {
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn register_process(&self, process_id: u32, member: usize) {
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(member, process_id);
+    }
+
+    /// The member whose registered process has opened a connection.
+    pub(super) fn member_that_opened(&self, connection: Connection) -> Option<usize> {
+        let processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        processes.iter().find(|(_, id)| has_opened(**id, connection)).map(|(member, _)| *member)
     }
 
     /// Subscribes to the fault of one direction.

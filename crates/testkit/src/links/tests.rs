@@ -176,3 +176,14 @@ async fn requests_without_a_sender_get_one_connection_each_and_none_to_a_cut_mem
     send(&mut unknown, "GET /version HTTP/1.1\r\n\r\n").await;
     expect_end(&mut unknown).await;
 }
+
+#[tokio::test]
+async fn a_throttled_direction_takes_time_in_proportion_to_the_bytes() {
+    let pair = Pair::new().await;
+    let (mut client, mut server) = pair.connect().await;
+    pair.links.set(0, 1, Fault::Throttled { bytes_per_second: 100_000 });
+    let (text, begun) = ("x".repeat(30_000), Instant::now());
+    send(&mut client, &text).await;
+    expect(&mut server, &text).await;
+    assert!(begun.elapsed() >= Duration::from_millis(290), "{:?}", begun.elapsed());
+}
