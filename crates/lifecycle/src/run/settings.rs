@@ -1,0 +1,237 @@
+//! Settings: how the setup of a story becomes the flags of members and tools, and the credentials of clients.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use retcd_client::{Client, Tls};
+use retcd_testkit::Authority;
+
+use super::host::{Bootstrap, Host};
+use crate::programs;
+use crate::story::{Choice, Choices, KEYS, Kind, Program};
+
+pub(super) const ROOT_PASSWORD: &str = "root-password-4f1c";
+/// Part of the key command, as the token for a vault would be.
+pub(super) const VAULT_TOKEN: &str = "vault-token-93be";
+
+const SMALL_QUOTA_BYTES: u64 = 24 << 20;
+/// With unequal quotas, what an observer has in place of the default. The voters' default stands for a raised quota.
+const OBSERVER_QUOTA_BYTES: u64 = 4 << 20;
+pub(super) const SMALL_DISK_MEGABYTES: u32 = 768;
+pub(super) const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Debug)]
+pub(super) struct Settings {
+    setup: Choices,
+    authority: Option<Authority>,
+    backup_dir: PathBuf,
+}
+
+impl Settings {
+    pub(super) fn new(setup: &Choices, dir: &Path) -> Self {
+        let authority = setup.contains(&Choice::Mtls).then(Authority::new);
+        for name in ["member", "root", "user"] {
+            authority.iter().for_each(|it| _ = it.sign(name, &["127.0.0.1", "localhost"]));
+        }
+        let backup_dir = dir.join("backup");
+        std::fs::create_dir(&backup_dir).expect("a directory can be made");
+        Settings { setup: setup.clone(), authority, backup_dir }
+    }
+
+    pub(super) fn has(&self, choice: Choice) -> bool {
+        self.setup.contains(&choice)
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        KEYS.iter().any(|choice| self.has(*choice))
+    }
+
+    /// Whether root logs in with a password and new hosts need a token. With mTLS a certificate does both.
+    pub(super) fn needs_login(&self) -> bool {
+        self.has(Choice::Auth) && !self.has(Choice::Mtls)
+    }
+
+    pub(super) fn scheme(&self) -> &'static str {
+        if self.authority.is_some() { "https" } else { "http" }
+    }
+
+    pub(super) fn backup_dir(&self) -> &Path {
+        &self.backup_dir
+    }
+
+    /// An arbiter refuses `--wal-dir`.
+    fn has_separate_wal_dir(&self, host: &Host) -> bool {
+        self.has(Choice::WalDir) && host.kind != Kind::Arbiter
+    }
+
+    pub(super) fn wal_dir(&self, host: &Host) -> PathBuf {
+        let usual = host.data_dir().join("member/wal");
+        if self.has_separate_wal_dir(host) { host.separate_wal_dir() } else { usual }
+    }
+
+    /// The flags that name the directories of a host, for `etcd` and `etcdutl`.
+    pub(super) fn directory_flags(&self, host: &Host) -> Vec<String> {
+        let mut flags = vec![format!("--data-dir={}", host.data_dir().display())];
+        if self.has_separate_wal_dir(host) {
+            flags.push(format!("--wal-dir={}", host.separate_wal_dir().display()));
+        }
+        flags
+    }
+
+    /// The flag with which `etcd` and `etcdutl` get the keys in a file.
+    pub(super) fn key_flag(&self, file: &Path) -> Option<String> {
+        let file = file.display();
+        self.is_encrypted().then(|| {
+            if self.has(Choice::KeyCommand) {
+                format!("--encryption-key-command=VAULT_TOKEN={VAULT_TOKEN} cat '{file}'")
+            } else {
+                format!("--encryption-key-file={file}")
+            }
+        })
+    }
+
+    /// The command that starts a host. `seeds` are the peer URLs for `--join`.
+    pub(super) fn member_command(&self, host: &Host, seeds: &str) -> Command {
+        let addresses = &host.addresses;
+        let mut command = program_command(host.program, "etcd");
+        command.args(self.directory_flags(host)).args([
+            format!("--name={}", host.name),
+            format!("--listen-client-urls={}", addresses.client_url()),
+            format!("--advertise-client-urls={}", addresses.client_url()),
+            format!("--listen-peer-urls={}", addresses.url(&addresses.peer)),
+            format!("--initial-advertise-peer-urls={}", addresses.peer_url()),
+            format!("--listen-metrics-urls={}", addresses.metrics.url()),
+            "--bcrypt-cost=4".to_owned(),
+        ]);
+        command.args(bootstrap_flags(host, seeds)).args(self.common_flags(host));
+        if host.is_retcd() {
+            command.args(self.retcd_flags(host));
+        }
+        command
+    }
+
+    fn common_flags(&self, host: &Host) -> Vec<String> {
+        let mut flags = Vec::new();
+        if let Some(authority) = &self.authority {
+            for prefix in ["--", "--peer-"] {
+                flags.extend([
+                    format!("{prefix}cert-file={}", authority.file("member.crt")),
+                    format!("{prefix}key-file={}", authority.file("member.key")),
+                    format!("{prefix}trusted-ca-file={}", authority.file("ca.crt")),
+                    format!("{prefix}client-cert-auth"),
+                ]);
+            }
+        }
+        if self.has(Choice::SmallQuota) {
+            flags.push(format!("--quota-backend-bytes={SMALL_QUOTA_BYTES}"));
+        } else if self.has(Choice::UnequalQuotas) && host.kind == Kind::Observer {
+            flags.push(format!("--quota-backend-bytes={OBSERVER_QUOTA_BYTES}"));
+        }
+        if self.has(Choice::FrequentSnapshots) || self.has(Choice::TruncatedLog) {
+            flags.push("--snapshot-count=50".to_owned());
+        }
+        if self.has(Choice::TruncatedLog) && host.program != Program::Etcd35 {
+            flags.push("--snapshot-catchup-entries=50".to_owned());
+        }
+        if self.has(Choice::V2Keys) && host.program == Program::Etcd35 {
+            flags.push("--enable-v2".to_owned());
+        }
+        flags
+    }
+
+    fn retcd_flags(&self, host: &Host) -> Vec<String> {
+        let backup = format!("--backup-url={}", self.backup_dir.display());
+        let flags = [
+            (host.kind == Kind::Arbiter, "--arbiter"),
+            (!self.has(Choice::Compression), "--compress-values=false"),
+            (self.has(Choice::ReplaceAfter), "--replace-after=1h"),
+            (self.has(Choice::Backup) && host.kind != Kind::Arbiter, &backup),
+        ];
+        let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
+        flags.chain(self.key_flag(&host.key_file())).collect()
+    }
+
+    /// The `etcdctl` of a program, with these endpoints and root's credentials.
+    pub(super) fn etcdctl(&self, program: Program, endpoints: &[String]) -> Command {
+        let mut command = program_command(program, "etcdctl");
+        command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
+        if let Some(authority) = &self.authority {
+            let files = [("CACERT", "ca.crt"), ("CERT", "root.crt"), ("KEY", "root.key")];
+            command
+                .envs(files.map(|(name, file)| (format!("ETCDCTL_{name}"), authority.path(file))));
+        }
+        if self.needs_login() {
+            command.env("ETCDCTL_USER", format!("root:{ROOT_PASSWORD}"));
+        }
+        command
+    }
+
+    /// The same for the v2 API, which has other names for the certificates and users of its own.
+    pub(super) fn etcdctl_v2(&self, endpoint: &str) -> Command {
+        let mut command = program_command(Program::Etcd35, "etcdctl");
+        command.env("ETCDCTL_API", "2").arg(format!("--endpoints={endpoint}"));
+        if let Some(authority) = &self.authority {
+            let files = [("ca", "ca.crt"), ("cert", "root.crt"), ("key", "root.key")];
+            command
+                .args(files.map(|(name, file)| format!("--{name}-file={}", authority.file(file))));
+        }
+        command
+    }
+
+    pub(super) fn root_client(&self, url: &str) -> Client {
+        let client = self.client(url, "root");
+        if self.needs_login() { client.with_credentials("root", ROOT_PASSWORD) } else { client }
+    }
+
+    /// A client of a user whose password is its name. Without authentication it may do everything.
+    pub(super) fn user_client(&self, url: &str, user: &str) -> Client {
+        let client = self.client(url, "user");
+        if self.has(Choice::Auth) { client.with_credentials(user, user) } else { client }
+    }
+
+    fn client(&self, url: &str, certificate: &str) -> Client {
+        let mut builder = Client::builder([url]).timeout(CALL_TIMEOUT).fail_fast();
+        if let Some(authority) = &self.authority {
+            let file = |extension| authority.path(certificate).with_extension(extension);
+            let tls = Tls::new().ca_file(authority.path("ca.crt"));
+            builder = builder.tls(tls.identity_files(file("crt"), file("key")));
+        }
+        let builder = builder.size_limits(MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX);
+        builder.build().expect("the URL and the certificates are valid")
+    }
+}
+
+fn bootstrap_flags(host: &Host, seeds: &str) -> Vec<String> {
+    let flags = |members: &str, state: &str| {
+        vec![format!("--initial-cluster={members}"), format!("--initial-cluster-state={state}")]
+    };
+    match &host.bootstrap {
+        Bootstrap::Static { members, state } => flags(members, state),
+        // etcd has no --join. The host has data by now, so the value does not matter.
+        Bootstrap::Join { .. } if host.program.is_etcd() => {
+            flags(&format!("{}={}", host.name, host.addresses.peer_url()), "existing")
+        }
+        Bootstrap::Join { token } => {
+            let mut flags = vec![format!("--join={seeds}")];
+            flags.extend(token.iter().map(|token| format!("--join-token={token}")));
+            flags.extend((host.kind == Kind::Observer).then(|| "--observer".to_owned()));
+            flags
+        }
+    }
+}
+
+/// A command for one executable of a program. The tester's own variables are removed, since they would be read as flags.
+pub(super) fn program_command(program: Program, name: &str) -> Command {
+    let dir = programs::directory(program).expect("the step has required the program");
+    let mut command = Command::new(dir.join(name));
+    for (variable, _) in std::env::vars_os() {
+        if variable.to_string_lossy().starts_with("ETCD") && variable != "ETCD_UNSUPPORTED_ARCH" {
+            command.env_remove(variable);
+        }
+    }
+    command
+}

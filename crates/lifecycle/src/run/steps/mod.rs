@@ -1,0 +1,76 @@
+//! Steps: the commands that the manual gives to operators, and faults. Each step checks that its commands do what they say.
+
+mod faults;
+mod limits;
+mod maintenance;
+mod membership;
+mod migration;
+mod recovery;
+mod setup;
+
+use std::time::Duration;
+
+use super::host::Host;
+use super::stop::{Outcome, require};
+use super::{PATIENCE, Run};
+use crate::story::{Choice, Step, Values, pick};
+
+/// For the background clients to meet a fault.
+const DWELL: Duration = Duration::from_secs(1);
+
+impl Run {
+    pub(super) async fn execute(&mut self, step: Step) -> Outcome {
+        match step {
+            Step::Write { values, megabytes } => {
+                self.make_writable().await?;
+                self.write(values, megabytes).await
+            }
+            Step::Requests { count } => {
+                self.make_writable().await?;
+                self.send_requests(count).await
+            }
+            Step::Add { kind, by } => self.add(kind, by).await,
+            Step::Remove { host } => self.remove(host).await,
+            Step::Replace { host } => self.replace(host).await,
+            Step::MoveLeader { host } => self.move_leader(host).await,
+            Step::Migrate { to, by, members } => self.migrate(to, by, members as usize).await,
+            Step::Restore { from, onto } => self.restore(from, onto).await,
+            Step::Recover { left, disks, onto } => self.lose_majority(left, disks, onto).await,
+            Step::RotateKeys {} => self.rotate_keys().await,
+            Step::Defragment { host } => self.defragment(host).await,
+            Step::Compact {} => {
+                self.make_writable().await?;
+                self.until(PATIENCE, Run::compact).await
+            }
+            Step::SetLimit { of } => self.set_limit(of).await,
+            Step::RemoveLimits {} => self.remove_limits().await,
+            Step::Repair {} => self.repair().await,
+            Step::Fail { host, by } => self.fail(host, by).await,
+            Step::Lag { host, megabytes } => {
+                self.make_writable().await?;
+                let slot = self.choose(host, Host::is_working).await?;
+                require(self.tolerates(&[slot]), "a quorum without the host")?;
+                self.cover(Choice::Lag);
+                self.stop(&[slot]).await?;
+                let values = pick(&mut self.rng, Values::ALL);
+                self.write(values, megabytes).await
+            }
+            Step::Return { host, how } => self.come_back(host, how).await,
+            Step::LoseDisks { hosts } => self.lose_disks(hosts).await,
+            Step::LoseLog { host } => self.lose_log(host).await,
+            Step::FlipBit { host, file, when } => self.flip_bit(host, file, when).await,
+            Step::FillDisk { host } => self.fill_disk(host).await,
+            Step::RaiseAlarm {} => self.raise_alarm().await,
+        }
+    }
+
+    /// Repairs the cluster if it has no quorum. Otherwise its faults stay.
+    async fn make_available(&mut self) -> Outcome {
+        if self.must_serve() { Ok(()) } else { self.repair().await }
+    }
+
+    async fn make_writable(&mut self) -> Outcome {
+        self.make_available().await?;
+        self.end_corrupt_alarm().await
+    }
+}

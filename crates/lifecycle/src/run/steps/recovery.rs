@@ -1,0 +1,361 @@
+//! Recovery, as in `docs/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use super::faults::flip_bits;
+use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
+use crate::run::monitor::http_get;
+use crate::run::stop::{Finding, Outcome, Stop, require, unmet};
+use crate::run::{PATIENCE, Run, require_sandbox};
+use crate::sandbox::Mount;
+use crate::story::{Admission, Choice, Condition, File, Kind, Picks, Program, Source, Target};
+
+/// Each round may uncover damage that was latent.
+const REPAIR_ROUNDS: usize = 4;
+/// The backup has each write within half a second.
+const BACKUP_TIME: Duration = Duration::from_secs(3);
+/// Enough for one of them to hit data that is in use.
+const DAMAGED_BITS: usize = 32;
+
+/// A command that makes the data directory of a new cluster.
+struct Rebuild {
+    program: Program,
+    args: Vec<String>,
+    /// How many writes of the ledger the new cluster must have.
+    required: usize,
+    /// Whether its input is so damaged that it may refuse.
+    may_refuse: bool,
+}
+
+impl Run {
+    /// Ends all outages, and then follows the manual until every host is a working member.
+    pub(in crate::run) async fn repair(&mut self) -> Outcome {
+        for _ in 0..REPAIR_ROUNDS {
+            let is_whole = !self.has_host(|host| !host.is_working() || host.kind == Kind::Learner);
+            if is_whole && !self.expected.has_corrupt_alarm {
+                return Ok(());
+            }
+            match Box::pin(self.repair_once()).await {
+                Ok(()) | Err(Stop::Skipped(_)) => Box::pin(self.check()).await?,
+                Err(stop) => return Err(stop),
+            }
+        }
+        Err(Stop::Ended("the cluster is still not whole".to_owned()))
+    }
+
+    async fn repair_once(&mut self) -> Outcome {
+        self.slots(Host::is_away).into_iter().for_each(|slot| self.end_outage(slot, State::Up));
+        if !self.must_serve() {
+            if self.has_host(|host| host.program.is_etcd()) {
+                return Err(Stop::Ended("members of etcd have lost their quorum".to_owned()));
+            }
+            let left = self
+                .slots(|host| host.id != 0 || (host.kind == Kind::Arbiter && host.is_working()));
+            return self.recover(&left, Condition::Intact, Target::All).await;
+        }
+        self.await_serving(&self.slots(Host::is_working)).await?;
+        self.end_corrupt_alarm().await?;
+        let has_etcd = self.has_host(|host| host.program.is_etcd());
+        let needs_operator = |host: &Host| {
+            let is_stuck = matches!(host.state, State::Joining { .. })
+                && has_etcd
+                && self.settings.needs_login();
+            host.state == State::Failed || is_stuck
+        };
+        // All are removed first, since a cluster with a missing member refuses to add one.
+        let failed = self.slots(needs_operator);
+        for &slot in &failed {
+            self.dismiss(slot).await?;
+        }
+        for slot in self.slots(|host| host.kind == Kind::Learner && host.is_working()) {
+            self.promote(slot).await?;
+        }
+        for slot in self.slots(|host| matches!(host.state, State::Joining { .. })) {
+            if let (true, State::Joining { has_vote }) =
+                (self.settings.needs_login(), self.hosts[slot].state)
+            {
+                // Its token may have ended.
+                self.hosts[slot].running = None;
+                self.join(slot, has_vote).await?;
+            }
+        }
+        self.await_serving(&self.slots(Host::is_pending)).await?;
+        self.readmit(&failed).await
+    }
+
+    /// Adds hosts with empty disks one by one. An observer that its quota keeps out stays out.
+    async fn readmit(&mut self, slots: &[usize]) -> Outcome {
+        for &slot in slots {
+            if self.hosts[slot].refusal == Some("quota") {
+                continue;
+            }
+            if !self.can_join(self.hosts[slot].program, slot) {
+                self.hosts[slot].program = Program::Current;
+            }
+            let is_learner = self.hosts[slot].kind == Kind::Learner;
+            self.admit(
+                slot,
+                if is_learner { Admission::MemberAdd } else { self.usual_admission() },
+            )
+            .await?;
+            self.await_serving(&[slot]).await?;
+            if is_learner {
+                self.promote(slot).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore(&mut self, from: Source, onto: Target) -> Outcome {
+        if onto == Target::Defaults {
+            require_sandbox()?;
+        }
+        match from {
+            Source::Snapshot => {
+                self.make_available().await?;
+                let first = self.hosts[self.slots(|_| true)[0]].program;
+                let is_mixed = self.has_host(|host| host.program != first);
+                // A snapshot of 3.7 is not for older releases, and only our manual has the command without flags.
+                let is_ours = is_mixed || (onto == Target::Defaults && first.is_etcd());
+                self.restore_snapshot(onto, if is_ours { Program::Current } else { first }).await
+            }
+            Source::Backup => self.restore_backup(onto).await,
+        }
+    }
+
+    pub(super) async fn restore_snapshot(&mut self, onto: Target, program: Program) -> Outcome {
+        let file = self.dir.path().join("snapshot.db").display().to_string();
+        let required = self.ledger.len();
+        self.until(PATIENCE, async |run| {
+            require(run.must_serve(), "a quorum")?;
+            let slot = run.any_voter()?;
+            // A snapshot has what its member has applied.
+            run.ledger.verify(&run.hosts[slot].client, &run.hosts[slot].name, false).await?;
+            run.etcdctl_at(&[slot], &["snapshot", "save", &file]).await?.expect()
+        })
+        .await?;
+        self.cover(Choice::RestoreSnapshot);
+        self.etcdutl(Program::Current, &words(&["snapshot", "status", &file]), &[])
+            .await?
+            .expect()?;
+        let mut args = words(&["snapshot", "restore", &file]);
+        if program != Program::Etcd35 {
+            args.extend(words(&["--bump-revision=1000000000", "--mark-compacted"]));
+        }
+        // As in etcd, a snapshot has only the keys of the v3 API.
+        self.expected.has_v2_keys = false;
+        self.rebuild(Rebuild { program, args, required, may_refuse: false }, onto).await
+    }
+
+    async fn restore_backup(&mut self, onto: Target) -> Outcome {
+        require(self.settings.has(Choice::Backup), "a backup")?;
+        require(!self.has_host(|host| host.program.is_etcd()), "a cluster without etcd")?;
+        self.make_available().await?;
+        self.cover(Choice::RestoreBackup);
+        let required = self.ledger.len();
+        self.dwell(BACKUP_TIME).await?;
+        self.until(PATIENCE, async |run| run.check_backup_lag().await).await?;
+        self.end_all();
+        let place = self.settings.backup_dir().display().to_string();
+        self.etcdutl(Program::Current, &words(&["backup", "verify", &place]), &[])
+            .await?
+            .expect()?;
+        let args = words(&["restore", "--from", &place]);
+        self.rebuild(Rebuild { program: Program::Current, args, required, may_refuse: false }, onto)
+            .await
+    }
+
+    async fn check_backup_lag(&self) -> Outcome {
+        require(self.must_serve(), "a quorum")?;
+        for slot in self.slots(|host| host.is_working() && host.serves_keys()) {
+            let page = http_get(self.hosts[slot].addresses.metrics.number(), "/metrics")
+                .await
+                .unwrap_or_default();
+            let metric = |name| {
+                page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
+            };
+            if metric("retcd_backup_is_writing") > Some(0.0)
+                && metric("retcd_backup_lag_seconds").is_some_and(|lag| lag < 1.0)
+            {
+                return Ok(());
+            }
+        }
+        Err(unmet(
+            "the backup does not catch up",
+            "no working member writes it with a lag below a second",
+        ))
+    }
+
+    pub(super) async fn lose_majority(
+        &mut self,
+        left: Picks,
+        disks: Condition,
+        onto: Target,
+    ) -> Outcome {
+        require(!self.has_host(|host| host.program.is_etcd()), "a cluster without etcd")?;
+        if onto == Target::Defaults || disks == Condition::ReadOnly {
+            require_sandbox()?;
+        }
+        let left =
+            self.choose_several(left, |host| !host.is_pending() && host.state != State::Failed)?;
+        require(left.iter().any(|slot| self.hosts[*slot].serves_keys()), "a disk with keys")?;
+        self.recover(&left, disks, onto).await
+    }
+
+    async fn recover(&mut self, left: &[usize], disks: Condition, onto: Target) -> Outcome {
+        self.cover(Choice::Recover);
+        self.end_all();
+        let (mut args, mut mounts, mut places) = (words(&["recover"]), Vec::new(), Vec::new());
+        for &slot in left {
+            let file = match disks {
+                Condition::DamagedDatabase => Some(File::Database),
+                Condition::DamagedLog => Some(File::Log),
+                Condition::Intact | Condition::ReadOnly => None,
+            };
+            if let Some(path) =
+                file.filter(|_| slot == left[0]).and_then(|file| self.file_of(slot, file))
+            {
+                self.cover(Choice::FlipBit);
+                flip_bits(&path, DAMAGED_BITS, &mut self.rng);
+                self.hosts[slot].damage = Damage::Latent;
+            }
+            let (place, argument) = self.set_aside(slot);
+            if disks == Condition::ReadOnly {
+                self.cover(Choice::ReadOnlyDisk);
+                mounts.push(Mount::read_only(&place));
+            }
+            places.push(place);
+            args.push(argument);
+        }
+        let intact: Vec<_> =
+            left.iter().copied().filter(|it| self.hosts[*it].damage == Damage::None).collect();
+        let verified =
+            intact.iter().map(|slot| self.hosts[*slot].verified_writes).max().unwrap_or(0);
+        // "If the logs of a majority are intact, nothing is missing."
+        let required = if self.is_sufficient(&intact) { self.ledger.len() } else { verified };
+        let may_refuse = !intact.iter().any(|slot| self.hosts[*slot].serves_keys());
+        if required < self.ledger.len() {
+            // The other state may go back in time, too.
+            self.expected.fingerprint = None;
+            self.expected.are_limits_certain = false;
+        }
+        let result = self
+            .rebuild(Rebuild { program: Program::Current, args, required, may_refuse }, onto)
+            .await;
+        drop(mounts);
+        places.iter().for_each(|place| remove_dir(place));
+        let kinds: Vec<_> = left.iter().map(|slot| self.hosts[*slot].kind.word()).collect();
+        result.map_err(|stop| {
+            with_detail(stop, &format!("the disks are {disks}, of {}", kinds.join(" and ")))
+        })
+    }
+
+    /// Moves the directories of a host to a place of their own. Returns that place, and the argument for `etcdutl recover`.
+    fn set_aside(&self, slot: usize) -> (PathBuf, String) {
+        let host = &self.hosts[slot];
+        let place = self.dir.path().join(format!("left-{}", host.name));
+        std::fs::create_dir(&place).expect("a directory can be made");
+        let dirs = [host.data_dir(), host.separate_wal_dir()];
+        let moved: Vec<_> =
+            dirs.iter().filter(|dir| dir.exists()).map(|dir| move_into(dir, &place)).collect();
+        (place, moved.join(":"))
+    }
+
+    /// Kills all hosts at once. Their states stay, since they say which of them had a vote.
+    fn end_all(&mut self) {
+        if self.has_host(|host| host.running.is_some()) {
+            self.log("kill all hosts");
+        }
+        self.background = None;
+        self.cluster_id.send_replace(None);
+        self.hosts.iter_mut().for_each(|host| host.running = None);
+    }
+
+    /// Deletes all data, and makes a new cluster of the same hosts.
+    async fn rebuild(&mut self, rebuild: Rebuild, onto: Target) -> Outcome {
+        self.end_all();
+        self.expected.forget_configuration();
+        let all = self.slots(|_| true);
+        let mut first = self.slots(|host| host.kind == Kind::Voter);
+        first.truncate(if onto == Target::All { usize::MAX } else { 1 });
+        for &slot in &all {
+            let host = &mut self.hosts[slot];
+            host.wipe();
+            (host.state, host.program, host.missed_bytes) = (State::Removed, rebuild.program, 0);
+        }
+        let (mut required, mut said) = (rebuild.required, String::new());
+        let members = self.initial_cluster(&first);
+        for &slot in &first {
+            let host = &self.hosts[slot];
+            let mut args = [rebuild.args.clone(), self.settings.directory_flags(host)].concat();
+            if onto != Target::Defaults {
+                args.push(format!("--name={}", host.name));
+                args.push(format!("--initial-cluster={members}"));
+                args.push(format!("--initial-advertise-peer-urls={}", host.addresses.peer_url()));
+            }
+            let old_keys = self.keys.iter().filter(|key| host.keys.first() != Some(key));
+            let keys: Vec<_> = host.keys.iter().take(1).chain(old_keys).cloned().collect();
+            let output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            if !output.is_success && rebuild.may_refuse {
+                return Err(Stop::Ended(format!("what is left is refused: {}", output.error())));
+            }
+            said = output.expect()?.stdout;
+            if said.contains("nothing is missing") {
+                required = self.ledger.len();
+            }
+            let host = &mut self.hosts[slot];
+            host.state = State::Up;
+            if let Bootstrap::Static { .. } = host.bootstrap {
+                host.bootstrap = Bootstrap::Static { members: members.clone(), state: "new" };
+            }
+        }
+        // `--join` must name a host that has the data.
+        self.hosts[first[0]].is_seed = true;
+        first.iter().for_each(|slot| self.start(*slot, State::Up));
+        self.await_serving(&first).await?;
+        let said = format!(
+            "the command has said: {}",
+            said.lines().skip_while(|it| !it.contains("furthest")).collect::<Vec<_>>().join(" ")
+        );
+        self.accept_loss(first[0], required).await.map_err(|stop| with_detail(stop, &said))?;
+        let others: Vec<_> = all.into_iter().filter(|slot| !first.contains(slot)).collect();
+        let result = self.readmit(&others).await;
+        result.map_err(|stop| with_detail(stop, &format!("the cluster was made onto={onto}")))
+    }
+
+    async fn accept_loss(&mut self, slot: usize, required: usize) -> Outcome {
+        self.until(PATIENCE, async |run| {
+            let host = &run.hosts[slot];
+            run.ledger.accept_loss(&host.client, &host.name, required).await
+        })
+        .await?;
+        self.end_corrupt_alarm().await?;
+        self.hosts[slot].verified_writes = self.ledger.len();
+        if self.ledger.len() == 0 {
+            return Err(Stop::Ended("all data is lost, as the command has warned".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn words(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
+/// Moves a directory, also to another file system. Returns its new path.
+fn move_into(dir: &Path, place: &Path) -> String {
+    let status = Command::new("mv").args([dir, place]).status();
+    assert!(status.is_ok_and(|status| status.success()), "cannot move {}", dir.display());
+    place.join(dir.file_name().expect("the directory has a name")).display().to_string()
+}
+
+fn with_detail(stop: Stop, more: &str) -> Stop {
+    match stop {
+        Stop::Unmet(Finding { summary, detail }) | Stop::Violated(Finding { summary, detail }) => {
+            Stop::Violated(Finding { summary, detail: format!("{detail}; {more}") })
+        }
+        Stop::Skipped(_) | Stop::Lacks(_) | Stop::Ended(_) => stop,
+    }
+}

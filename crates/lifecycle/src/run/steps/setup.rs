@@ -1,0 +1,143 @@
+//! The setup: the first start of a cluster, its users, and the history that it has before the first step.
+
+use std::time::Duration;
+
+use super::limits::{METERED_PREFIX, METERED_USER};
+use crate::run::clients::{MARKER, User};
+use crate::run::host::{Bootstrap, Host, State};
+use crate::run::settings::ROOT_PASSWORD;
+use crate::run::stop::{Answer, Outcome};
+use crate::run::{PATIENCE, Run};
+use crate::story::{Admission, Choice, Kind, Limit, Program, Source, Target};
+
+/// The hosts that `--join` names. Further members join them, as the manifest for Kubernetes has it.
+const SEEDS_MAX: usize = 3;
+/// etcd 3.5 keeps 5,000 entries for slow followers, and has no flag for that.
+const ENTRIES_FOR_ETCD_35: usize = 5_300;
+const ENTRIES: usize = 300;
+
+impl Run {
+    pub(in crate::run) async fn set_up(&mut self, origin: Program) -> Outcome {
+        self.bootstrap(origin).await?;
+        if self.settings.has(Choice::V2Keys) {
+            let mut command = self.settings.etcdctl_v2(&self.hosts[0].addresses.client_url());
+            self.command(command.args(["--total-timeout=30s", "set", "/service/config", "value"]))
+                .await?
+                .expect()?;
+            self.expected.has_v2_keys = true;
+        }
+        if self.settings.has(Choice::Auth) {
+            self.enable_auth().await?;
+        }
+        self.check().await?;
+        if self.settings.has(Choice::Limits) {
+            self.set_limit(Limit::Keys).await?;
+        }
+        if self.settings.has(Choice::Observer) {
+            let slot = self.create_host(Kind::Observer, origin);
+            self.admit(slot, self.usual_admission()).await?;
+        }
+        self.live_through_history(origin).await?;
+        self.check().await
+    }
+
+    async fn bootstrap(&mut self, origin: Program) -> Outcome {
+        let has = |choice| self.settings.has(choice);
+        let kinds: &[Kind] = match () {
+            () if has(Choice::OneMember) => &[Kind::Voter],
+            () if has(Choice::TwoAndArbiter) => &[Kind::Voter, Kind::Voter, Kind::Arbiter],
+            () if has(Choice::FiveMembers) => &[Kind::Voter; 5],
+            () => &[Kind::Voter; 3],
+        };
+        // A host whose --join names only itself never bootstraps.
+        let (uses_join, is_mixed) = (has(Choice::Join) && kinds.len() > 1, has(Choice::Mixed));
+        for (slot, &kind) in kinds.iter().enumerate() {
+            self.create_host(kind, if is_mixed && slot == 0 { Program::Current } else { origin });
+            self.hosts[slot].is_seed = slot < SEEDS_MAX;
+        }
+        let first: Vec<_> =
+            (0..kinds.len()).filter(|slot| !uses_join || *slot < SEEDS_MAX).collect();
+        let members = self.initial_cluster(&first);
+        for &slot in &first {
+            self.hosts[slot].state = State::Up;
+            if !uses_join {
+                self.hosts[slot].bootstrap =
+                    Bootstrap::Static { members: members.clone(), state: "new" };
+            }
+        }
+        first.iter().for_each(|slot| self.start(*slot, State::Up));
+        self.write_marker().await?;
+        for slot in first.len()..kinds.len() {
+            self.start(slot, State::Joining { has_vote: false });
+        }
+        self.await_serving(&self.slots(|_| true)).await
+    }
+
+    pub(super) async fn write_marker(&mut self) -> Outcome {
+        self.until(PATIENCE, async |run| {
+            let slot = run.any_voter()?;
+            run.ledger.put(&run.hosts[slot].client, MARKER).await.or_unmet("the first put")
+        })
+        .await
+    }
+
+    /// The value of `--initial-cluster`.
+    pub(super) fn initial_cluster(&self, slots: &[usize]) -> String {
+        let entry = |host: &Host| format!("{}={}", host.name, host.addresses.peer_url());
+        slots.iter().map(|slot| entry(&self.hosts[*slot])).collect::<Vec<_>>().join(",")
+    }
+
+    async fn enable_auth(&mut self) -> Outcome {
+        self.users = (0..3).map(|it| User::random(format!("user{it}"), &mut self.rng)).collect();
+        let metered = User {
+            name: METERED_USER.to_owned(),
+            permissions: vec![(METERED_PREFIX, "readwrite")],
+        };
+        let mut commands =
+            vec![format!("user add root:{ROOT_PASSWORD}"), "user grant-role root root".to_owned()];
+        for User { name, permissions } in self.users.iter().chain([&metered]) {
+            commands.extend([
+                format!("role add {name}"),
+                format!("user add {name}:{name}"),
+                format!("user grant-role {name} {name}"),
+            ]);
+            let grant = |(prefix, access): &(&str, &str)| {
+                format!("role grant-permission {name} {access} {prefix} --prefix")
+            };
+            commands.extend(permissions.iter().map(grant));
+        }
+        commands.push("auth enable".to_owned());
+        for command in commands {
+            let args: Vec<_> = command.split(' ').collect();
+            self.until(PATIENCE, async |run| {
+                let output = run.etcdctl(&args).await?;
+                // An attempt that has timed out may have succeeded.
+                if output.error().contains("already exists") { Ok(output) } else { output.expect() }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn live_through_history(&mut self, origin: Program) -> Outcome {
+        if self.settings.has(Choice::EarlierRestore) {
+            self.dwell(Duration::from_millis(500)).await?;
+            self.restore(Source::Snapshot, Target::All).await?;
+            self.check().await?;
+        }
+        if self.settings.has(Choice::TruncatedLog) {
+            let count = if origin == Program::Etcd35 { ENTRIES_FOR_ETCD_35 } else { ENTRIES };
+            self.until(PATIENCE, async |run| run.write_entries(count).await).await?;
+        }
+        if self.settings.has(Choice::RemovedMember) {
+            let slot = self.create_host(Kind::Learner, origin);
+            self.admit(slot, Admission::MemberAdd).await?;
+            self.dismiss(slot).await?;
+        }
+        if self.settings.has(Choice::PromotedLearner) {
+            let old = self.working_voters().pop().expect("the cluster has no fault yet");
+            self.substitute(old, self.hosts[old].program).await?;
+        }
+        Ok(())
+    }
+}

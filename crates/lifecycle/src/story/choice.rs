@@ -1,0 +1,166 @@
+//! Choices: everything that a run can include or leave out. The coverage report counts their pairs.
+
+use std::collections::BTreeSet;
+
+use super::words::words;
+
+pub(crate) type Choices = BTreeSet<Choice>;
+
+words! {
+    /// The choices up to [`Choice::LAST_OF_SETUP`] stand in the `setup` line of a story. A run records the others as its steps
+    /// take effect.
+    Choice {
+        OneMember = "1-member",
+        ThreeMembers = "3-members",
+        FiveMembers = "5-members",
+        TwoAndArbiter = "2-and-arbiter",
+        /// The cluster gets an observer as soon as it runs.
+        Observer = "observer",
+        /// The first members start with `--join` instead of `--initial-cluster`.
+        Join = "join",
+        /// The first member runs the programs under test from the start, beside those of the origin.
+        Mixed = "mixed",
+
+        Mtls = "mtls",
+        Auth = "auth",
+        EqualKeys = "equal-keys",
+        DifferentKeys = "different-keys",
+        /// Encryption keys come from `--encryption-key-command` instead of a file.
+        KeyCommand = "key-command",
+        Compression = "compression",
+        /// A prefix has a limit of keys from the start.
+        Limits = "limits",
+        Backup = "backup",
+        WalDir = "wal-dir",
+        SmallQuota = "small-quota",
+        /// Observers are started without the raised quota of the voters.
+        UnequalQuotas = "unequal-quotas",
+        SmallDisk = "small-disk",
+        /// Members are 50 ms apart.
+        SlowLinks = "slow-links",
+        /// `--replace-after` is an hour, longer than any run.
+        ReplaceAfter = "replace-after",
+        FrequentSnapshots = "frequent-snapshots",
+
+        BeganOnEtcd35 = "began-on-etcd-3.5",
+        BeganOnEtcd37 = "began-on-etcd-3.7",
+        BeganOnLastRelease = "began-on-last-release",
+        /// etcd 3.5 holds keys of the v2 API.
+        V2Keys = "v2-keys",
+        PromotedLearner = "promoted-learner",
+        RemovedMember = "removed-member",
+        EarlierRestore = "earlier-restore",
+        /// The log does not reach back to the first entry, so new members receive a database.
+        TruncatedLog = "truncated-log",
+
+        Add = "add",
+        Remove = "remove",
+        Replace = "replace",
+        MoveLeader = "move-leader",
+        Upgrade = "upgrade",
+        RollBack = "roll-back",
+        MigrateInByDataDir = "migrate-in-by-data-dir",
+        MigrateInByMembers = "migrate-in-by-members",
+        MigrateInBySnapshot = "migrate-in-by-snapshot",
+        MigrateOutByDataDir = "migrate-out-by-data-dir",
+        MigrateOutByMembers = "migrate-out-by-members",
+        MigrateOutBySnapshot = "migrate-out-by-snapshot",
+        RestoreSnapshot = "restore-snapshot",
+        RestoreBackup = "restore-backup",
+        Recover = "recover",
+        RotateKeys = "rotate-keys",
+        Defragment = "defragment",
+        Compact = "compact",
+        SetLimit = "set-limit",
+        RemoveLimits = "remove-limits",
+
+        Stop = "stop",
+        Kill = "kill",
+        Pause = "pause",
+        Partition = "partition",
+        Lag = "lag",
+        NarrowLink = "narrow-link",
+        LoseDisk = "lose-disk",
+        LoseSeveralDisks = "lose-several-disks",
+        LoseLog = "lose-log",
+        FlipBit = "flip-bit",
+        FullDisk = "full-disk",
+        ReadOnlyDisk = "read-only-disk",
+        CorruptAlarm = "corrupt-alarm",
+
+        Requests = "requests",
+        RandomValues = "random-values",
+        CompressibleValues = "compressible-values",
+    }
+}
+
+/// A setup has exactly one of these.
+pub(crate) const SIZES: &[Choice] =
+    &[Choice::OneMember, Choice::ThreeMembers, Choice::FiveMembers, Choice::TwoAndArbiter];
+pub(crate) const ORIGINS: &[Choice] =
+    &[Choice::BeganOnEtcd35, Choice::BeganOnEtcd37, Choice::BeganOnLastRelease];
+const ETCD_ORIGINS: &[Choice] = &[Choice::BeganOnEtcd35, Choice::BeganOnEtcd37];
+pub(crate) const KEYS: &[Choice] = &[Choice::EqualKeys, Choice::DifferentKeys];
+
+/// A setup has at most one choice of each group.
+const EXCLUSIVE: &[&[Choice]] = &[
+    SIZES,
+    ORIGINS,
+    KEYS,
+    &[Choice::SmallQuota, Choice::UnequalQuotas],
+    &[Choice::OneMember, Choice::Mixed],
+    &[Choice::V2Keys, Choice::Mixed],
+    &[Choice::V2Keys, Choice::BeganOnEtcd37, Choice::BeganOnLastRelease],
+];
+
+/// What etcd does not have, so that no cluster of etcd begins with it.
+const NOT_ON_ETCD: &[Choice] =
+    &[Choice::TwoAndArbiter, Choice::Observer, Choice::Join, Choice::Limits];
+
+/// A choice that needs one of some others.
+const NEEDS: &[(Choice, &[Choice])] = &[
+    (Choice::Mixed, ORIGINS),
+    (Choice::KeyCommand, KEYS),
+    (Choice::V2Keys, &[Choice::BeganOnEtcd35]),
+];
+
+impl Choice {
+    const LAST_OF_SETUP: Choice = Choice::TruncatedLog;
+
+    pub(crate) fn is_of_setup(self) -> bool {
+        self <= Self::LAST_OF_SETUP
+    }
+
+    /// Whether no setup has both choices.
+    pub(crate) fn excludes(self, other: Choice) -> bool {
+        let is_unknown_to =
+            |one, other| NOT_ON_ETCD.contains(&one) && ETCD_ORIGINS.contains(&other);
+        let is_in_group = |group: &&[Choice]| group.contains(&self) && group.contains(&other);
+        let needs_etcd = |one, other| one == Choice::V2Keys && NOT_ON_ETCD.contains(&other);
+        self != other
+            && (EXCLUSIVE.iter().any(is_in_group)
+                || is_unknown_to(self, other)
+                || is_unknown_to(other, self)
+                || needs_etcd(self, other)
+                || needs_etcd(other, self))
+    }
+}
+
+/// Checks that a cluster can begin with these choices.
+pub(crate) fn check_setup(setup: &Choices) -> anyhow::Result<()> {
+    let has_any = |choices: &[Choice]| choices.iter().any(|choice| setup.contains(choice));
+    let list =
+        |choices: &[Choice]| choices.iter().map(|it| it.word()).collect::<Vec<_>>().join(", ");
+    anyhow::ensure!(has_any(SIZES), "the setup needs one of {}", list(SIZES));
+    for &choice in setup {
+        anyhow::ensure!(choice.is_of_setup(), "{choice} is the effect of a step, not of the setup");
+        if let Some(other) = setup.iter().find(|other| choice.excludes(**other)) {
+            anyhow::bail!("{choice} and {other} exclude each other");
+        }
+    }
+    for (choice, others) in NEEDS {
+        let is_met = !setup.contains(choice) || has_any(others);
+        anyhow::ensure!(is_met, "{choice} needs one of {}", list(others));
+    }
+    Ok(())
+}

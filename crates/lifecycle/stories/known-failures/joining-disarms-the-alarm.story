@@ -1,0 +1,4 @@
+# A host that joins ends the CORRUPT alarm.
+setup 3-members
+raise-alarm
+add kind=observer by=join

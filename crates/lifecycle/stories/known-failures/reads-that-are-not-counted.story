@@ -1,0 +1,3 @@
+# Transactions, history and watches pass a limit of throughput.
+setup 1-member
+set-limit of=reads
