@@ -46,14 +46,14 @@ client-cost:
 
 # Runs one simulated cluster and prints its trace.
 sim SEED:
-    SIM_SEED={{SEED}} cargo test --locked -p retcd-sim --test seeds clusters_survive -- --nocapture
+    SIM_SEED={{SEED}} cargo test --locked -p retcd-sim --test simulation clusters_survive -- --nocapture
 
 # Runs for hours: many simulated clusters, deliberate bugs that they must find, etcd's model of Raft, longer faults, etcd's robustness suite.
 prove SEEDS="100000" ROUNDS="25" TRACES="10000":
-    SIM_SEEDS={{SEEDS}} cargo test --release --locked -p retcd-sim --test seeds -- --nocapture
-    SIM_MUTANT_SEEDS=10000 cargo test --release --locked -p retcd-sim --test mutants -- --nocapture
-    MODEL_TRACES={{TRACES}} cargo test --release --locked -p retcd-sim --test model -- --nocapture
+    SIM_SEEDS={{SEEDS}} cargo test --release --locked -p retcd-sim --test simulation seeds:: -- --nocapture
+    SIM_MUTANT_SEEDS=10000 cargo test --release --locked -p retcd-sim --test simulation mutants:: -- --nocapture
+    MODEL_TRACES={{TRACES}} cargo test --release --locked -p retcd-sim --test simulation model:: -- --nocapture
     for bounds in crates/sim/model/Small*.cfg; do crates/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
-    FAULT_SECONDS=60 cargo test --locked -p retcd-testkit --test faults -- --nocapture
+    FAULT_SECONDS=60 cargo test --locked -p retcd-testkit --test processes faults:: -- --nocapture
     cargo build --locked --bin etcd --bin etcdctl --bin etcdutl --features retcd-etcd/failpoints
     ETCD_BIN=$PWD/target/debug/etcd ROUNDS={{ROUNDS}} interop/run.sh etcd-robustness

@@ -153,7 +153,7 @@ run_minio() {
   server=$!
   curl -fsS --retry 50 --retry-connrefused --retry-delay 1 --aws-sigv4 aws:amz:us-east-1:s3 \
     --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -X PUT "$AWS_ENDPOINT_URL/backups" &&
-    (cd .. && BACKUP_URL='s3://backups/~ops/für uns' cargo test --workspace --locked --test disasters -- --show-output)
+    (cd .. && BACKUP_URL='s3://backups/~ops/für uns' cargo test --workspace --locked --test processes disasters:: -- --show-output)
   code=$?
   kill "$server"
   return $code

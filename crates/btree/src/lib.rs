@@ -83,5 +83,5 @@ pub use tree::{BTree, KEY_LEN_MAX};
 extern crate self as retcd_btree;
 
 #[cfg(test)]
-#[path = "../tests/histories.rs"]
+#[path = "../tests/tree/histories.rs"]
 mod histories;

@@ -1,8 +1,7 @@
 //! Real servers, proxies and tools, as processes. `cargo test -p retcd-testkit --test processes locks::` runs the tests of one
 //! file.
 //!
-//! They are one program, because each takes seconds to link and leaves cores idle at its end. Only `faults.rs` is apart: its
-//! clusters must not run beside other tests.
+//! They are one program, because each takes seconds to link and leaves cores idle at its end.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
@@ -14,11 +13,13 @@ mod cluster;
 mod consistent_lists;
 mod corruption;
 mod database_files;
+mod disasters;
 mod discovery;
 mod distance;
 mod elections;
 mod encryption;
 mod etcdctl_commands;
+mod faults;
 mod fixture;
 mod flags;
 mod full_disk;

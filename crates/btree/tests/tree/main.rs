@@ -1,0 +1,4 @@
+//! The tree with its real node sizes.
+
+mod histories;
+mod sizes;

@@ -1,0 +1,9 @@
+//! The consensus protocol: single members with hand-written messages, and clusters by golden scripts.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod cluster;
+mod follower;
+mod leader;
+mod odd_messages;
+mod single_voter;

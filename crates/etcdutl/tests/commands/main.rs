@@ -1,0 +1,6 @@
+//! etcdutl as its users run it.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod command_line;
+mod files;

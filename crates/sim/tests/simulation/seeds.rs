@@ -1,0 +1,156 @@
+//! Runs the simulation: as many seeds as fit into half a minute, one with `SIM_SEED`, or so many with `SIM_SEEDS`.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use retcd_sim::{Counts, Plan, Run, shortest, simulate};
+
+/// Long enough for hundreds of seeds.
+const DURATION: Duration = Duration::from_secs(20);
+/// So many are run on the slowest machine.
+const SEEDS_MIN: u64 = 100;
+
+#[allow(clippy::disallowed_methods, reason = "the seeds are chosen by environment variables")]
+fn from_environment(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
+}
+
+/// Runs a seed that must be good.
+fn check(plan: Plan) -> Counts {
+    let seed = plan.seed;
+    let result = std::panic::catch_unwind(|| simulate(plan, false));
+    if let Ok(Run { violations, counts, .. }) = &result
+        && violations.is_empty()
+    {
+        return *counts;
+    }
+    if let Some(Run { violations, trace, .. }) = shortest(plan) {
+        let is_shown = |line: &&str| !line.contains(" output ");
+        let history: Vec<&str> = trace.lines().filter(is_shown).collect();
+        panic!("seed {seed}: the shortest history found:\n{}\n{violations:#?}", history.join("\n"));
+    }
+    panic!("seed {seed}: {:#?}", result.map(|run| run.violations));
+}
+
+/// Runs as many seeds as are wanted, or as fit into the time.
+#[allow(
+    clippy::disallowed_types,
+    clippy::print_stdout,
+    reason = "how many seeds are run depends on the time, what they do does not; tests say what they did"
+)]
+fn run_seeds(plan: fn(u64) -> Plan, duration: Duration) -> Counts {
+    if let Some(seed) = from_environment("SIM_SEED") {
+        let Run { violations, counts, trace, .. } = simulate(plan(seed), true);
+        println!("{trace}\n{counts:#?}");
+        assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
+        return counts;
+    }
+    let first = from_environment("SIM_FIRST").unwrap_or(0);
+    let seeds = from_environment("SIM_SEEDS");
+    let started = std::time::Instant::now();
+    let next = AtomicU64::new(first);
+    let sum = Mutex::new(Counts::default());
+    let run = || loop {
+        let seed = next.fetch_add(1, Ordering::Relaxed);
+        let is_over = match seeds {
+            Some(seeds) => seed >= first + seeds,
+            None => seed >= first + SEEDS_MIN && started.elapsed() > duration,
+        };
+        if is_over {
+            return;
+        }
+        let counts = check(plan(seed));
+        *sum.lock().unwrap() += counts;
+    };
+    std::thread::scope(|scope| {
+        let threads = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+        for thread in threads {
+            if let Err(panic) = thread.join() {
+                std::panic::resume_unwind(panic);
+            }
+        }
+    });
+    let sum = sum.into_inner().unwrap();
+    println!("{sum:#?}");
+    sum
+}
+
+/// `SIM_SEED` replays one seed and prints its trace; `SIM_SEEDS` is the number of seeds to run, from `SIM_FIRST` on.
+#[test]
+fn clusters_survive_everything() {
+    let sum = run_seeds(Plan::of, DURATION);
+    if sum.runs < 100 {
+        return;
+    }
+    // The workload must have had an effect.
+    let seeds = sum.runs;
+    assert!(sum.acknowledged_writes > seeds * 50 && sum.reads > seeds * 20, "{sum:?}");
+    assert!(sum.watched_events > seeds * 100 && sum.states_compared > seeds * 100, "{sum:?}");
+    assert!(sum.leases_expired > seeds && sum.crashes > seeds * 3, "{sum:?}");
+    assert!(sum.holds > seeds * 5 && sum.repeated_calls > seeds * 5, "{sum:?}");
+    assert!(sum.guarded_writes > seeds * 5, "{sum:?}");
+    assert!(sum.databases_sent > seeds && sum.membership_changes > seeds / 2, "{sum:?}");
+    assert!(sum.applied_early > seeds * 10 && sum.databases_of_followers > seeds / 4, "{sum:?}");
+    assert!(sum.newest_rules > seeds * 50, "{sum:?}");
+    assert!(sum.disk_failures > seeds / 10 && sum.damage_found > seeds / 50, "{sum:?}");
+}
+
+/// The same variables choose the seeds.
+#[test]
+fn damaged_members_are_replaced_without_harm() {
+    let sum = run_seeds(Plan::with_replacements, DURATION / 2);
+    let seeds = sum.runs;
+    assert!(seeds < 100 || sum.damage_found > seeds && sum.replaced > seeds / 4, "{sum:?}");
+}
+
+/// The same variables choose the seeds.
+#[test]
+fn observers_arbiters_and_newcomers_do_no_harm() {
+    let Counts { runs: seeds, newcomers: sum, .. } =
+        run_seeds(Plan::with_newcomers, Duration::ZERO);
+    if seeds >= 100 {
+        assert!(
+            sum.disks_lost > seeds && sum.joined > 2 * seeds && sum.places_taken > 0,
+            "{sum:?}"
+        );
+        assert!(sum.entries_relayed > seeds * 100 && sum.entries_of_arbiters > seeds, "{sum:?}");
+        assert!(sum.transfers > seeds / 10, "{sum:?}");
+    }
+}
+
+/// The same variables choose the seeds.
+#[test]
+fn leaders_that_are_cut_off_answer_nothing_stale() {
+    let sum = run_seeds(Plan::with_splits, Duration::ZERO);
+    assert!(sum.runs < 100 || sum.reads > sum.runs * 20, "{sum:?}");
+}
+
+/// The same variables choose the seeds.
+#[test]
+fn distance_and_slow_applies_cost_neither_safety_nor_availability() {
+    let sum = run_seeds(Plan::with_distance, Duration::ZERO);
+    let seeds = sum.runs;
+    assert!(seeds < 100 || sum.reads > seeds * 10 && sum.leases_kept > seeds * 50, "{sum:?}");
+    assert!(seeds < 100 || sum.fast_failovers > seeds / 3, "{sum:?}");
+}
+
+#[test]
+fn encryption_stamps_and_limits_lose_nothing() {
+    let sum = run_seeds(Plan::with_protection, Duration::ZERO);
+    assert!(sum.acknowledged_writes > sum.runs * 20, "{sum:?}");
+    assert!(simulate(Plan::with_protection(2), true) == simulate(Plan::with_protection(2), true));
+}
+
+#[test]
+fn a_seed_always_gives_the_same_history() {
+    for seed in [3, 10, 15] {
+        let first = simulate(Plan::of(seed), true);
+        let second = simulate(Plan::of(seed), true);
+        assert!(first == second, "seed {seed} gave two histories");
+        assert!(first.trace.lines().count() > 1000);
+    }
+    assert_ne!(simulate(Plan::of(4), true).trace, simulate(Plan::of(6), true).trace);
+}

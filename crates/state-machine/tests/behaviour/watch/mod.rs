@@ -1,0 +1,7 @@
+//! Tests of the watch hub with a small store: scripts with the responses of clients, and random histories.
+
+mod client;
+mod model;
+mod scripts;
+mod slow_clients;
+mod store;
