@@ -126,12 +126,13 @@ async fn members_with_other_keys_and_without_give_each_other_their_databases() {
     // A new cluster each time: a leader that has just sent its database keeps more of its log.
     for slot in [0, 2] {
         let plan = Plan::of(vec![one.member(), other.member(), MemberPlan::new()]);
-        let mut cluster = Cluster::start(plan.with_args(&["--snapshot-catchup-entries=1"])).await;
+        // More entries than are written before the kill, so that a slow member needs no database earlier.
+        let mut cluster = Cluster::start(plan.with_args(&["--snapshot-catchup-entries=30"])).await;
         write_secrets(&etcdctl_of(&cluster, 0));
         cluster.kill(slot);
         cluster.leader().await;
         let client = client_of(&cluster, 1);
-        for _ in 0..20 {
+        for _ in 0..60 {
             client.put(put("secret-other", "secret-value")).await.unwrap();
         }
         cluster.start_again(slot);
