@@ -1,7 +1,10 @@
 //! The client library against real servers: ours, and releases of etcd.
+//!
+//! Tests start in alphabetical order. The longest waits are in `authentication` and `faults`, so they overlap with the rest.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod authentication;
 mod concurrency;
 mod conveniences;
 mod cookbook;
@@ -16,4 +19,3 @@ mod pages;
 mod recipes;
 mod released;
 mod retry_rule;
-mod security;
