@@ -4,7 +4,7 @@
 
 use std::process::{Command, Output};
 
-use retcd_testkit::{Member, Port, binary, real_etcd};
+use retcd_testkit::{Member, Port, binary, real_etcd, skip};
 use serde_json::Value;
 
 fn server() -> Option<String> {
@@ -43,6 +43,9 @@ fn figure(comparison: &Value, workload: &str, metric: &str) -> f64 {
 
 #[test]
 fn the_suite_runs_without_errors() {
+    if std::env::var_os("LONG_TESTS").is_none() {
+        return skip("a long run; set LONG_TESTS=1");
+    }
     let Some(server) = server() else { return };
     let output = compare(
         &server,

@@ -299,8 +299,13 @@ fn run(steps: &[Step]) {
     pair.tree.assert_valid();
 }
 
+/// All cases with `LONG_TESTS`, otherwise a fifth of them.
+fn cases(long: u32) -> u32 {
+    if std::env::var_os("LONG_TESTS").is_some() { long } else { long / 5 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 10_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(10_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn short_histories_agree_with_a_model(steps in vec(step(40), 1..60)) {
@@ -309,7 +314,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: cases(300), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn crowded_histories_agree_with_a_model(steps in vec(step(600), 20..80)) {

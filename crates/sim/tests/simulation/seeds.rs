@@ -1,4 +1,4 @@
-//! Runs the simulation: as many seeds as fit into half a minute, one with `SIM_SEED`, or so many with `SIM_SEEDS`.
+//! Runs the simulation: 100 seeds of each kind, more with `LONG_TESTS`, one with `SIM_SEED`, or so many with `SIM_SEEDS`.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use retcd_sim::{Counts, Plan, Run, shortest, simulate};
 
-/// Long enough for hundreds of seeds.
+/// How long seeds are run with `LONG_TESTS`: enough for hundreds.
 const DURATION: Duration = Duration::from_secs(20);
-/// So many are run on the slowest machine.
+/// So many are always run.
 const SEEDS_MIN: u64 = 100;
 
 #[allow(clippy::disallowed_methods, reason = "the seeds are chosen by environment variables")]
@@ -34,7 +34,7 @@ fn check(plan: Plan) -> Counts {
     panic!("seed {seed}: {:#?}", result.map(|run| run.violations));
 }
 
-/// Runs as many seeds as are wanted, or as fit into the time.
+/// Runs as many seeds as are wanted; with `LONG_TESTS`, as many as fit into `duration`.
 #[allow(
     clippy::disallowed_types,
     clippy::print_stdout,
@@ -49,6 +49,7 @@ fn run_seeds(plan: fn(u64) -> Plan, duration: Duration) -> Counts {
     }
     let first = from_environment("SIM_FIRST").unwrap_or(0);
     let seeds = from_environment("SIM_SEEDS");
+    let is_long = std::env::var_os("LONG_TESTS").is_some();
     let started = std::time::Instant::now();
     let next = AtomicU64::new(first);
     let sum = Mutex::new(Counts::default());
@@ -56,7 +57,7 @@ fn run_seeds(plan: fn(u64) -> Plan, duration: Duration) -> Counts {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         let is_over = match seeds {
             Some(seeds) => seed >= first + seeds,
-            None => seed >= first + SEEDS_MIN && started.elapsed() > duration,
+            None => seed >= first + SEEDS_MIN && (!is_long || started.elapsed() > duration),
         };
         if is_over {
             return;

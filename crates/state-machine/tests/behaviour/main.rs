@@ -5,3 +5,8 @@
 mod lease;
 mod store;
 mod watch;
+
+/// All cases with `LONG_TESTS`, otherwise a fifth of them.
+fn cases(long: u32) -> u32 {
+    if std::env::var_os("LONG_TESTS").is_some() { long } else { long / 5 }
+}

@@ -274,7 +274,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 10_000, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::cases(10_000), failure_persistence: None, ..Default::default() })]
 
     #[test]
     fn agrees_with_the_naive_model(

@@ -485,7 +485,7 @@ fn rejected<T>(result: Result<T, ReadError>) -> Result<T, Rejection> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 10_000, max_shrink_iters: 5_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::cases(10_000), max_shrink_iters: 5_000, ..ProptestConfig::default() })]
 
     #[test]
     fn a_busy_member_answers_as_the_model(

@@ -484,7 +484,7 @@ impl Stream {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 12_000, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig { cases: crate::cases(12_000), failure_persistence: None, ..Default::default() })]
 
     #[test]
     fn every_watcher_keeps_its_guarantees(
