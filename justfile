@@ -1,4 +1,4 @@
-# Tests, formatting, lints and API documentation: must pass before a change lands.
+# Tests, formatting, lints and API documentation.
 check:
     .ci/run checks
 
