@@ -19,6 +19,7 @@ mod report;
 mod run;
 mod sandbox;
 mod story;
+mod terminal;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ use retcd_go_format::duration;
 use campaign::{Campaign, Coverage, REPORT_FILE, STORY_FILE};
 use known_failures::KnownFailures;
 use story::{Choice, Focus, Story};
+use terminal::say;
 
 /// Tests whole lifetimes of clusters. Exits with 1 if a story has a new failure or none could run, and with 2 after an error.
 ///
@@ -45,7 +47,7 @@ enum Command {
         #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
         #[arg(required_unless_present = "stories")]
         time: Option<Duration>,
-        /// Starts at most so many stories
+        /// Tries at most so many seeds
         #[arg(long, value_name = "COUNT")]
         stories: Option<NonZeroUsize>,
         /// The first seed [default: random]
@@ -126,6 +128,7 @@ fn main() -> ExitCode {
 fn execute(command: Command) -> anyhow::Result<bool> {
     match command {
         Command::Run { time, stories, seed, shrink_for, focus, flags } => {
+            anyhow::ensure!(time.is_none_or(|time| !time.is_zero()), "--for must be above 0");
             let (focus, campaign) = (focus.checked()?, flags.campaign(false)?);
             let (first, begun) =
                 (seed.unwrap_or_else(|| Rng::random().below(1 << 32)), Instant::now());
@@ -133,9 +136,9 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             let seeds = seeds.take_while(|_| time.is_none_or(|time| begun.elapsed() < time));
             let named = |seed| (format!("seed-{seed}"), story::generate(seed, &focus));
             let findings = campaign.run(seeds.map(named))?;
-            findings.print(&campaign.output);
+            findings.print();
             if let Ok(coverage) = Coverage::read(&campaign.output) {
-                println!("{}", coverage.headline());
+                say!("{}", coverage.headline());
             }
             campaign.shrink(&findings, shrink_for)?;
             Ok(findings.is_success())
@@ -145,16 +148,16 @@ fn execute(command: Command) -> anyhow::Result<bool> {
             let stories = files.iter().map(named).collect::<anyhow::Result<Vec<_>>>()?;
             let campaign = flags.campaign(stories.len() == 1 && shrink_for.is_none())?;
             let findings = campaign.run(stories.into_iter())?;
-            findings.print(&campaign.output);
+            findings.print();
             shrink_for.map(|time| campaign.shrink(&findings, time)).transpose()?;
             Ok(findings.is_success())
         }
         Command::Story { seed, focus } => {
-            print!("{}", story::generate(seed, &focus.checked()?));
+            terminal::print(story::generate(seed, &focus.checked()?));
             Ok(true)
         }
         Command::Coverage { output } => {
-            print!("{}", Coverage::read(&output)?);
+            terminal::print(Coverage::read(&output)?);
             Ok(true)
         }
         Command::Execute { dir } => {
@@ -165,7 +168,7 @@ fn execute(command: Command) -> anyhow::Result<bool> {
     }
 }
 
-/// A name under which the replay of a story from the output directory does not replace that story.
+/// A story from the output directory is named after its directory.
 fn replay_name(path: &Path) -> String {
     let is_output = path.file_name().is_some_and(|name| name == STORY_FILE);
     let name = if is_output { path.parent().and_then(Path::file_name) } else { path.file_stem() };

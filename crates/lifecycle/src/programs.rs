@@ -1,6 +1,9 @@
 //! The directories with the programs that stories run.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
 
 use crate::story::Program;
 
@@ -22,16 +25,29 @@ pub(crate) fn directory(program: Program) -> Option<PathBuf> {
     named.map(PathBuf::from).or_else(|| beside().filter(|_| program == Program::Current))
 }
 
-/// Checks that each directory that is named has its programs.
+/// Checks that each directory that is named has the right programs.
 pub(crate) fn check() -> anyhow::Result<()> {
     for &program in Program::ALL {
         let Some(dir) = directory(program) else { continue };
-        let names: &[&str] =
-            if program == Program::Current { &["etcd", "etcdctl", "etcdutl"] } else { &["etcd"] };
-        if let Some(name) = names.iter().find(|name| !dir.join(name).is_file()) {
-            let variable = variable(program);
-            anyhow::bail!("{} has no {name}: build it, or set {variable}", dir.display());
-        }
+        check_directory(program, &dir).with_context(|| {
+            format!("{} ({}) does not have {program}", dir.display(), variable(program))
+        })?;
     }
     Ok(())
+}
+
+fn check_directory(program: Program, dir: &Path) -> anyhow::Result<()> {
+    let run = |name: &str, argument: &str| {
+        let output = Command::new(dir.join(name)).arg(argument).output();
+        output.with_context(|| format!("cannot run {name}"))
+    };
+    let version = String::from_utf8_lossy(&run("etcd", "--version")?.stdout).into_owned();
+    let is_right = match program.word().strip_prefix("etcd-") {
+        Some(minor) => {
+            version.contains(&format!("Version: {minor}.")) && !version.contains("retcd")
+        }
+        None => version.contains("retcd"),
+    };
+    anyhow::ensure!(is_right, "`etcd --version` prints {version:?}");
+    ["etcdctl", "etcdutl"].into_iter().try_for_each(|name| run(name, "version").map(drop))
 }

@@ -11,6 +11,7 @@ pub(crate) struct Report {
     /// The setup, and the effects of all steps that were not skipped.
     pub(crate) choices: Choices,
     pub(crate) violations: Vec<Violation>,
+    pub(crate) skipped_steps: usize,
     /// Programs and privileges for lack of which the story or some of its steps were skipped.
     pub(crate) lacks: Vec<String>,
 }

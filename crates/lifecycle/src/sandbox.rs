@@ -1,6 +1,5 @@
-//! The sandbox of a story: a mount namespace for its disks, a PID namespace so that no member outlives it, and a network namespace
-//! so that no default address such as `localhost:2380` reaches another program on the machine. Without the privilege for these,
-//! steps that need them are skipped.
+//! The sandbox of a story: a mount namespace for its disks, and a network namespace so that no default address such as
+//! `localhost:2380` reaches another program on the machine. Without the privilege for these, steps that need them are skipped.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -23,9 +22,8 @@ pub(crate) fn command(program: &Path) -> Command {
 
 fn unshared(program: &Path) -> Command {
     let mut command = Command::new("unshare");
-    // The shell stays as process 1, which would ignore Ctrl-C.
-    let script = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$0" "$@"; exit $?"#;
-    command.args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", script]);
+    let script = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$0" "$@""#;
+    command.args(["--mount", "--net", "sh", "-c", script]);
     command.arg(program).env(MARK, "1");
     command
 }

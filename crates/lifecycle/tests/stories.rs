@@ -8,7 +8,7 @@ use retcd_testkit::{binary, skip, skip_without};
 use tempfile::TempDir;
 
 /// Their stories are short, write little, and meet no known failure. Choose others when the generator changes.
-const SEEDS: &[u64] = &[40, 301, 508];
+const SEEDS: &[u64] = &[76, 791, 1271];
 
 /// Runs the tester on the programs in a directory. Returns its exit code and its output.
 fn tester(programs: &Path, output: &Path, args: &[&str]) -> (Option<i32>, String) {
@@ -23,25 +23,28 @@ fn own_programs() -> PathBuf {
     binary("etcd").parent().expect("a program is in a directory").to_owned()
 }
 
-/// Requires that all stories pass, and prints the end of the logs of those that do not.
-fn expect_success(args: &[&str]) {
+/// Requires that all stories pass, and returns the output.
+fn expect_success(args: &[&str]) -> String {
     let output = TempDir::new().expect("a temporary directory can be made");
     let (code, said) = tester(&own_programs(), output.path(), &[args, &["--strict"]].concat());
     for lack in
         said.lines().filter_map(|line| line.strip_prefix("skipped: stories or steps that need "))
     {
         if lack.starts_with("root") {
-            skip(format_args!("needs {lack}"))
+            skip(format_args!("needs {lack}"));
         } else {
-            skip_without(lack)
+            skip_without(lack);
         }
     }
+    let mut logs = Vec::new();
     for dir in output.path().read_dir().into_iter().flatten().flatten() {
         let log = std::fs::read_to_string(dir.path().join("log")).unwrap_or_default();
         let lines: Vec<_> = log.lines().collect();
-        println!("{}", lines[lines.len().saturating_sub(40)..].join("\n"));
+        logs.push(lines[lines.len().saturating_sub(40)..].join("\n"));
     }
-    assert!(code == Some(0) || said.contains("stories run: 0\nskipped: "), "{said}");
+    let is_skipped = said.contains("stories run: 0\nskipped: ");
+    assert!(code == Some(0) || is_skipped, "{}\n{said}", logs.join("\n"));
+    said
 }
 
 #[test]
@@ -64,7 +67,8 @@ fn kept_stories_pass() {
     let paths = files.map(|file| file.unwrap().path()).filter(|path| path.is_file());
     let paths: Vec<_> = paths.map(|path| path.display().to_string()).collect();
     let args: Vec<_> = ["replay"].into_iter().chain(paths.iter().map(String::as_str)).collect();
-    expect_success(&args);
+    let said = expect_success(&args);
+    assert!(!said.contains("steps skipped"), "each step of a kept story must apply: {said}");
 }
 
 #[test]
@@ -77,7 +81,7 @@ fn a_server_that_loses_its_data_is_found_and_its_story_is_shrunk() {
     }
     // The first flag is --data-dir.
     let script = format!(
-        "#!/bin/sh\nrm -rf \"${{1#--data-dir=}}\"\nexec '{}' \"$@\"\n",
+        "#!/bin/sh\ncase $1 in --data-dir=*) rm -rf \"${{1#*=}}\" ;; esac\nexec '{}' \"$@\"\n",
         binary("etcd").display()
     );
     std::fs::write(programs.join("etcd"), script).unwrap();
@@ -96,4 +100,13 @@ fn a_server_that_loses_its_data_is_found_and_its_story_is_shrunk() {
     let replay = ["replay", shrunk.to_str().unwrap()];
     assert_eq!(tester(programs, &output, &replay).0, Some(1));
     assert_eq!(tester(&own_programs(), &output, &replay).0, Some(0));
+}
+
+#[test]
+fn a_directory_with_other_programs_is_refused() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcd-lifecycle"));
+    command.env("ETCD_REAL", own_programs()).args(["run", "--stories=1"]);
+    let ended = command.output().unwrap();
+    assert_eq!(ended.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("(ETCD_REAL) does not have etcd-3.7"));
 }

@@ -3,8 +3,8 @@
 //! The output directory gets `NAME/story`, `NAME/log` and the logs of the hosts for each new failure and for the first story
 //! of each known one, and `NAME/shrunk.story` after shrinking.
 
+mod child;
 mod coverage;
-mod interrupt;
 mod shrink;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,16 +17,11 @@ use tempfile::TempDir;
 
 use crate::known_failures::KnownFailures;
 use crate::report::{Report, Violation};
-use crate::sandbox;
 use crate::story::Story;
+use crate::terminal::{self, is_interrupted, say};
 
+pub(crate) use child::{REPORT_FILE, STORY_FILE};
 pub(crate) use coverage::Coverage;
-
-/// The names of files in the directory of a story.
-pub(crate) const STORY_FILE: &str = "story";
-pub(crate) const REPORT_FILE: &str = "report.json";
-const LOG_FILE: &str = "log";
-const SHRUNK_FILE: &str = "shrunk.story";
 
 #[derive(Debug)]
 pub(crate) struct Campaign {
@@ -51,7 +46,8 @@ pub(crate) struct Findings {
 
 #[derive(Debug)]
 struct Failure {
-    name: String,
+    /// Has the story and its logs.
+    dir: PathBuf,
     story: Story,
     violation: Violation,
 }
@@ -63,8 +59,8 @@ impl Campaign {
         stories: impl Iterator<Item = (String, Story)> + Send,
     ) -> anyhow::Result<Findings> {
         self.create_output()?;
-        interrupt::catch()?;
-        let stories = stories.take_while(|_| !interrupt::has_happened());
+        terminal::catch_signals()?;
+        let stories = stories.take_while(|_| !is_interrupted());
         let (stories, mut findings) = (Mutex::new(stories), Findings::default());
         let next = || stories.lock().unwrap_or_else(PoisonError::into_inner).next();
         std::thread::scope(|scope| {
@@ -83,7 +79,7 @@ impl Campaign {
                 });
             }
             drop(sender);
-            results.into_iter().filter(|_| !interrupt::has_happened()).try_for_each(
+            results.into_iter().filter(|_| !is_interrupted()).try_for_each(
                 |(name, story, result, time)| {
                     let (dir, report) = result.with_context(|| format!("cannot run {name}"))?;
                     self.account(&mut findings, &name, &story, (dir, report), time)
@@ -98,33 +94,10 @@ impl Campaign {
         created.with_context(|| format!("cannot create {}", self.output.display()))
     }
 
-    /// Runs a story in a child process. Returns the directory with its logs, and its report.
+    /// Returns the directory with the logs of the story, and its report.
     fn execute(&self, story: &Story) -> anyhow::Result<(TempDir, Report)> {
         let dir = tempfile::Builder::new().prefix("running-").tempdir_in(&self.output)?;
-        std::fs::write(dir.path().join(STORY_FILE), story.to_string())?;
-        let mut command = sandbox::command(&std::env::current_exe()?);
-        // It is removed here, also if the child crashes.
-        let scratch = TempDir::with_prefix("etcd-lifecycle-")?;
-        command.arg("execute").arg(dir.path()).env("TMPDIR", scratch.path());
-        let log = std::fs::File::create(dir.path().join(LOG_FILE))?;
-        if !self.is_verbose {
-            command.stdout(log.try_clone()?).stderr(log);
-        }
-        let status = command.status()?;
-        interrupt::notice(status);
-        let report = match std::fs::read(dir.path().join(REPORT_FILE)) {
-            Ok(json) => serde_json::from_slice(&json)?,
-            Err(_) => Report {
-                violations: vec![Violation {
-                    summary: "the tester has crashed".to_owned(),
-                    detail: format!("{status}; see its log"),
-                    step: "an unknown step".to_owned(),
-                    steps_begun: story.steps.len(),
-                    choices: story.setup.clone(),
-                }],
-                ..Report::default()
-            },
-        };
+        let report = child::execute(story, dir.path(), self.is_verbose)?;
         Ok((dir, report))
     }
 
@@ -142,35 +115,36 @@ impl Campaign {
             (false, true) => "passed",
             (false, false) => "has violations",
         };
-        println!("{name}: {verdict} ({} s)", time.as_secs());
+        let skipped = match report.skipped_steps {
+            0 => String::new(),
+            count => format!(", {count} of {} steps skipped", story.steps.len()),
+        };
+        say!("{name}: {verdict} ({} s{skipped})", time.as_secs());
         findings.lacks.extend(report.lacks);
         if was_skipped {
             return Ok(());
         }
         findings.stories += 1;
         coverage::record(&self.output, &report.choices)?;
+        let place = free_path(&self.output, name, "");
         let (mut is_kept, mut seen) = (false, BTreeSet::new());
         for violation in report.violations {
             let Some(known) = self.known.name_of(&violation) else {
-                println!("  NEW {violation}");
+                say!("  NEW {violation}");
                 is_kept = true;
                 let same = findings.new.entry(violation.summary.clone()).or_default();
-                same.push(Failure { name: name.to_owned(), story: story.clone(), violation });
+                same.push(Failure { dir: place.clone(), story: story.clone(), violation });
                 continue;
             };
             if seen.insert(known) {
-                println!("  known failure: {known}");
+                say!("  known failure: {known}");
                 let count = findings.known.entry(known.to_owned()).or_default();
                 *count += 1;
                 is_kept |= *count == 1;
             }
         }
         if is_kept {
-            let place = self.output.join(name);
-            // Only what an earlier campaign has left there is replaced.
-            if place.join(STORY_FILE).exists() {
-                std::fs::remove_dir_all(&place)?;
-            }
+            say!("  kept in {}", place.display());
             std::fs::rename(dir.keep(), place)?;
         }
         Ok(())
@@ -179,24 +153,25 @@ impl Campaign {
     /// Shrinks the shortest story of each kind of new failure, as far as possible within the time.
     pub(crate) fn shrink(&self, findings: &Findings, time: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + time;
-        for failures in
-            findings.new.values().take_while(|_| !time.is_zero() && !interrupt::has_happened())
-        {
+        for failures in findings.new.values().take_while(|_| !time.is_zero() && !is_interrupted()) {
             let shortest = failures.iter().min_by_key(|failure| failure.violation.steps_begun);
-            let Some(Failure { name, story, violation }) = shortest else { continue };
-            println!("shrinking {name}: {}", violation.summary);
+            let Some(Failure { dir, story, violation }) = shortest else { continue };
+            say!("shrinking {}: {}", dir.display(), violation.summary);
             let shrunk = shrink::shrink(cut(story, violation), self.jobs, |candidates| {
-                (Instant::now() < deadline && !interrupt::has_happened())
+                (Instant::now() < deadline && !is_interrupted())
                     .then(|| self.first_failing(candidates, violation))?
             });
-            let path = free_path(&self.output.join(name));
+            if Instant::now() > deadline || is_interrupted() {
+                say!("shrinking was cut short; `replay --shrink-for` continues it");
+            }
+            let path = free_path(dir, "shrunk", ".story");
             std::fs::write(&path, format!("# {}\n{shrunk}", violation.summary))?;
-            println!("{shrunk}is written to {}", path.display());
+            say!("{shrunk}is written to {}", path.display());
         }
         Ok(())
     }
 
-    fn first_failing(&self, candidates: &[Story], wanted: &Violation) -> Option<Story> {
+    fn first_failing(&self, candidates: &[Story], wanted: &Violation) -> Option<(usize, Story)> {
         let fails = |story: &Story| {
             let (_, report) = self.execute(story).ok()?;
             // A candidate must not drift to a known failure with the same symptom.
@@ -206,7 +181,9 @@ impl Campaign {
         };
         std::thread::scope(|scope| {
             let runs: Vec<_> = candidates.iter().map(|it| scope.spawn(|| fails(it))).collect();
-            runs.into_iter().find_map(|run| run.join().expect("running a story does not panic"))
+            let results =
+                runs.into_iter().map(|run| run.join().expect("running a story does not panic"));
+            results.enumerate().find_map(|(position, failing)| Some((position, failing?)))
         })
     }
 }
@@ -217,30 +194,33 @@ fn cut(story: &Story, violation: &Violation) -> Story {
     Story { steps, ..story.clone() }
 }
 
-/// One story can have several failures, each with a shrunk story of its own.
-fn free_path(dir: &Path) -> PathBuf {
-    let later = (2..).map(|number| dir.join(format!("{number}-{SHRUNK_FILE}")));
-    let mut paths = std::iter::once(dir.join(SHRUNK_FILE)).chain(later);
+/// A path that does not exist yet, so that no earlier result is replaced: `NAME`, `NAME-2` and so on, with the extension.
+fn free_path(dir: &Path, name: &str, extension: &str) -> PathBuf {
+    let names = std::iter::once(name.to_owned()).chain((2..).map(|it| format!("{name}-{it}")));
+    let mut paths = names.map(|name| dir.join(name + extension));
     paths.find(|path| !path.exists()).expect("the numbers do not end")
 }
 
 impl Findings {
     /// Whether the campaign has run to its end, with stories of which none has a new failure.
     pub(crate) fn is_success(&self) -> bool {
-        self.stories > 0 && self.new.is_empty() && !interrupt::has_happened()
+        self.stories > 0 && self.new.is_empty() && !is_interrupted()
     }
 
-    pub(crate) fn print(&self, output: &Path) {
-        println!("\nstories run: {}", self.stories);
+    pub(crate) fn print(&self) {
+        if is_interrupted() {
+            say!("interrupted: the stories that were running do not count");
+        }
+        say!("\nstories run: {}", self.stories);
         for lack in &self.lacks {
-            println!("skipped: stories or steps that need {lack}");
+            say!("skipped: stories or steps that need {lack}");
         }
         for (name, count) in &self.known {
-            println!("known failure in {count} of them: {name}");
+            say!("known failure in {count} of them: {name}");
         }
         for (summary, failures) in &self.new {
-            let (count, dir) = (failures.len(), output.join(&failures[0].name));
-            println!("NEW failure in {count} of them: {summary}; see {}", dir.display());
+            let (count, dir) = (failures.len(), &failures[0].dir);
+            say!("NEW failure in {count} of them: {summary}; see {}", dir.display());
         }
     }
 }

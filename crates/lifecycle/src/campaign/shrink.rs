@@ -4,29 +4,27 @@ use crate::story::{Choice, Step, Story, check_setup};
 
 /// Returns the smallest story that was seen to fail.
 ///
-/// `first_failing` runs at most `batch` stories at a time, and returns one of them that fails, cut after the failing step. Timing
-/// is not part of a story, so a candidate may pass by chance; that only leaves the result longer.
+/// `first_failing` runs at most `batch` stories at a time, and returns the first that fails, with its position and cut after
+/// the failing step. Timing is not part of a story, so a candidate may pass by chance; that only leaves the result longer.
 pub(crate) fn shrink(
     mut story: Story,
     batch: usize,
-    mut first_failing: impl FnMut(&[Story]) -> Option<Story>,
+    mut first_failing: impl FnMut(&[Story]) -> Option<(usize, Story)>,
 ) -> Story {
-    let mut pending = reductions(&story);
-    // From the last step to the first, so that the positions of pending reductions stay valid.
-    while !pending.is_empty() {
-        pending.retain(|reduction| reduction.apply(&story).is_some());
-        let tried: Vec<Reduction> = pending.drain(..batch.min(pending.len())).collect();
-        let candidates: Vec<Story> = tried.iter().filter_map(|it| it.apply(&story)).collect();
-        if let Some(failing) = first_failing(&candidates) {
-            // The first candidate that fails is taken. The later ones are tried again on top of it.
-            let is_source =
-                |it: &Story| it.setup == failing.setup && it.steps.starts_with(&failing.steps);
-            let taken = candidates.iter().position(is_source).expect("it is one of the candidates");
-            pending.splice(..0, tried[taken + 1..].iter().copied());
-            story = failing;
+    // Steps are removed from the last to the first, so that the positions in later reductions stay valid.
+    let reductions = reductions(&story);
+    let mut next = 0;
+    loop {
+        let applicable =
+            (next..reductions.len()).filter_map(|it| Some((it, reductions[it].apply(&story)?)));
+        let (tried, candidates): (Vec<_>, Vec<_>) = applicable.take(batch).unzip();
+        let Some(&last) = tried.last() else { return story };
+        next = last + 1;
+        if let Some((position, failing)) = first_failing(&candidates) {
+            // The later reductions of the batch are tried again on top of this one.
+            (next, story) = (tried[position] + 1, failing);
         }
     }
-    story
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -98,8 +96,9 @@ mod tests {
             story.setup.contains(&Choice::Auth).then(|| Story { steps, ..story.clone() })
         };
         for batch in [1, 3, 20] {
-            let shrunk =
-                shrink(story.parse().unwrap(), batch, |stories| stories.iter().find_map(cut));
+            let shrunk = shrink(story.parse().unwrap(), batch, |stories| {
+                (0..stories.len()).find_map(|it| Some((it, cut(&stories[it])?)))
+            });
             let expected =
                 "seed 0\nsetup 3-members auth\nwrite values=random megabytes=1\nrotate-keys\n";
             assert_eq!(shrunk.to_string(), expected, "{batch} at a time");

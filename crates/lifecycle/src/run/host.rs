@@ -119,7 +119,8 @@ impl Addresses {
 pub(super) struct Running {
     pub(super) process: Process,
     pub(super) monitor: Monitor,
-    pub(super) started_in_step: usize,
+    /// The number of the step that has started it.
+    pub(super) started_during: usize,
     log_file: std::fs::File,
     lines_read: usize,
     /// The last line that says what is wrong, and when it was read.
@@ -133,14 +134,7 @@ impl Running {
     pub(super) fn new(process: Process, monitor: Monitor, step: usize, log: &Path) -> Self {
         let log_file = std::fs::File::options().append(true).create(true).open(log);
         let log_file = log_file.expect("the directory of the logs can be written to");
-        Running {
-            process,
-            monitor,
-            started_in_step: step,
-            log_file,
-            lines_read: 0,
-            complaint: None,
-        }
+        Running { process, monitor, started_during: step, log_file, lines_read: 0, complaint: None }
     }
 
     /// Returns the lines that the process has written since the last call, and appends them to the log file.

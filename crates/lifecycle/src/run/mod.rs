@@ -118,7 +118,10 @@ impl Run {
             self.rng =
                 Rng::from_seed(self.step.bytes().fold(story.seed ^ (repeats as u64) << 32, mix));
             self.log(format_args!("== {step}"));
-            match Box::pin(self.execute(*step)).await {
+            let result = Box::pin(self.execute(*step)).await;
+            self.report.skipped_steps +=
+                usize::from(matches!(result, Err(Stop::Skipped(_) | Stop::Lacks(_))));
+            match result {
                 Err(Stop::Skipped(reason)) => self.log(format_args!("skipped: {reason}")),
                 Err(Stop::Lacks(what)) => {
                     self.log(format_args!("skipped: it needs {what}"));
@@ -198,8 +201,12 @@ fn needs_links(step: &Step) -> bool {
 }
 
 fn require_program(program: Program) -> Outcome {
-    let lack =
-        || Stop::Lacks(format!("{}, a directory with {program}", programs::variable(program)));
+    let lack = || {
+        Stop::Lacks(format!(
+            "{program} in the variable {}, as docs/lifecycle.md says",
+            programs::variable(program)
+        ))
+    };
     programs::directory(program).map(drop).ok_or_else(lack)
 }
 

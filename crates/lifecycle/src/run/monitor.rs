@@ -110,7 +110,7 @@ async fn probe(target: &Target, shared: &Shared) {
             observation.serves = result.is_ok();
             match result {
                 Ok(()) => {
-                    (observation.served_at, observation.status_has_reason) = (Some(begun), false)
+                    (observation.served_at, observation.status_has_reason) = (Some(begun), false);
                 }
                 Err(error) => observation.error = error,
             }

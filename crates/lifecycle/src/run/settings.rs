@@ -34,8 +34,10 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn new(setup: &Choices, dir: &Path) -> Self {
         let authority = setup.contains(&Choice::Mtls).then(Authority::new);
-        for name in ["member", "root", "user"] {
-            authority.iter().for_each(|it| _ = it.sign(name, &["127.0.0.1", "localhost"]));
+        if let Some(authority) = &authority {
+            for name in ["member", "root", "user"] {
+                authority.sign(name, &["127.0.0.1", "localhost"]);
+            }
         }
         let backup_dir = dir.join("backup");
         std::fs::create_dir(&backup_dir).expect("a directory can be made");

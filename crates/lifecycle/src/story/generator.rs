@@ -62,7 +62,7 @@ impl Focus {
         }
         let mut rng = Rng::from_seed(0);
         let is_possible = (0..1000).any(|_| self.try_setup(&mut rng).is_some());
-        anyhow::ensure!(is_possible, "no setup fits both --with and --without");
+        anyhow::ensure!(is_possible, "the choices of --with and --without contradict each other");
         Ok(())
     }
 

@@ -80,9 +80,9 @@ impl FromStr for Story {
 
 impl Story {
     fn add_line(&mut self, line: &str) -> anyhow::Result<()> {
-        match line.split_once(char::is_whitespace) {
-            Some(("seed", seed)) => self.seed = seed.trim().parse().context("the seed")?,
-            Some(("setup", choices)) => {
+        match line.split_once(char::is_whitespace).unwrap_or((line, "")) {
+            ("seed", seed) => self.seed = seed.trim().parse().context("the seed")?,
+            ("setup", choices) => {
                 for choice in choices.split_whitespace() {
                     self.setup.insert(choice.parse()?);
                 }
@@ -93,10 +93,11 @@ impl Story {
     }
 }
 
-/// The lines of a file that are neither empty nor comments, with their numbers.
+/// The lines of a file without their comments, unless that leaves them empty, with their numbers.
 pub(crate) fn content_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = lines.map(|line| line.split_once('#').map_or(line, |(content, _)| content).trim());
+    (1..).zip(lines).filter(|(_, line)| !line.is_empty())
 }
 
 #[cfg(test)]
@@ -114,7 +115,8 @@ mod tests {
     #[test]
     fn line_ends_and_spaces_do_not_matter() {
         let plain: Story = "seed 1\nsetup 1-member\nfail host=0 by=kill\n".parse().unwrap();
-        let odd = "\u{feff}# a comment\r\nseed\t1\r\n\r\n setup  1-member \r\nfail by=kill  host=0";
+        let odd =
+            "\u{feff}# a comment\r\nseed\t1\r\n\r\n setup  1-member \r\nfail by=kill  host=0 # why";
         assert_eq!(odd.parse::<Story>().unwrap(), plain);
     }
 

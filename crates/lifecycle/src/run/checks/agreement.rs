@@ -52,7 +52,7 @@ impl Run {
         };
         // A token ends with the member that has made it.
         let is_fresh =
-            host.running.as_ref().is_some_and(|it| it.started_in_step == self.steps_begun);
+            host.running.as_ref().is_some_and(|it| it.started_during == self.steps_begun);
         let has_token = is_fresh && matches!(host.bootstrap, Bootstrap::Join { token: Some(_) });
         let lacks_token = self.settings.needs_login() && !host.damage.is_acute() && !has_token;
         self.has_host(is_obstacle) || lacks_token

@@ -5,7 +5,7 @@ use retcd_client::{Client, Error, Get};
 
 use crate::run::Run;
 use crate::run::clients::APP_PREFIX;
-use crate::run::host::Damage;
+use crate::run::host::{Damage, Host};
 use crate::run::stop::{Answer, Outcome, finding, violated};
 use crate::story::{Kind, Program};
 
@@ -74,7 +74,7 @@ impl Run {
         let is_warning = |line: &str| {
             line.contains("v2") && line.contains("keys") && !line.contains(r#""level":"info""#)
         };
-        let has_warned = self.slots(|host| host.is_retcd()).into_iter().any(|slot| {
+        let has_warned = self.slots(Host::is_retcd).into_iter().any(|slot| {
             let lines = self.hosts[slot].running.iter().flat_map(|it| it.process.lines_after(0));
             lines.into_iter().any(|line| is_warning(&line))
         });

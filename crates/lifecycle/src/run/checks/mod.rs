@@ -25,6 +25,7 @@ use crate::story::{Limit, pick};
 
 /// What the run knows about the state of the cluster, beside the ledger and the hosts.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Expected {
     pub(super) limits: BTreeSet<Limit>,
     /// False once the limits have met a member of etcd, which does not keep them.
@@ -61,7 +62,7 @@ impl Run {
                     Err(Stop::Violated(finding))
                         if finding.summary == agreement::WRONG_ATTRIBUTES =>
                     {
-                        self.record(finding)
+                        self.record(finding);
                     }
                     result => result?,
                 }

@@ -2,6 +2,7 @@
 //! is shown.
 
 use crate::run::Run;
+use crate::run::host::Host;
 use crate::run::monitor::http_get;
 use crate::run::settings::{ROOT_PASSWORD, VAULT_TOKEN};
 use crate::run::stop::{Answer, Outcome, finding};
@@ -62,7 +63,7 @@ impl Run {
 
     fn check_bytes_read(&mut self) {
         let total = self.expected.total_bytes;
-        for slot in self.slots(|host| host.is_retcd()) {
+        for slot in self.slots(Host::is_retcd) {
             let host = &self.hosts[slot];
             let read = host.running.as_ref().and_then(|it| bytes_read(it.process.id()));
             if let Some(read) = read.filter(|read| *read > READS_MAX * total + READ_SLACK) {

@@ -96,15 +96,18 @@ impl Run {
 }
 
 fn batch(values: Values, template: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
-    let (size, value): (usize, fn(&[u8], &mut Rng) -> Vec<u8>) = match values {
-        Values::Random => (RANDOM_VALUE_BYTES, |_, rng| {
-            (0..RANDOM_VALUE_BYTES / 8).flat_map(|_| rng.number().to_le_bytes()).collect()
-        }),
-        Values::Objects | Values::Mixed => (OBJECT_BYTES, |template, rng| {
-            [format!("{{\"uid\":\"{:016x}\",", rng.number()).as_bytes(), template].concat()
-        }),
+    let random = |rng: &mut Rng| -> Vec<u8> {
+        (0..RANDOM_VALUE_BYTES / 8).flat_map(|_| rng.number().to_le_bytes()).collect()
     };
-    (0..BATCH_BYTES / size).map(|_| value(template, rng)).collect()
+    let object = |rng: &mut Rng| {
+        [format!("{{\"uid\":\"{:016x}\",", rng.number()).as_bytes(), template].concat()
+    };
+    match values {
+        Values::Random => (0..BATCH_BYTES / RANDOM_VALUE_BYTES).map(|_| random(rng)).collect(),
+        Values::Objects | Values::Mixed => {
+            (0..BATCH_BYTES / OBJECT_BYTES).map(|_| object(rng)).collect()
+        }
+    }
 }
 
 /// The fields that all objects of one kind share, as JSON with made-up words.

@@ -138,7 +138,7 @@ fn renumber(events: &mut [Event], records: &mut [Record]) {
     for record in records {
         match &mut record.outcome {
             CallOutcome::Ok(Answer::Written { revision } | Answer::Revoked { revision }) => {
-                renumber(revision)
+                renumber(revision);
             }
             CallOutcome::Ok(Answer::Read { revision, found }) => {
                 renumber(revision);

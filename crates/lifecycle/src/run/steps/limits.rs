@@ -10,6 +10,7 @@ use retcd_client::{Client, Delete, Error, Get, Put, Txn, Watch, key};
 
 use crate::run::clients::{FEW_KEYS, FEW_PREFIX};
 use crate::run::commands::Output;
+use crate::run::host::Host;
 use crate::run::stop::{Answer, Outcome, finding, require};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Choice, Limit};
@@ -46,7 +47,7 @@ impl Run {
         require(!self.has_host(|host| host.program.is_etcd()), "a cluster without etcd")?;
         self.make_writable().await?;
         // The feature level falls while a new member has not started.
-        require(!self.has_host(|host| host.is_pending()), "a cluster without a joining host")?;
+        require(!self.has_host(Host::is_pending), "a cluster without a joining host")?;
         self.cover(Choice::SetLimit);
         if !self.expected.are_limits_certain || limit != Limit::Keys {
             self.clear_limits(limit != Limit::Keys && self.expected.are_limits_certain).await?;

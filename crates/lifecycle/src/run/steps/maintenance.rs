@@ -6,7 +6,7 @@ use retcd_client::prost::Message;
 use retcd_client::{Error, Get, RpcError};
 
 use crate::run::clients::MARKER;
-use crate::run::host::Damage;
+use crate::run::host::{Damage, Host};
 use crate::run::monitor::http_get;
 use crate::run::stop::{Answer, Outcome, require, unmet, violated};
 use crate::run::{PATIENCE, Run};
@@ -56,6 +56,7 @@ impl Run {
     pub(super) async fn move_leader(&mut self, host: Pick) -> Outcome {
         self.make_available().await?;
         let slot = self.choose(host, |host| host.is_working() && host.kind == Kind::Voter).await?;
+        require(self.leader().await != Some(slot), "a member that does not lead yet")?;
         self.cover(Choice::MoveLeader);
         self.until(PATIENCE, async |run| {
             require(run.must_serve() && run.hosts[slot].is_working(), "a quorum")?;
@@ -116,7 +117,7 @@ impl Run {
     pub(super) async fn rotate_keys(&mut self) -> Outcome {
         require(self.settings.is_encrypted(), "encryption")?;
         self.repair().await?;
-        let slots = self.slots(|host| host.is_retcd());
+        let slots = self.slots(Host::is_retcd);
         require(!slots.is_empty(), "a member of retcd")?;
         self.cover(Choice::RotateKeys);
         for &slot in &slots {

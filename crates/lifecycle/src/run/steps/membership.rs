@@ -24,7 +24,7 @@ impl Run {
             Kind::Arbiter => {
                 let has_arbiter = self.has_host(|host| host.kind == Kind::Arbiter);
                 require(
-                    !has_arbiter && self.slots(Host::has_vote).len() % 2 == 0,
+                    !has_arbiter && self.slots(Host::has_vote).len().is_multiple_of(2),
                     "an even number of full voters",
                 )?;
                 Admission::Join

@@ -1,8 +1,10 @@
 //! Changes of the program: upgrades and rollbacks as in `docs/operating.md`, and the methods of `docs/moving.md`.
 
+use retcd_client::StatusResponse;
+
 use super::DWELL;
 use crate::run::host::{Damage, Host, State, remove_dir};
-use crate::run::stop::{Outcome, Stop, require, unmet, violated};
+use crate::run::stop::{Answer, Outcome, Stop, require, unmet, violated};
 use crate::run::{PATIENCE, Run, require_program};
 use crate::story::{Choice, Kind, Program, Route, Target};
 
@@ -10,7 +12,7 @@ impl Run {
     pub(super) async fn migrate(&mut self, to: Program, by: Route, members_max: usize) -> Outcome {
         require_program(to)?;
         let is_old = |host: &Host| host.program != to;
-        require(self.has_host(is_old), "a member with another program")?;
+        require(members_max > 0 && self.has_host(is_old), "a member with another program")?;
         let runs = |program| self.has_host(|host| host.program == program);
         let has_etcd = self.has_host(|host| host.program.is_etcd());
         let is_documented = match to {
@@ -47,11 +49,14 @@ impl Run {
             is_old(host) && !(to.is_etcd() && matches!(host.kind, Kind::Observer | Kind::Arbiter))
         });
         if to == Program::Etcd36 {
-            self.enable_downgrade(has_special).await?;
-        } else {
-            slots.truncate(members_max);
+            return self.downgrade(&slots, has_special).await;
         }
-        for slot in slots {
+        slots.truncate(members_max);
+        self.move_one_by_one(&slots, to, by).await
+    }
+
+    async fn move_one_by_one(&mut self, slots: &[usize], to: Program, by: Route) -> Outcome {
+        for &slot in slots {
             // Damage may have turned up meanwhile.
             require(!self.has_host(|host| !host.is_working()), "a cluster without faults")?;
             if by == Route::Members && self.hosts[slot].kind == Kind::Voter {
@@ -65,29 +70,42 @@ impl Run {
         Ok(())
     }
 
-    async fn enable_downgrade(&mut self, may_refuse: bool) -> Outcome {
+    /// A cluster with observers or arbiters `may_refuse` the downgrade.
+    async fn downgrade(&mut self, slots: &[usize], may_refuse: bool) -> Outcome {
         self.until(PATIENCE, async |run| {
             let output = run.etcdctl(&["downgrade", "enable", "3.6"]).await?;
             require(output.is_success || !may_refuse, "a cluster without observers and arbiters")?;
             if output.error().contains("in progress") { Ok(output) } else { output.expect() }
         })
         .await?;
-        // The cluster version falls within seconds.
+        let is_lowered = |status: &StatusResponse| status.storage_version.starts_with("3.6");
+        self.await_status("`downgrade enable` does not lower the version", is_lowered).await?;
+        if let Err(stop) = self.move_one_by_one(slots, Program::Etcd36, Route::DataDir).await {
+            if matches!(stop, Stop::Skipped(_)) {
+                self.repair().await?;
+                self.etcdctl(&["downgrade", "cancel"]).await?;
+            }
+            return Err(stop);
+        }
+        let has_ended =
+            |status: &StatusResponse| !status.downgrade_info.as_ref().is_some_and(|it| it.enabled);
+        self.await_status("the downgrade does not end", has_ended).await
+    }
+
+    /// Waits until the status of each working voter meets a condition.
+    async fn await_status(
+        &mut self,
+        summary: &str,
+        condition: fn(&StatusResponse) -> bool,
+    ) -> Outcome {
         self.until(PATIENCE, async |run| {
-            let mut versions = Vec::new();
-            for slot in run.working_voters() {
-                versions.push(
-                    run.hosts[slot].client.status().await.map(|status| status.storage_version),
-                );
+            for host in run.working_voters().into_iter().map(|slot| &run.hosts[slot]) {
+                let status = host.client.status().await.or_unmet("status")?;
+                if !condition(&status) {
+                    return Err(unmet(summary, format_args!("{}: {status:?}", host.name)));
+                }
             }
-            if versions.iter().all(|version| version.as_ref().is_ok_and(|it| it.starts_with("3.6")))
-            {
-                return Ok(());
-            }
-            Err(unmet(
-                "`downgrade enable` does not lower the version",
-                format_args!("{versions:?}"),
-            ))
+            Ok(())
         })
         .await
     }

@@ -245,7 +245,9 @@ impl Run {
             .rebuild(Rebuild { program: Program::Current, args, required, may_refuse }, onto)
             .await;
         drop(mounts);
-        places.iter().for_each(|place| remove_dir(place));
+        for place in &places {
+            remove_dir(place);
+        }
         let kinds: Vec<_> = left.iter().map(|slot| self.hosts[*slot].kind.word()).collect();
         result.map_err(|stop| {
             with_detail(stop, &format!("the disks are {disks}, of {}", kinds.join(" and ")))
@@ -313,7 +315,9 @@ impl Run {
         }
         // `--join` must name a host that has the data.
         self.hosts[first[0]].is_seed = true;
-        first.iter().for_each(|slot| self.start(*slot, State::Up));
+        for &slot in &first {
+            self.start(slot, State::Up);
+        }
         self.await_serving(&first).await?;
         let said = format!(
             "the command has said: {}",

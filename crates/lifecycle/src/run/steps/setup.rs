@@ -65,7 +65,9 @@ impl Run {
                     Bootstrap::Static { members: members.clone(), state: "new" };
             }
         }
-        first.iter().for_each(|slot| self.start(*slot, State::Up));
+        for &slot in &first {
+            self.start(slot, State::Up);
+        }
         self.write_marker().await?;
         for slot in first.len()..kinds.len() {
             self.start(slot, State::Joining { has_vote: false });
