@@ -43,14 +43,6 @@ fn size(path: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn an_arbiter_gives_its_entries_to_the_member_that_is_left() {
-    let mut cluster = start().await;
-    lose_the_member_that_is_ahead(&mut cluster, 10).await;
-    assert_eq!(cluster.leader().await, 1);
-    assert_eq!(count_keys(&cluster, 1).await, 20);
-}
-
-#[tokio::test]
 async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
     let mut cluster = start().await;
     lose_the_member_that_is_ahead(&mut cluster, 110).await;

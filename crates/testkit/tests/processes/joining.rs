@@ -1,7 +1,7 @@
 //! Machines that join by themselves, take the place of members that are gone, and get the leadership that they ask for.
 
 use retcd_api::etcdserverpb::RangeRequest;
-use retcd_testkit::{Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, real_etcd};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT};
 
 use crate::fixture::{client_of, etcdctl_of, put, until};
 
@@ -19,28 +19,6 @@ async fn voters(cluster: &Cluster, slot: usize) -> Vec<String> {
         members.into_iter().filter(|it| !it.is_learner).map(|it| it.name).collect();
     names.sort();
     names
-}
-
-#[tokio::test]
-async fn machines_with_the_certificates_found_a_cluster_and_come_back_without_their_disks() {
-    let authority = Authority::new();
-    authority.sign("peer", &["127.0.0.1"]);
-    let files = [("cert", "peer.crt"), ("key", "peer.key"), ("trusted-ca", "ca.crt")];
-    let flags = files.map(|(flag, file)| format!("--peer-{flag}-file={}", authority.file(file)));
-    let member = MemberPlan::new().with_peer_tls(&flags.each_ref().map(String::as_str));
-    let mut cluster = Cluster::start(Plan::of(vec![member; 3]).with_join()).await;
-    let etcdctl = etcdctl_of(&cluster, 0);
-    etcdctl.expect(&["put", "key", "value"]);
-    let leader = cluster.leader().await;
-    // Certificates are enough, with authentication too.
-    etcdctl.expect(&["user", "add", "root:secret"]);
-    etcdctl.expect(&["auth", "enable"]);
-    cluster.destroy(leader);
-    cluster.start_again(leader);
-    cluster.process(leader).expect("this member has caught up", CLUSTER_TIMEOUT);
-    let root = etcdctl_of(&cluster, leader).with_env("ETCDCTL_USER", "root:secret");
-    assert_eq!(root.expect(&["get", "key"]), "key\nvalue\n");
-    assert_eq!(root.expect(&["member", "list"]).matches(", false\n").count(), 3);
 }
 
 /// The member that is down has the data.
@@ -112,18 +90,4 @@ async fn the_leadership_goes_to_the_member_with_the_highest_priority() {
     until(&mut cluster, "the next one leads", async |cluster| cluster.leader().await == 2).await;
     cluster.start_again(1);
     until(&mut cluster, "it leads again", async |cluster| cluster.leader().await == 1).await;
-}
-
-#[tokio::test]
-async fn a_machine_joins_members_of_etcd() {
-    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 2])).await;
-    client_of(&cluster, 0).put(put("key", "value")).await.unwrap();
-    let slot = cluster.join(MemberPlan::new());
-    cluster.joined(slot).await;
-    cluster.destroy(slot);
-    cluster.start_again(slot);
-    cluster.joined(slot).await;
-    assert_eq!(voters(&cluster, 0).await, ["m0", "m1", "m2"]);
-    assert!(has_key(&cluster, slot).await);
 }

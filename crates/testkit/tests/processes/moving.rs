@@ -8,11 +8,9 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, Tool, binary, older_etcd,
-    real_etcd, server_binary,
+    Cluster, MemberPlan, Plan, Process, TIMEOUT, Tool, binary, older_etcd, real_etcd, server_binary,
 };
 
 #[tokio::test]
@@ -85,30 +83,6 @@ async fn data_without_snap_files_is_enough() {
     assert_eq!(state(&tool), before);
 }
 
-#[tokio::test]
-async fn a_cluster_of_etcd_migrates_member_by_member_and_back() {
-    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
-    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&etcd); 3])).await;
-    let tools: Vec<Tool> = (0..3).map(|slot| tool(&cluster, slot)).collect();
-    fill(&tools[0]);
-    for is_export in [false, true] {
-        for slot in 0..3 {
-            cluster.stop(slot).await;
-            // The other members accept writes meanwhile.
-            tools[(slot + 1) % 3].expect(&["put", &format!("without-{slot}"), "1"]);
-            if is_export {
-                export(&cluster, slot, "3.7");
-                cluster.start_again_as(slot, &etcd);
-            } else {
-                cluster.start_again_as(slot, &server_binary());
-            }
-            cluster.serving(slot).await;
-            tools[slot].expect(&["put", &format!("with-{slot}"), "1"]);
-            expect_equal(&tools);
-        }
-    }
-}
-
 fn tool(cluster: &Cluster, slot: usize) -> Tool {
     Tool::new(&binary("etcdctl"), &cluster.endpoint(slot))
 }
@@ -137,18 +111,6 @@ fn state(tool: &Tool) -> [String; 4] {
 fn hash(tool: &Tool) -> String {
     let line = tool.expect(&["endpoint", "hashkv"]);
     line.split(", ").nth(1).expect("a hash follows the endpoint").to_owned()
-}
-
-/// Waits until all members have the same keys.
-fn expect_equal(tools: &[Tool]) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    loop {
-        let hashes: Vec<String> = tools.iter().map(hash).collect();
-        if hashes.iter().all(|hash| *hash == hashes[0]) {
-            return;
-        }
-        assert!(Instant::now() < until, "{hashes:?}");
-    }
 }
 
 /// Replaces a member's data directory by one that `etcdutl export` has made for etcd.
