@@ -44,6 +44,11 @@ client-cost:
     sleep 1; interop/client-cost/target/release/client-cost 127.0.0.1:2379; \
     kill $server; wait $server; rm -r "$dir"
 
+# Tests whole lifetimes of clusters against a release build: `just lifecycle run --for 10m`. docs/lifecycle.md is the manual.
+lifecycle *ARGS:
+    cargo build --release --locked --bins
+    eval "$(interop/programs.sh all)" && target/release/etcd-lifecycle {{ARGS}}
+
 # Runs one simulated cluster and prints its trace.
 sim SEED:
     SIM_SEED={{SEED}} cargo test --locked -p retcd-sim --test simulation clusters_survive -- --nocapture
