@@ -1,6 +1,6 @@
 # etcdutl recover fails on a database with a damaged value, although it is also given an intact one.
+seed 1
 setup 3-members
 write values=random megabytes=8
-fail host=2 by=stop
-flip-bit host=1 file=database when=running
-recover left=0,1 disks=intact onto=one
+fail host=1 by=stop
+recover left=0,1 disks=damaged-database onto=one

@@ -5,11 +5,13 @@ use std::time::Duration;
 use retcd_client::Put;
 
 use crate::run::host::{Host, State};
-use crate::run::stop::{Outcome, Stop, finding, unmet};
+use crate::run::stop::{Outcome, finding, unmet};
 use crate::run::{PATIENCE, Run};
 
 /// Several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(8);
+const SUMMARY: &str =
+    "`endpoint health --cluster` succeeds, but the cluster does not survive the loss of a member";
 
 impl Run {
     /// The manual's test before the next member is restarted.
@@ -22,8 +24,9 @@ impl Run {
     /// If the cluster reports that it is healthy while a voter is missing, takes another one away.
     pub(super) async fn check_health_claim(&mut self) -> Outcome {
         let is_missing = |host: &Host| {
-            host.has_vote() && host.running.is_none()
-                || matches!(host.state, State::Paused | State::Partitioned)
+            host.has_vote()
+                && (host.running.is_none()
+                    || matches!(host.state, State::Paused | State::Partitioned))
         };
         let voters = self.working_voters();
         let (Some(&missing), [victim, .., witness]) = (self.slots(is_missing).first(), &voters[..])
@@ -58,16 +61,10 @@ impl Run {
         self.until(PATIENCE, async |run| {
             let is_whole = !run.has_host(|host| !host.is_working());
             if is_whole && !run.reports_health().await? {
-                return Err::<(), Stop>(unmet(
-                    "a working cluster is reported as unhealthy",
-                    "see the log",
-                ));
+                return Err(unmet("a working cluster is reported as unhealthy", "see the log"));
             }
             Ok(())
         })
         .await
     }
 }
-
-const SUMMARY: &str =
-    "`endpoint health --cluster` succeeds, but the cluster does not survive the loss of a member";
