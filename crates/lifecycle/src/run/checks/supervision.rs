@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use retcd_client::RpcError;
+
 use crate::run::host::{Damage, Host, State};
 use crate::run::stop::{Outcome, finding, violated};
 use crate::run::{POLL_INTERVAL, Run};
+use crate::story::Program;
 
 /// A member has ten seconds to say why it waits. The monitor needs the rest to notice that.
 const EXPLANATION_TIME: Duration = Duration::from_secs(13);
@@ -16,9 +19,24 @@ impl Run {
             if self.hosts[slot].running.is_some() {
                 self.follow_monitor(slot)?;
                 self.check_explanation(slot);
+                self.restart_etcd_without_logins(slot);
             }
         }
         Ok(())
+    }
+
+    /// If etcd 3.5.1 learns from a snapshot that authentication is enabled, it refuses all tokens until it is restarted.
+    fn restart_etcd_without_logins(&mut self, slot: usize) {
+        let host = &mut self.hosts[slot];
+        let observation = host.observation();
+        let is_stuck = !observation.serves
+            && observation.error == RpcError::InvalidAuthToken.message()
+            && observation.served_at.is_some_and(|time| time.elapsed() > EXPLANATION_TIME / 2);
+        if host.program == Program::Etcd35 && is_stuck && host.state != State::Paused {
+            let state = host.state;
+            host.running = None;
+            self.start(slot, state);
+        }
     }
 
     /// Notices reports of damage, and the end of the process.
