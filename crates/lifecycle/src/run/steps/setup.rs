@@ -131,14 +131,16 @@ impl Run {
             let count = if origin == Program::Etcd35 { ENTRIES_FOR_ETCD_35 } else { ENTRIES };
             self.until(PATIENCE, async |run| run.write_entries(count).await).await?;
         }
+        // In a mixed cluster the restore has replaced the origin.
+        let last = self.working_voters().pop().expect("the cluster has no fault yet");
+        let program = self.hosts[last].program;
         if self.settings.has(Choice::RemovedMember) {
-            let slot = self.create_host(Kind::Learner, origin);
+            let slot = self.create_host(Kind::Learner, program);
             self.admit(slot, Admission::MemberAdd).await?;
             self.dismiss(slot).await?;
         }
         if self.settings.has(Choice::PromotedLearner) {
-            let old = self.working_voters().pop().expect("the cluster has no fault yet");
-            self.substitute(old, self.hosts[old].program).await?;
+            self.substitute(last, program).await?;
         }
         Ok(())
     }
