@@ -80,7 +80,14 @@ impl Layout {
 #[derive(Debug)]
 pub struct DataDir {
     layout: Layout,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that another thread starts shares the lock until it executes its program.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl DataDir {
@@ -90,7 +97,7 @@ impl DataDir {
     /// [`Error::Locked`]; I/O.
     pub fn open_existing(layout: Layout) -> Result<Self, Error> {
         let lock = lock(&layout.data_dir)?;
-        Ok(DataDir { layout, _lock: lock })
+        Ok(DataDir { layout, lock })
     }
 
     /// Creates missing directories (mode 0700), locks the data dir, and tests that it can be written.
@@ -101,7 +108,8 @@ impl DataDir {
     /// [`Error::Locked`]; I/O.
     pub fn open(layout: Layout) -> Result<Self, Error> {
         create_dir(&layout.data_dir)?;
-        let lock = lock(&layout.data_dir)?;
+        let data_dir = Self::open_existing(layout)?;
+        let layout = &data_dir.layout;
         warn_about_mode(&layout.data_dir)?;
         for dir in [layout.member_dir(), layout.snap_dir()] {
             create_dir(&dir)?;
@@ -109,7 +117,7 @@ impl DataDir {
         }
         sync_dir(&layout.member_dir())?;
         sync_dir(&layout.data_dir)?;
-        Ok(DataDir { layout, _lock: lock })
+        Ok(data_dir)
     }
 
     pub fn layout(&self) -> &Layout {
@@ -387,6 +395,16 @@ mod tests {
         assert!(text.contains("another process"), "{text}");
         drop(first);
         assert!(DataDir::open(layout).is_ok());
+    }
+
+    #[test]
+    fn the_lock_is_released_while_a_child_process_shares_the_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let layout = Layout::new(root.path(), None);
+        let first = DataDir::open(layout.clone()).unwrap();
+        let _inherited = first.lock.try_clone().unwrap();
+        drop(first);
+        DataDir::open(layout).unwrap();
     }
 
     #[test]

@@ -15,9 +15,23 @@ use std::path::Path;
 /// Linux: a write lock of the whole file, owned by the open file description. `false`: held by another.
 #[cfg(target_os = "linux")]
 pub(crate) fn try_lock_segment(file: &File) -> io::Result<bool> {
+    set_segment_lock(file, libc::F_WRLCK)
+}
+
+/// Releases the lock of a log segment, if this handle has it.
+///
+/// Closing the file is not enough. A child process that another thread starts shares all open files, and their locks,
+/// until it executes its program.
+#[cfg(target_os = "linux")]
+pub(crate) fn unlock_segment(file: &File) -> io::Result<()> {
+    set_segment_lock(file, libc::F_UNLCK).map(drop)
+}
+
+#[cfg(target_os = "linux")]
+fn set_segment_lock(file: &File, kind: libc::c_int) -> io::Result<bool> {
     #[allow(clippy::cast_possible_truncation, reason = "small constants that libc gives as c_int")]
     let request = libc::flock {
-        l_type: libc::F_WRLCK as libc::c_short,
+        l_type: kind as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,
         l_start: 0,
         l_len: 0,
@@ -35,7 +49,13 @@ pub(crate) fn try_lock_segment(file: &File) -> io::Result<bool> {
     try_flock(file)
 }
 
-/// Takes the exclusive `flock` of a file or directory, which ends with the handle. `false`: held by another.
+/// Releases the lock of a log segment, if this handle has it.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn unlock_segment(file: &File) -> io::Result<()> {
+    file.unlock()
+}
+
+/// Takes the exclusive `flock` of a file or directory. `false`: held by another.
 pub(crate) fn try_flock(file: &File) -> io::Result<bool> {
     // SAFETY: the descriptor is open for the time of the call; no memory is passed.
     let code = unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };

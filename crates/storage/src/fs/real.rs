@@ -96,6 +96,13 @@ pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
 #[derive(Debug)]
 struct RealFile(std::fs::File);
 
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        // After a failure the lock still ends with the last descriptor of the file.
+        let _ = sys::unlock_segment(&self.0);
+    }
+}
+
 impl File for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut filled = 0;
@@ -147,5 +154,25 @@ impl DirectFile for RealDirectFile {
 
     fn write_blocks(&self, blocks: &[u8], offset: u64) -> io::Result<()> {
         self.file.write_all_at(blocks, offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_ends_with_its_handle_while_a_child_process_shares_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.wal");
+        let holder = RealFile(std::fs::File::create(&path).unwrap());
+        assert!(holder.try_lock().unwrap());
+        let _inherited = holder.0.try_clone().unwrap();
+
+        let next = RealFs.open(&path, Access::Write).unwrap();
+        drop(RealFs.open(&path, Access::Read).unwrap());
+        assert!(!next.try_lock().unwrap(), "another handle must not release the lock");
+        drop(holder);
+        assert!(next.try_lock().unwrap());
     }
 }
