@@ -1,6 +1,6 @@
 //! Membership: adding, promoting, removing and replacing members.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use retcd_client::{Consistency, Member, Put};
 
@@ -52,15 +52,17 @@ impl Run {
     async fn try_to_join_without_token(&mut self, slot: usize) -> Outcome {
         self.hosts[slot].refusal = Some("token");
         self.start(slot, State::Joining { has_vote: false });
-        let stays_out = self.until(CONNECTION_TIME, async |run| {
+        let begun = Instant::now();
+        let has_joined = self.until(PATIENCE, async |run| {
             let is_listed = !run.members_of(slot).await?.is_empty();
             let host = &run.hosts[slot];
-            if is_listed || host.running.is_none() || host.complaint().contains("token") {
-                return Ok(!is_listed);
+            let is_refused = host.running.is_none() || host.complaint().contains("token");
+            if is_listed || is_refused || begun.elapsed() > CONNECTION_TIME {
+                return Ok(is_listed);
             }
             Err(unmet("undecided", ""))
         });
-        if matches!(stays_out.await, Ok(false)) {
+        if has_joined.await? {
             let programs: Vec<_> = self
                 .slots(Host::has_vote)
                 .iter()
@@ -276,7 +278,7 @@ impl Run {
     ///
     /// A cluster with a fault may refuse the change, which skips the step.
     async fn change_members(&mut self, at: &[usize], args: &[&str], done: &str) -> Outcome<String> {
-        let begun = std::time::Instant::now();
+        let begun = Instant::now();
         self.until(PATIENCE, async |run| {
             let output = run.etcdctl_at(at, args).await?;
             if output.is_success || output.error().contains(done) {
