@@ -125,6 +125,8 @@ pub(super) struct Running {
     lines_read: usize,
     /// The last line that says what is wrong, and when it was read.
     pub(super) complaint: Option<(Instant, String)>,
+    /// Supervision has sent it SIGTERM, and starts it again when it has exited.
+    pub(super) is_restarting: bool,
 }
 
 /// Warnings about the settings, which a member logs at each start. They explain no wait.
@@ -134,7 +136,15 @@ impl Running {
     pub(super) fn new(process: Process, monitor: Monitor, step: usize, log: &Path) -> Self {
         let log_file = std::fs::File::options().append(true).create(true).open(log);
         let log_file = log_file.expect("the directory of the logs can be written to");
-        Running { process, monitor, started_during: step, log_file, lines_read: 0, complaint: None }
+        Running {
+            process,
+            monitor,
+            started_during: step,
+            log_file,
+            lines_read: 0,
+            complaint: None,
+            is_restarting: false,
+        }
     }
 
     /// Returns the lines that the process has written since the last call, and appends them to the log file.

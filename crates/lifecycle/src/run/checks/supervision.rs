@@ -15,28 +15,41 @@ const EXPLANATION_TIME: Duration = Duration::from_secs(13);
 impl Run {
     pub(in crate::run) fn supervise(&mut self) -> Outcome {
         for slot in self.slots(|host| host.running.is_some()) {
+            if self.restart_etcd_without_logins(slot) {
+                continue;
+            }
             self.follow_log(slot)?;
             if self.hosts[slot].running.is_some() {
                 self.follow_monitor(slot)?;
                 self.check_explanation(slot);
-                self.restart_etcd_without_logins(slot);
             }
         }
         Ok(())
     }
 
     /// If etcd 3.5.1 learns from a snapshot that authentication is enabled, it refuses all tokens until it is restarted.
-    fn restart_etcd_without_logins(&mut self, slot: usize) {
+    /// Returns true during such a restart.
+    fn restart_etcd_without_logins(&mut self, slot: usize) -> bool {
         let host = &mut self.hosts[slot];
         let observation = host.observation();
-        let is_stuck = !observation.serves
+        let is_stuck = host.program == Program::Etcd35
+            && host.state != State::Paused
+            && !observation.serves
             && observation.error == RpcError::InvalidAuthToken.message()
             && observation.served_at.is_some_and(|time| time.elapsed() > EXPLANATION_TIME / 2);
-        if host.program == Program::Etcd35 && is_stuck && host.state != State::Paused {
+        let running = host.running.as_mut().expect("the caller has checked it");
+        let has_exited = running.process.ended().is_some();
+        if is_stuck && !running.is_restarting && !has_exited {
+            running.process.terminate();
+            running.is_restarting = true;
+        }
+        let is_restarting = running.is_restarting;
+        if is_restarting && has_exited {
             let state = host.state;
             host.running = None;
             self.start(slot, state);
         }
+        is_restarting
     }
 
     /// Notices reports of damage, and the end of the process.
@@ -110,9 +123,6 @@ impl Run {
             return;
         };
         let observation = host.observation();
-        let complaint = host.running.as_ref().and_then(|running| running.complaint.as_ref());
-        let log_has_reason =
-            complaint.is_some_and(|(time, _)| Some(*time) >= observation.served_at);
         let who = match host.state {
             State::Joining { .. } => "a joining host",
             _ if host.damage.is_acute() => "a damaged member",
@@ -128,7 +138,7 @@ impl Run {
             host.complaint()
         );
         for (has_reason, place) in
-            [(log_has_reason, "log"), (observation.status_has_reason, "status")]
+            [(log_has_reason(host), "log"), (observation.status_has_reason, "status")]
         {
             if !has_reason {
                 self.record(finding(
@@ -142,11 +152,7 @@ impl Run {
     /// Waits until each host that does not serve has had its time to say why, or has done so.
     pub(super) async fn await_explanations(&mut self) -> Outcome {
         let is_undecided = |host: &Host| {
-            let has_explained = host.observation().status_has_reason
-                && host.running.as_ref().is_some_and(|running| {
-                    running.complaint.as_ref().map(|(time, _)| *time)
-                        >= host.observation().served_at
-                });
+            let has_explained = host.observation().status_has_reason && log_has_reason(host);
             !has_explained && waiting_time(host).is_some_and(|time| time <= EXPLANATION_TIME)
         };
         while self.has_host(is_undecided) {
@@ -161,4 +167,10 @@ fn waiting_time(host: &Host) -> Option<Duration> {
     let observation = host.observation();
     let is_waiting = host.is_retcd() && host.state != State::Paused && !observation.serves;
     observation.served_at.filter(|_| is_waiting).map(|time| time.elapsed())
+}
+
+/// Whether a host has logged a warning since it last served.
+fn log_has_reason(host: &Host) -> bool {
+    let complaint = host.running.as_ref().and_then(|running| running.complaint.as_ref());
+    complaint.is_some_and(|(time, _)| Some(*time) >= host.observation().served_at)
 }
