@@ -100,7 +100,10 @@ mod tests {
         let full = silent.local_addr().unwrap();
         let _waiting = TcpStream::connect(full).await.unwrap();
 
-        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        // Bound but not listening: the port refuses connections, and no other socket can get it.
+        let refusing = TcpSocket::new_v4().unwrap();
+        refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let closed = refusing.local_addr().unwrap();
         let good = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = good.local_addr().unwrap();
         let stream = first_of(vec![full, closed, target], None).await.unwrap();

@@ -320,6 +320,7 @@ impl Proxy {
 
 #[cfg(test)]
 mod tests {
+    use retcd_testkit::Port;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -414,11 +415,9 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn connections_go_to_reachable_members() {
-        let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addresses = [&gone, &member].map(|listener| listener.local_addr().unwrap());
-        drop(gone);
-        let endpoints = addresses.map(|address| endpoint(address.port(), 0, 0)).to_vec();
+        let (gone, reachable) = (Port::reserve(), Port::reserve());
+        let member = TcpListener::bind(reachable.address()).await.unwrap();
+        let endpoints = [&gone, &reachable].map(|port| endpoint(port.number(), 0, 0)).to_vec();
         let proxy = Arc::new(Proxy::new(endpoints, Duration::from_millis(10)));
         let gateway = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = gateway.local_addr().unwrap();
@@ -429,7 +428,7 @@ mod tests {
         }
         assert!(!proxy.remotes[0].is_active());
 
-        let back = TcpListener::bind(addresses[0]).await.unwrap();
+        let back = TcpListener::bind(gone.address()).await.unwrap();
         let found = async {
             while !proxy.remotes[0].is_active() {
                 tokio::task::yield_now().await;

@@ -2,7 +2,6 @@
 //!
 //! Needs etcd 3.7.4.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Kind, Options, Reader, SegmentName, Wal};
-use retcd_testkit::{older_etcd, real_etcd};
+use retcd_testkit::{Port, older_etcd, real_etcd};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -213,7 +212,8 @@ impl Etcd {
     }
 
     fn start(&self, data: &Path, flags: &[&str]) -> Server {
-        let [client, peer] = free_urls();
+        let ports = [Port::reserve(), Port::reserve()];
+        let [client, peer] = ports.each_ref().map(Port::url);
         let child = Command::new(&self.etcd)
             .arg("--data-dir")
             .arg(data)
@@ -226,7 +226,7 @@ impl Etcd {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let server = Server { child, etcdctl: self.etcdctl.clone(), client };
+        let server = Server { child, etcdctl: self.etcdctl.clone(), client, _ports: ports };
         let start = Instant::now();
         while !server.etcdctl(&["endpoint", "health"]).1 {
             assert!(start.elapsed() < DEADLINE, "etcd does not start");
@@ -240,6 +240,7 @@ struct Server {
     child: Child,
     etcdctl: PathBuf,
     client: String,
+    _ports: [Port; 2],
 }
 
 impl Server {
@@ -267,9 +268,4 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn free_urls() -> [String; 2] {
-    let listeners = [(), ()].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| format!("http://{}", listener.local_addr().unwrap()))
 }
