@@ -120,6 +120,8 @@ impl Run {
     pub(super) async fn lose_log(&mut self, host: Pick) -> Outcome {
         let slot = self.choose(host, is_damageable).await?;
         self.cover(Choice::LoseLog);
+        // The clients pause during a check. They must have written something that is only in the log.
+        self.dwell(DWELL / 2).await?;
         self.kill(slot).await?;
         let wal_dir = self.settings.wal_dir(&self.hosts[slot]);
         remove_dir(&wal_dir);
