@@ -27,6 +27,8 @@ use crate::logging::rotation::Rotation;
 
 const MAX_ELECTION_MS: u64 = 50_000;
 const SUGGESTED_QUOTA_BYTES: u64 = 8 << 30;
+/// The smallest segment of an arbiter's log.
+const ARBITER_LOG_BYTES_MIN: u64 = 4_000_000;
 const SUGGESTED_REQUEST_BYTES: u64 = 10 << 20;
 const DEFAULT_BCRYPT_COST: u32 = 10;
 const MIN_RAFT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -118,6 +120,7 @@ pub(super) fn check(
         encryption: protection::encryption(&settings)?,
         joining: joining::read(&settings, &initial_cluster)?,
         is_arbiter: settings.bool("arbiter"),
+        arbiter_log_bytes: arbiter_log_bytes(&settings)?,
         leader_priority: u32::try_from(settings.uint("leader-priority"))
             .map_err(|_| Error::TooLarge("leader-priority"))?,
         initial_cluster,
@@ -537,6 +540,13 @@ fn quota(settings: &mut Settings) -> Option<u64> {
             }
             Some(bytes)
         }
+    }
+}
+
+fn arbiter_log_bytes(settings: &Settings) -> Result<u64, Error> {
+    match settings.uint("arbiter-log-bytes") {
+        bytes @ ARBITER_LOG_BYTES_MIN.. => Ok(bytes),
+        _ => Err(Error::BelowMinimum("arbiter-log-bytes", ARBITER_LOG_BYTES_MIN)),
     }
 }
 

@@ -91,6 +91,8 @@ pub enum Error {
     Negative(&'static str),
     #[error("--{0} is too large")]
     TooLarge(&'static str),
+    #[error("--{0} must be at least {1}")]
+    BelowMinimum(&'static str, u64),
     #[error(
         "--election-timeout[{election_ms}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat_ms}ms]"
     )]

@@ -174,6 +174,7 @@ pub static FLAGS: &[Flag] = &[
     flag("join-token", "", Text, Own, "join-token", "a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates"),
     flag("observer", "false", Bool, Own, "observer", "join as an observer, which serves clients and never votes"),
     flag("arbiter", "false", Bool, Own, "arbiter", "be an arbiter, which votes, keeps the newest part of the log and holds no keys"),
+    flag("arbiter-log-bytes", "600000000", Uint, Own, "arbiter-log-bytes", "how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up"),
     flag("replace-after", "0s", Duration, Own, "replace-after", "while this member leads, a member that is gone for so long gives its place to one that joins; 0 = never"),
     flag("leader-priority", "0", Uint32, Own, "leader-priority", "the leadership goes to the member with the highest one, once that has kept up for a while"),
     flag("compress-values", "true", Bool, Own, "compress-values", "a database of more than 16 MiB stores values compressed, unless its quota is below 256 MiB"),

@@ -55,6 +55,8 @@ pub struct Config {
     pub encryption: Encryption,
     /// It votes and holds no keys.
     pub is_arbiter: bool,
+    /// How much of the newest log an arbiter keeps.
+    pub arbiter_log_bytes: u64,
     pub leader_priority: u32,
     pub strict_reconfig_check: bool,
     pub max_learners: u64,

@@ -824,6 +824,7 @@ fn flags_that_do_not_go_with_the_kind_of_member_are_refused() {
         refused("--arbiter --leader-priority 1"),
         "--arbiter and --leader-priority cannot be used together"
     );
+    assert_eq!(refused("--arbiter-log-bytes 600"), "--arbiter-log-bytes must be at least 4000000");
     assert_eq!(
         refused("--join http://c:2380 --force-new-cluster"),
         "--join and --force-new-cluster cannot be used together"

@@ -71,6 +71,14 @@ impl Node {
         Some(missing).filter(|_| !is_on(Mutant::ArbiterKeepsEntries))
     }
 
+    /// Reports that missing entries are still being read. The arbiter does not step down meanwhile: the first read of a long log on
+    /// a slow disk takes several election timeouts.
+    pub fn note_log_read(&mut self) {
+        if let Some(arbiter) = &mut self.arbiter {
+            arbiter.progress.1 = 0;
+        }
+    }
+
     /// Sends entries of this member's log. `before`: index and term of the one before them.
     pub fn send_missing(
         &mut self,

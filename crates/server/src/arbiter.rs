@@ -12,9 +12,9 @@ use retcd_storage::wal;
 
 use crate::node::NodeHandle;
 
-/// How far back its log reaches at least.
-const REACH_BYTES: u64 = 56_000_000;
-const SEGMENT_BYTES: u64 = 4_000_000;
+const SEGMENT_BYTES_MIN: u64 = 4_000_000;
+/// A longer log gets larger segments, since a reader keeps all of them open.
+const SEGMENTS_MAX: u64 = 150;
 /// Of entries that are read and sent at once.
 const EXCERPT_BYTES: usize = 512 << 10;
 /// How often it looks for a member that lags while it leads, and otherwise whether it leads. Both poll only local state.
@@ -53,11 +53,16 @@ pub(crate) fn layout(config: &Config) -> Result<Layout, OtherKind> {
 }
 
 pub(crate) fn segment_bytes(config: &Config) -> u64 {
-    if config.is_arbiter { SEGMENT_BYTES } else { wal::SEGMENT_BYTES }
+    if config.is_arbiter {
+        (config.arbiter_log_bytes / SEGMENTS_MAX).clamp(SEGMENT_BYTES_MIN, wal::SEGMENT_BYTES)
+    } else {
+        wal::SEGMENT_BYTES
+    }
 }
 
-/// How many segments of the log in `dir` stay: counted by their sizes, since a large write makes one longer. 0 for all.
-pub(crate) fn segments_kept(dir: &Path) -> usize {
+/// How many segments of the log in `dir` hold its newest `log_bytes`: counted by their sizes, since a large write makes one longer.
+/// 0 for all.
+pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
     let Ok(files) = std::fs::read_dir(dir) else { return 0 };
     let mut segments: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
     segments.retain(|path| path.extension().is_some_and(|ending| ending == "wal"));
@@ -66,7 +71,7 @@ pub(crate) fn segments_kept(dir: &Path) -> usize {
     let is_needed = |path: &&PathBuf| {
         let newer = bytes;
         bytes += path.metadata().map_or(0, |file| file.len());
-        newer < REACH_BYTES
+        newer < log_bytes
     };
     // The newest one may be empty, whatever its size.
     1 + segments.iter().rev().skip(1).take_while(is_needed).count()
@@ -75,15 +80,32 @@ pub(crate) fn segments_kept(dir: &Path) -> usize {
 /// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
 pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     let mut warned = None;
+    let mut reader = None;
     loop {
         let leads = node.leader() == Some(node.member_id());
+        if !leads {
+            // It would keep purged segments on the disk.
+            reader = None;
+        }
         tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
         let Some(missing) = node.missing_entries() else { continue };
-        let (dir, keys) = (dir.clone(), keys.clone());
-        let read =
-            move || wal::excerpt(&RealFs, &dir, &keys, missing.after, missing.until, EXCERPT_BYTES);
-        let excerpt = match tokio::task::spawn_blocking(read).await {
-            Ok(Ok(excerpt)) => excerpt,
+        let mut moved = reader
+            .take()
+            .unwrap_or_else(|| wal::ExcerptReader::new(dir.clone(), keys.clone(), EXCERPT_BYTES));
+        let mut read = tokio::task::spawn_blocking(move || {
+            moved.read(&RealFs, missing.after, missing.until).map(|excerpt| (moved, excerpt))
+        });
+        let read = loop {
+            match tokio::time::timeout(FOLLOWING_POLL, &mut read).await {
+                Ok(read) => break read,
+                Err(_) => node.note_log_read(),
+            }
+        };
+        let excerpt = match read {
+            Ok(Ok((returned, excerpt))) => {
+                reader = Some(returned);
+                excerpt
+            }
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot read old entries of the log, trying again");
                 continue;
@@ -113,12 +135,12 @@ mod tests {
 
     #[test]
     fn fewer_segments_stay_if_they_are_long() {
-        for (bytes, kept) in [(SEGMENT_BYTES, 15), (20_000_000, 4)] {
+        for (bytes, kept) in [(SEGMENT_BYTES_MIN, 15), (20_000_000, 4)] {
             let dir = tempfile::tempdir().unwrap();
             for name in (10..40).map(|number| format!("{number}.wal")).chain(["9.tmp".to_owned()]) {
                 std::fs::File::create(dir.path().join(name)).unwrap().set_len(bytes).unwrap();
             }
-            assert_eq!(segments_kept(dir.path()), kept);
+            assert_eq!(segments_kept(dir.path(), 56_000_000), kept);
         }
     }
 }

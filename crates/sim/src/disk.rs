@@ -249,15 +249,8 @@ impl Disk {
 
     /// Reads entries of an arbiter's log again, a few at a time.
     pub(crate) fn excerpt(&self, missing: MissingEntries) -> Option<wal::Excerpt> {
-        wal::excerpt(
-            &self.fs,
-            &wal_dir(),
-            &self.encryption.keys,
-            missing.after,
-            missing.until,
-            2000,
-        )
-        .ok()?
+        let mut reader = wal::ExcerptReader::new(wal_dir(), self.encryption.keys.clone(), 2000);
+        reader.read(&self.fs, missing.after, missing.until).ok()?
     }
 
     /// Begins a fault, or ends the present one. Returns what it is now.

@@ -214,6 +214,8 @@ settings! {
     observer(bool) = "observer";
     /// `--arbiter`: be an arbiter, which votes, keeps the newest part of the log and holds no keys. Default: `false`.
     arbiter(bool) = "arbiter";
+    /// `--arbiter-log-bytes`: how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up. Default: `600000000`.
+    arbiter_log_bytes(u64) = "arbiter-log-bytes";
     /// `--replace-after`: while this member leads, a member that is gone for so long gives its place to one that joins; 0 = never. Default: `0s`.
     replace_after(duration) = "replace-after";
     /// `--leader-priority`: the leadership goes to the member with the highest one, once that has kept up for a while. Default: `0`.

@@ -113,6 +113,10 @@ impl Settings {
         if host.is_retcd() {
             command.args(self.retcd_flags(host));
         }
+        if host.kind == Kind::Arbiter {
+            // Stories write too little to exceed the default. Older releases ignore the variable and keep the same amount.
+            command.env("ETCD_ARBITER_LOG_BYTES", "56000000");
+        }
         command
     }
 

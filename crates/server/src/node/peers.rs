@@ -248,6 +248,11 @@ impl NodeHandle {
         self.shared.replica.raft().missing_entries()
     }
 
+    /// See [`Node::note_log_read`](retcd_consensus::Node::note_log_read).
+    pub(crate) fn note_log_read(&self) {
+        self.shared.replica.raft().note_log_read();
+    }
+
     pub(crate) fn send_missing(&self, missing: MissingEntries, excerpt: Excerpt) {
         let mut raft = self.shared.replica.raft();
         raft.send_missing(missing, excerpt.before, excerpt.entries);

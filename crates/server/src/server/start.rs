@@ -208,6 +208,6 @@ fn storage_settings(config: &Config) -> storage_thread::Settings {
         snapshot_entries: config.snapshot_count,
         wal_files_max: count(config.max_wals),
         snapshots_max: count(config.max_snapshots),
-        purges_each_segment: config.is_arbiter,
+        log_bytes: config.is_arbiter.then_some(config.arbiter_log_bytes),
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Settings {
     pub(crate) wal_files_max: usize,
     pub(crate) snapshots_max: usize,
     /// Of an arbiter: its log is limited in bytes, and an old segment is removed as soon as there is a new one, however fast they fill.
-    pub(crate) purges_each_segment: bool,
+    pub(crate) log_bytes: Option<u64>,
 }
 
 /// The arguments of [`StorageLoop::new`].
@@ -242,7 +242,7 @@ impl StorageLoop {
         if self.is_warming {
             return flush.min(WARMING_PAUSE);
         }
-        if self.settings.purges_each_segment {
+        if self.settings.log_bytes.is_some() {
             flush.min(EAGER_PURGE_INTERVAL)
         } else if self.has_compaction() {
             flush.min(self.compaction_due.saturating_duration_since(Instant::now()))
@@ -444,7 +444,7 @@ impl StorageLoop {
     /// to need less.
     fn purge(&mut self) -> Result<(), Failure> {
         let is_short = self.requests.room.is_log_short();
-        let interval = match (is_short, self.settings.purges_each_segment) {
+        let interval = match (is_short, self.settings.log_bytes.is_some()) {
             (true, _) => SHORTAGE_PURGE_INTERVAL,
             (false, true) => EAGER_PURGE_INTERVAL,
             (false, false) => PURGE_INTERVAL,
@@ -462,10 +462,9 @@ impl StorageLoop {
             .map_err(|error| error.to_string())
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
-                let files_max = if self.settings.purges_each_segment {
-                    arbiter::segments_kept(&dir)
-                } else {
-                    self.settings.wal_files_max
+                let files_max = match self.settings.log_bytes {
+                    Some(bytes) => arbiter::segments_kept(&dir, bytes),
+                    None => self.settings.wal_files_max,
                 };
                 wal::purge(&RealFs, &dir, limit(files_max))
                     .map(drop)
@@ -474,7 +473,7 @@ impl StorageLoop {
         if let Err(error) = purged {
             tracing::warn!(error, "could not remove old files");
         }
-        let has_new_segment = self.settings.purges_each_segment && {
+        let has_new_segment = self.settings.log_bytes.is_some() && {
             let newest = wal::newest_segment(&RealFs, &self.data_dir.layout().wal_dir());
             std::mem::replace(&mut self.segment, newest) != newest
         };

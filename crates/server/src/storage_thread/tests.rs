@@ -601,7 +601,7 @@ impl Fixture {
                 compaction_pause: Duration::ZERO,
                 snapshot_entries,
                 wal_files_max: 0,
-                purges_each_segment: false,
+                log_bytes: None,
                 snapshots_max: 0,
             },
             encryption: Arc::default(),

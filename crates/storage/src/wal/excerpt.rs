@@ -1,9 +1,10 @@
 //! Excerpt of a log: old entries that are read again while the log is being written.
 //!
-//! The files also have entries that were replaced later, by other entries or by a snapshot. So they are read to their end, and what
-//! is returned leads without a gap to an entry that the caller knows to be right.
+//! The files also have entries that were replaced later, by other entries or by a snapshot. So they are first scanned to their end,
+//! for the terms of the entries that lead without a gap to one that the caller knows to be right. An index and a term identify an
+//! entry, so each excerpt is then read without a look at the rest of the log.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use retcd_api::raftpb::Entry;
 
@@ -22,75 +23,147 @@ pub struct Excerpt {
     pub entries: Vec<Entry>,
 }
 
-/// Reads the entries after `after`, or after the oldest one that the files have: about `bytes_max` of them, and none behind the
-/// entry whose index and term are `until`. `None` if the files do not have that one.
-///
-/// # Errors
-/// See [`Error`]. A write or a purge at the same time may cause one, too.
-pub fn excerpt(
-    fs: &dyn Fs,
-    dir: &Path,
-    keys: &Keys,
-    after: u64,
-    until: (u64, u64),
+/// Reads excerpts of one log. Consecutive excerpts read the files twice in all, however many there are.
+#[derive(Debug)]
+pub struct ExcerptReader {
+    dir: PathBuf,
+    keys: Keys,
     bytes_max: usize,
-) -> Result<Option<Excerpt>, Error> {
-    let mut names = segment::list(fs, dir)?;
-    names.drain(..names.iter().rposition(|name| name.first_index <= after).unwrap_or(0));
-    segment::contiguous(dir, &names)?;
-    let mut reader = Reader::of(fs, dir, &names)?;
-    let mut chain = Chain { after, until: until.0, bytes_max, ..Chain::default() };
-    // It counts only if a hard state confirms it before the next entry.
-    let mut snapshot = None;
-    while let Some(item) = reader.next_item()? {
-        match item.kind {
-            Kind::Entry => {
-                snapshot = None;
-                chain.add(item.entry(keys)?);
-            }
-            Kind::Snapshot => {
-                let record = item.snapshot()?;
-                if chain.terms.is_empty() {
-                    chain.begin(record.index, record.term);
-                }
-                snapshot = Some(record);
-            }
-            Kind::State => {
-                let commit = item.hard_state()?.commit;
-                if let Some(record) = snapshot.take_if(|record| record.index <= commit) {
-                    chain.add_snapshot(record.index, record.term);
-                }
-            }
-            Kind::Crc | Kind::Metadata => {}
-        }
-    }
-    let start = chain.start();
-    let is_right = chain.term(until.0) == Some(until.1) && start <= until.0;
-    let term = chain.term(start).filter(|_| is_right);
-    Ok(term.map(|term| Excerpt { before: (start, term), entries: chain.wanted }))
+    scan: Option<Scan>,
+    /// The last excerpt, which is sent again while a slow link delays it, and the position after it.
+    last: Option<(Excerpt, Reader)>,
 }
 
-/// The last entries that were read without a gap.
-#[derive(Default)]
-struct Chain {
+/// The result of a scan, and the request that it was made for.
+#[derive(Debug)]
+struct Scan {
     after: u64,
-    until: u64,
-    bytes_max: usize,
+    until: (u64, u64),
+    chain: Chain,
+}
+
+impl ExcerptReader {
+    /// Each excerpt has about `bytes_max` of entries.
+    pub fn new(dir: PathBuf, keys: Keys, bytes_max: usize) -> Self {
+        ExcerptReader { dir, keys, bytes_max, scan: None, last: None }
+    }
+
+    /// Reads the entries after `after`, or after the oldest one that the files have, and none behind the entry whose index and term
+    /// are `until`. `None` if the files do not have that one.
+    ///
+    /// # Errors
+    /// See [`Error`]. A write or a purge at the same time may cause one, too.
+    pub fn read(
+        &mut self,
+        fs: &dyn Fs,
+        after: u64,
+        until: (u64, u64),
+    ) -> Result<Option<Excerpt>, Error> {
+        let known = self.scan.take().filter(|scan| scan.until == until && scan.after <= after);
+        let scan = if let Some(scan) = known {
+            scan
+        } else {
+            self.last = None;
+            Scan { after, until, chain: self.scan_from(fs, after)? }
+        };
+        let excerpt = self.read_along(fs, &scan.chain, after, until)?;
+        self.scan = excerpt.is_some().then_some(scan);
+        Ok(excerpt)
+    }
+
+    fn scan_from(&self, fs: &dyn Fs, after: u64) -> Result<Chain, Error> {
+        let mut reader = self.open(fs, after)?;
+        let mut chain = Chain::default();
+        // It counts only if a hard state confirms it before the next entry.
+        let mut snapshot = None;
+        while let Some(item) = reader.next_item()? {
+            match item.kind {
+                Kind::Entry => {
+                    snapshot = None;
+                    let entry = item.entry(&self.keys)?;
+                    chain.add(entry.index, entry.term);
+                }
+                Kind::Snapshot => {
+                    let record = item.snapshot()?;
+                    if chain.terms.is_empty() {
+                        chain.begin(record.index, record.term);
+                    }
+                    snapshot = Some(record);
+                }
+                Kind::State => {
+                    let commit = item.hard_state()?.commit;
+                    if let Some(record) = snapshot.take_if(|record| record.index <= commit) {
+                        chain.add_snapshot(record.index, record.term);
+                    }
+                }
+                Kind::Crc | Kind::Metadata => {}
+            }
+        }
+        Ok(chain)
+    }
+
+    /// Reads the entries that belong to `chain`.
+    fn read_along(
+        &mut self,
+        fs: &dyn Fs,
+        chain: &Chain,
+        after: u64,
+        until: (u64, u64),
+    ) -> Result<Option<Excerpt>, Error> {
+        let start = after.max(chain.first());
+        let is_right = chain.term(until.0) == Some(until.1) && start <= until.0;
+        let Some(term) = chain.term(start).filter(|_| is_right) else { return Ok(None) };
+        if let Some((last, _)) = self.last.as_ref().filter(|(last, _)| last.before.0 == start) {
+            return Ok(Some(last.clone()));
+        }
+        let mut reader = match self.last.take().filter(|(last, _)| last.last_index() == start) {
+            Some((_, reader)) => reader,
+            None => self.open(fs, start)?,
+        };
+        let mut excerpt = Excerpt { before: (start, term), entries: Vec::new() };
+        let mut bytes = 0;
+        while excerpt.last_index() < until.0 && bytes < self.bytes_max {
+            // The segment was purged since the scan.
+            let Some(item) = reader.next_item()? else { return Ok(None) };
+            if item.kind != Kind::Entry {
+                continue;
+            }
+            let (entry, next) = (item.entry(&self.keys)?, excerpt.last_index() + 1);
+            if entry.index == next && chain.term(next) == Some(entry.term) {
+                bytes += size_of::<Entry>() + entry.data.len();
+                excerpt.entries.push(entry);
+            }
+        }
+        self.last = Some((excerpt.clone(), reader));
+        Ok(Some(excerpt))
+    }
+
+    /// Opens the segments that have the entries after `after`.
+    fn open(&self, fs: &dyn Fs, after: u64) -> Result<Reader, Error> {
+        let mut names = segment::list(fs, &self.dir)?;
+        names.drain(..names.iter().rposition(|name| name.first_index <= after).unwrap_or(0));
+        segment::contiguous(&self.dir, &names)?;
+        Reader::of(fs, &self.dir, &names)
+    }
+}
+
+impl Excerpt {
+    fn last_index(&self) -> u64 {
+        self.before.0 + self.entries.len() as u64
+    }
+}
+
+/// The terms of the last entries that were read without a gap.
+#[derive(Debug, Default)]
+struct Chain {
     /// The first index of each term, and the term.
     terms: Vec<(u64, u64)>,
     last: u64,
-    wanted: Vec<Entry>,
-    bytes: usize,
 }
 
 impl Chain {
     fn first(&self) -> u64 {
         self.terms.first().map_or(u64::MAX, |(index, _)| *index)
-    }
-
-    /// The entry before the wanted ones.
-    fn start(&self) -> u64 {
-        self.after.max(self.first())
     }
 
     fn term(&self, index: u64) -> Option<u64> {
@@ -100,26 +173,17 @@ impl Chain {
 
     fn begin(&mut self, index: u64, term: u64) {
         (self.terms, self.last) = (vec![(index, term)], index);
-        (self.wanted, self.bytes) = (Vec::new(), 0);
     }
 
-    fn add(&mut self, entry: Entry) {
-        if entry.index <= self.first() || entry.index > self.last + 1 {
-            return self.begin(entry.index, entry.term);
+    fn add(&mut self, index: u64, term: u64) {
+        if index <= self.first() || index > self.last + 1 {
+            return self.begin(index, term);
         }
-        while self.terms.pop_if(|(first, _)| *first >= entry.index).is_some() {}
-        while let Some(replaced) = self.wanted.pop_if(|other| other.index >= entry.index) {
-            self.bytes -= size(&replaced);
+        while self.terms.pop_if(|(first, _)| *first >= index).is_some() {}
+        if self.term(index - 1) != Some(term) {
+            self.terms.push((index, term));
         }
-        if self.term(entry.index - 1) != Some(entry.term) {
-            self.terms.push((entry.index, entry.term));
-        }
-        self.last = entry.index;
-        let is_next = entry.index == self.start() + 1 + self.wanted.len() as u64;
-        if is_next && entry.index <= self.until && self.bytes < self.bytes_max {
-            self.bytes += size(&entry);
-            self.wanted.push(entry);
-        }
+        self.last = index;
     }
 
     /// A snapshot of the member itself changes nothing. One of another member takes the place of all entries.
@@ -128,10 +192,6 @@ impl Chain {
             self.begin(index, term);
         }
     }
-}
-
-fn size(entry: &Entry) -> usize {
-    size_of::<Entry>() + entry.data.len()
 }
 
 #[cfg(test)]
@@ -179,10 +239,13 @@ mod tests {
             self.wal.flush(false).unwrap();
         }
 
+        fn reader(&self, bytes: usize) -> ExcerptReader {
+            ExcerptReader::new(self.dir.path().to_owned(), Keys::default(), bytes)
+        }
+
         /// Index and term of the entry before, and of each one that is returned.
         fn read(&self, after: u64, until: (u64, u64), bytes: usize) -> Option<Vec<(u64, u64)>> {
-            let read = excerpt(&RealFs, self.dir.path(), &Keys::default(), after, until, bytes)
-                .unwrap()?;
+            let read = self.reader(bytes).read(&RealFs, after, until).unwrap()?;
             let entries = read.entries.iter().map(|entry| (entry.index, entry.term));
             Some([read.before].into_iter().chain(entries).collect())
         }
@@ -197,6 +260,37 @@ mod tests {
         assert_eq!(log.read(0, (40, 2), 600).unwrap(), [(0, 0), (1, 1), (2, 1)]);
         assert_eq!(log.read(25, (40, 2), 1).unwrap(), [(25, 2), (26, 2)]);
         assert_eq!(log.read(2, (5, 1), 9999), None);
+    }
+
+    #[test]
+    fn consecutive_and_repeated_excerpts_do_not_open_the_log_again() {
+        let mut log = Log::new();
+        log.write(1..=30, 1);
+        log.write(4..=40, 2);
+        let mut reader = log.reader(1000);
+        reader.read(&RealFs, 0, (40, 2)).unwrap();
+        std::fs::remove_dir_all(log.dir.path()).unwrap();
+        let mut read = Vec::new();
+        while read.len() < 40 {
+            let mut next = || reader.read(&RealFs, read.len() as u64, (40, 2)).unwrap().unwrap();
+            let excerpt = next();
+            assert_eq!(next(), excerpt);
+            read.extend(excerpt.entries.iter().map(|entry| (entry.index, entry.term)));
+        }
+        let expected: Vec<_> = (1..=40).map(|index| (index, 1 + u64::from(index > 3))).collect();
+        assert_eq!(read, expected);
+    }
+
+    #[test]
+    fn a_used_reader_returns_the_same_as_a_new_one() {
+        let mut log = Log::new();
+        log.write(1..=30, 1);
+        log.write(4..=40, 2);
+        let mut reader = log.reader(1000);
+        for (after, until) in [(25, 40), (27, 40), (2, 40), (33, 40), (33, 34), (34, 34), (3, 41)] {
+            let expected = log.reader(1000).read(&RealFs, after, (until, 2)).unwrap();
+            assert_eq!(reader.read(&RealFs, after, (until, 2)).unwrap(), expected, "after {after}");
+        }
     }
 
     #[test]

@@ -46,7 +46,7 @@ mod writer;
 
 pub use encrypted::{FormerKeys, check_keys, purge_former_keys};
 pub use error::{Error, Operation};
-pub use excerpt::{Excerpt, excerpt};
+pub use excerpt::{Excerpt, ExcerptReader};
 pub use preparation::Shortage;
 pub use reader::{Item, Reader, Replayed, Tail, read, valid_snapshots};
 pub use record::{EntryRef, Kind};

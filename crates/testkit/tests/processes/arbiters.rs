@@ -11,7 +11,7 @@ const ARBITER: usize = 2;
 const VALUE: &[u8] = &[b'v'; 500_000];
 
 async fn start() -> Cluster {
-    let arbiter = MemberPlan::new().with_args(&["--arbiter"]);
+    let arbiter = MemberPlan::new().with_args(&["--arbiter", "--arbiter-log-bytes=56000000"]);
     let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::new(), arbiter]);
     Cluster::start(plan.with_args(&["--heartbeat-interval=50", "--election-timeout=500"])).await
 }
