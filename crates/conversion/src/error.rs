@@ -58,6 +58,15 @@ pub enum Error {
     #[error("{} is etcd's own database already", path.display())]
     NothingToExport { path: PathBuf },
 
+    #[error(
+        "member {id:x} is an {kind}, which etcd does not support: remove it with `etcdctl member remove` while this member runs, and \
+         export again. If the cluster cannot start, export the result of `etcdutl recover`"
+    )]
+    UnsupportedMember { id: u64, kind: &'static str },
+
+    #[error("an arbiter holds no keys")]
+    Arbiter,
+
     #[error("{}: no entry was applied yet", path.display())]
     Empty { path: PathBuf },
 

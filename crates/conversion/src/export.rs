@@ -10,10 +10,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use retcd_api::raftpb::{self, Entry, EntryType, HardState};
+use prost::Message;
+use retcd_api::raftpb::{self, ConfChange, Entry, EntryType, HardState};
 use retcd_api::walpb;
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::DurableState;
+use retcd_state_machine::cluster::Member;
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, cluster, meta};
 use retcd_storage::backend::{LmdbBackend, Options, Pinned};
@@ -32,7 +34,7 @@ use crate::{Error, Membership, Version, durable_state};
 /// plain files.
 ///
 /// # Errors
-/// Nothing to export; damage; I/O. What was written is removed then.
+/// Nothing to export; an arbiter or an observer in the cluster; damage; I/O. What was written is removed then.
 pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Result<(), Error> {
     let path = from.layout().backend_path();
     if is_bbolt(&path)? {
@@ -43,6 +45,8 @@ pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Resu
     let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
     let log = Log::read(&from.layout().wal_dir(), durable.index, keys)?;
     log.check(&from.layout().wal_dir(), target)?;
+    let membership = Membership::read(&state)?;
+    check_kinds(membership.members(), &log.entries)?;
 
     or_remove(to, || {
         let fs: Arc<dyn Fs> = Arc::new(RealFs);
@@ -50,10 +54,22 @@ pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Resu
         fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
         write_database(&state, &to.backend_path(), target)?;
         sync_dir(&snap_dir)?;
-        let membership = Membership::read(&state)?;
         let membership = membership.lowered_to(target);
         write_log(fs, to, &durable, &membership, &log)
     })
+}
+
+/// Refuses a cluster with an arbiter or an observer, also if only the log has its addition: etcd would treat it as a full member.
+fn check_kinds(members: &[Member], entries: &[Entry]) -> Result<(), Error> {
+    let changes = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange);
+    let added = changes.filter_map(|entry| {
+        let change = ConfChange::decode(entry.data.clone()).ok()?;
+        serde_json::from_slice::<Member>(&change.context).ok()
+    });
+    match members.iter().cloned().chain(added).find(|member| !member.kind.is_full()) {
+        Some(member) => Err(Error::UnsupportedMember { id: member.id, kind: member.kind.name() }),
+        None => Ok(()),
+    }
 }
 
 /// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the

@@ -54,6 +54,10 @@ impl Membership {
         Ok(membership)
     }
 
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
     /// The same, with a cluster version that is not above `target`.
     #[must_use]
     pub(crate) fn lowered_to(mut self, target: Version) -> Self {

@@ -46,6 +46,17 @@ impl Remains {
         Remains { database, log: salvage(&RealFs, &layout.wal_dir(), from, keys) }
     }
 
+    /// Reads the log of an arbiter, as far as it can extend the database of one of `members`. Its own database has no keys, and is
+    /// never used.
+    pub fn of_arbiter(layout: &Layout, members: &[Remains], keys: &Keys) -> Self {
+        let databases = members.iter().filter_map(|member| member.database.as_ref().ok());
+        let from = databases.map(|database| database.position.1).min().unwrap_or(0);
+        Remains {
+            database: Err(Error::Arbiter),
+            log: salvage(&RealFs, &layout.wal_dir(), from, keys),
+        }
+    }
+
     /// The member whose directory it is, if its log says so.
     pub fn member(&self) -> Option<u64> {
         Some(self.ids()?.node_id)

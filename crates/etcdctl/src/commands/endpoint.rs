@@ -30,7 +30,8 @@ pub(super) const CLUSTER: Flag = Flag::bool("cluster", "ask every endpoint of th
 const HEALTH: Command = Command {
     short: "Checks that the endpoints answer linearizable reads and have no alarms",
     long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\nWith --cluster it also says on stderr which \
-           members are missing, and which cannot reach others at their peer URLs. That alone does not change the exit code.",
+           members are missing, and which cannot reach others at their peer URLs. That alone does not change the exit code, \
+           unless the member is a voter without client URLs, such as an arbiter.",
     ..Command::new("health", "", Action::Run(health))
 };
 
@@ -110,9 +111,14 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
     if !is_cluster && all.iter().all(|health| health.cause.is_some()) {
         return Err(unhealthy);
     }
-    let survey = session.block_on(Survey::take(session.connector()));
+    let mut survey = session.block_on(Survey::take(session.connector()));
     if !is_healthy {
         return Err(survey.explain(unhealthy));
+    }
+    let failed = session.block_on(survey.failed_voters_without_endpoint(&session.client()));
+    if !failed.is_empty() {
+        let cause = format!("voters that are missing or have no leader: {}", failed.join(", "));
+        return Err(unhealthy.with_note(survey.notes()).with_cause(Some(cause)));
     }
     for note in survey.notes() {
         eprintln!("Warning: {note}");

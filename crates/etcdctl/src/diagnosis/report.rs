@@ -5,6 +5,7 @@
 
 use retcd_api::etcdserverpb::{Member, StatusResponse};
 use retcd_api::retcdpb::MemberState;
+use retcd_client::{Client, Error};
 use retcd_command_line::Failure;
 
 use super::{Outcome, Probe, Survey};
@@ -94,6 +95,27 @@ impl Survey {
             });
         }
         notes
+    }
+
+    /// The names of the started voters without client URLs, such as an arbiter, that are missing or have no leader. No check of an
+    /// endpoint finds them.
+    pub(crate) async fn failed_voters_without_endpoint(&mut self, client: &Client) -> Vec<String> {
+        let has_no_endpoint = |member: &&Member| {
+            !member.is_learner && !member.name.is_empty() && member.client_ur_ls.is_empty()
+        };
+        if self.views().next().is_none() && self.members().iter().any(|it| has_no_endpoint(&it)) {
+            // A member that drops packets delays the view beyond the time limit of a survey.
+            match (client.inspection().members().await, self.probes.first_mut()) {
+                (Ok(view), Some(probe)) => probe.view = view.members,
+                (Err(Error::DeadlineExceeded { .. }), _) => {}
+                // etcd members do not tell whom they reach.
+                _ => return Vec::new(),
+            }
+        }
+        let has_failed = |member: &&Member| {
+            !self.answers(member) || self.status_of(member.id).is_some_and(|it| it.leader == 0)
+        };
+        self.members().iter().filter(has_no_endpoint).filter(has_failed).map(name).collect()
     }
 
     /// Whether too few voters answer to elect a leader.

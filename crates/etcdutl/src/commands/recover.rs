@@ -22,31 +22,30 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("recover", EXTRA, Action::Run(run))
 };
 
-/// A data directory that is left.
-struct Left {
-    name: String,
-    remains: Remains,
-    _lock: DataDir,
-}
-
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     if invocation.args.is_empty() {
         return Err(Failure::bad_args("recover needs the data directories that are left"));
     }
     let to = layout(invocation)?;
     let keys = keys::read(invocation)?;
-    let mut left = Vec::new();
-    for argument in &invocation.args {
-        let from = old_layout(&path_of(argument));
+    let mut layouts: Vec<_> = invocation.args.iter().map(|it| old_layout(&path_of(it))).collect();
+    // How much of an arbiter's log is needed depends on the databases of the others.
+    layouts.sort_by_key(is_arbiter);
+    let (mut names, mut remains) = (Vec::new(), Vec::new());
+    let mut locks: Vec<DataDir> = Vec::new();
+    for from in &layouts {
         require_exists(from.data_dir())?;
-        let lock = lock_dir(&from, invocation)?;
+        locks.push(lock_dir(from, invocation)?);
         // What lacks only its key must not count as lost.
-        keys::check(&from, &keys)?;
-        let name = from.data_dir().display().to_string();
-        left.push(Left { name, remains: Remains::read(&from, &keys), _lock: lock });
+        keys::check(from, &keys)?;
+        names.push(from.data_dir().display().to_string());
+        remains.push(if is_arbiter(from) {
+            Remains::of_arbiter(from, &remains, &keys)
+        } else {
+            Remains::read(from, &keys)
+        });
     }
-    let names: Vec<String> = left.iter().map(|left| left.name.clone()).collect();
-    let remains: Vec<Remains> = left.into_iter().map(|left| left.remains).collect();
+    drop(locks);
     let mut report = String::new();
     for (name, remains) in names.iter().zip(&remains) {
         report += &describe(name, remains);
@@ -79,11 +78,19 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 
 /// The directory of the log may follow after a colon, unless the colon belongs to the name.
 fn old_layout(path: &Path) -> Layout {
+    let arbiter = Layout::of_arbiter(path);
+    if arbiter.wal_dir().is_dir() {
+        return arbiter;
+    }
     let text = path.to_string_lossy();
     match text.rsplit_once(':') {
         Some((dir, wal_dir)) if !path.exists() => Layout::new(dir, Some(PathBuf::from(wal_dir))),
         _ => Layout::new(path, None),
     }
+}
+
+fn is_arbiter(layout: &Layout) -> bool {
+    *layout == Layout::of_arbiter(layout.data_dir())
 }
 
 fn describe(name: &str, remains: &Remains) -> String {

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, server_binary};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, binary, server_binary,
+};
 
 use crate::fixture::{client_of, etcdctl_of, get, until};
 
@@ -54,6 +56,34 @@ async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
 }
 
 #[tokio::test]
+async fn etcdutl_recovers_writes_from_the_arbiters_log_and_exports_nothing() {
+    let mut cluster = start().await;
+    cluster.stop(1).await;
+    cluster.leader().await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["put", "key", "value"]);
+    cluster.stop(0).await;
+    cluster.kill(ARBITER);
+    let new = tempfile::tempdir().unwrap();
+
+    let mut export = std::process::Command::new(binary("etcdutl"));
+    export.args(["export", "--data-dir"]).arg(cluster.data_dir(0));
+    let export = export.arg("--output-dir").arg(new.path().join("etcd")).output().unwrap();
+    assert!(String::from_utf8_lossy(&export.stderr).contains("is an arbiter"), "{export:?}");
+    assert!(!export.status.success());
+
+    let mut recover = std::process::Command::new(binary("etcdutl"));
+    recover.arg("recover").args([ARBITER, 1].map(|slot| cluster.data_dir(slot)));
+    let recover = recover.arg("--data-dir").arg(new.path().join("new")).output().unwrap();
+    assert!(String::from_utf8_lossy(&recover.stdout).contains("nothing is missing"), "{recover:?}");
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    std::fs::rename(new.path().join("new"), cluster.data_dir(0)).unwrap();
+    cluster.start_again(0);
+    cluster.process(0).expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    assert_eq!(count_keys(&cluster, 0).await, 1);
+}
+
+#[tokio::test]
 async fn an_arbiter_has_no_keys_and_says_so() {
     let mut cluster = start().await;
     let leader = cluster.leader().await;
@@ -68,8 +98,16 @@ async fn an_arbiter_has_no_keys_and_says_so() {
     assert_eq!(etcdctl.expect(&["endpoint", "status", "--cluster"]).lines().count(), 2);
     assert_ne!(etcdctl.run(&["move-leader", &format!("{:x}", cluster.id(ARBITER))]).code, 0);
 
+    etcdctl.expect(&["endpoint", "health", "--cluster"]);
+    cluster.pause(ARBITER);
+    // The members wait longer for the arbiter than the command waits for a member.
+    assert_eq!(etcdctl.run(&["endpoint", "health", "--cluster", "--dial-timeout=1s"]).code, 1);
+    cluster.resume(ARBITER);
     cluster.kill(ARBITER);
     etcdctl.expect(&["put", "key", "without it"]);
+    let health = etcdctl.run(&["endpoint", "health", "--cluster"]);
+    assert_eq!(health.code, 1);
+    assert!(String::from_utf8_lossy(&health.stderr).contains("have no leader: m2"), "{health:?}");
     let mut as_member = std::process::Command::new(server_binary());
     let ports = [retcd_testkit::Port::reserve(), retcd_testkit::Port::reserve()];
     as_member.arg("--data-dir").arg(cluster.data_dir(ARBITER));

@@ -1,3 +1,0 @@
-# endpoint health --cluster succeeds while the arbiter is down.
-setup 2-and-arbiter
-fail host=2 by=stop
