@@ -435,6 +435,12 @@ impl NodeHandle {
         }
     }
 
+    /// Whether this member is a voter: the quota of any other must not stop the writes of the cluster. A joining member is not in its
+    /// own member list until it has caught up.
+    pub(crate) fn enforces_quota(&self) -> bool {
+        self.shared.reader.member(self.shared.ids.member).is_some_and(|member| !member.is_learner)
+    }
+
     /// Raises the NOSPACE alarm for this member. A failure is ignored: the write is refused anyway.
     pub(crate) async fn raise_no_space_alarm(&self) {
         let alarm = self.no_space_alarm();
@@ -446,7 +452,7 @@ impl NodeHandle {
 
     /// The same, without waiting. The commit thread calls this.
     pub(crate) fn raise_no_space_alarm_unattended(&self) {
-        if !self.shared.reader.has_alarm(pb::AlarmType::Nospace) {
+        if !self.shared.reader.has_alarm(pb::AlarmType::Nospace) && self.enforces_quota() {
             let _ = self.propose_unattended(Request::Alarm, &self.no_space_alarm(), None);
         }
     }

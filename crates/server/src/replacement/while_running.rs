@@ -61,8 +61,8 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>
         }
         tokio::time::sleep(PAUSE).await;
     }
-    if own == plan.new {
-        disarm(&node, &reader, &plan);
+    while own == plan.new && !disarm(&node, &reader, &plan, &config) {
+        tokio::time::sleep(config.election_timeout).await;
     }
     if let Err(error) = forget(&layout) {
         tracing::warn!(%error, "cannot remove the plan of a replacement that is done");
@@ -72,15 +72,22 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>
     }
 }
 
-/// The members stop serving for a corrupt one.
-fn disarm(node: &NodeHandle, reader: &Reader, plan: &Plan) {
-    let alarm = pb::AlarmMember { member_id: plan.old, alarm: pb::AlarmType::Corrupt as i32 };
-    if reader.alarms().contains(&alarm) {
+/// Proposes to disarm the alarms of the replaced member, whose files are gone. Returns true once it has none.
+///
+/// An alarm for member 0 blames no particular member, so only an operator may disarm it.
+fn disarm(node: &NodeHandle, reader: &Reader, plan: &Plan, config: &Config) -> bool {
+    let mut alarms = reader.alarms();
+    alarms.retain(|alarm| plan.old != 0 && alarm.member_id == plan.old);
+    if config.auto_disarm_after.is_none() {
+        alarms.retain(|alarm| alarm.alarm() != pb::AlarmType::Nospace);
+    }
+    for alarm in &alarms {
         let request = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Deactivate as i32,
-            member_id: plan.old,
+            member_id: alarm.member_id,
             alarm: alarm.alarm,
         };
         let _ = node.propose_unattended(Request::Alarm, &request, None);
     }
+    alarms.is_empty()
 }

@@ -144,7 +144,7 @@ pub(super) async fn check_quota(services: &Services, charge: u64) -> Result<(), 
         return Ok(());
     }
     services.node.disk_room().check()?;
-    if services.reader.fits_quota(charge) {
+    if services.reader.fits_quota(charge) || !services.node.enforces_quota() {
         return Ok(());
     }
     services.node.raise_no_space_alarm().await;

@@ -1,4 +1,4 @@
-# A host that joins ends the CORRUPT alarm.
+# A host that joins leaves the CORRUPT alarm alone.
 setup 3-members
 raise-alarm
 add kind=observer by=join
