@@ -97,6 +97,15 @@ impl Client<'_> {
         self.ask_own(ADMISSION, application).await
     }
 
+    /// Whether an etcd member says that authentication is enabled. Unlike all other requests, this one goes to a client URL.
+    pub async fn has_authentication(&self) -> Result<bool, Error> {
+        let answer =
+            self.call(Method::POST, "/v3/auth/status", None, Bytes::from_static(b"{}")).await?;
+        let status: serde_json::Value = self.parse(&answer)?;
+        // Newer releases tell the status only to root.
+        Ok(status["enabled"] == true || status["message"] == *RpcError::UserEmpty.message())
+    }
+
     /// The place of a newcomer. `None` as above.
     pub async fn place(&self, request: PlaceRequest) -> Result<Option<Place>, Error> {
         self.ask_own(PLACE, &request).await

@@ -1,13 +1,16 @@
 //! Requests of machines that join by themselves, and the answers of one that has no cluster yet. All bodies are JSON.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode};
+use http::{HeaderMap, Request, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use retcd_config::UrlKind;
 use retcd_http_server::http_response::error;
 use retcd_net::listener::Listener;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::requests::json_line;
+use super::wire::headers::{self, CLUSTER_ID};
 
 /// `GET` → [`Applicant`]. A member answers 404.
 pub(crate) const APPLICANT: &str = "/retcd/applicant";
@@ -28,6 +32,8 @@ pub(crate) const PLACE: &str = "/retcd/place";
 
 /// Connections at a time while a machine waits. More wait in the kernel.
 const CONNECTIONS_MAX: usize = 64;
+/// Peer URLs of callers that a waiting host remembers. It ignores further ones.
+const CALLER_URLS_MAX: usize = 32;
 
 /// A machine that has no data and waits for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +43,47 @@ pub struct Applicant {
     pub kind: Kind,
     /// Random, so that it recognizes itself.
     pub process: String,
+    /// Why it believes that a cluster exists already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_of_cluster: Option<String>,
+}
+
+/// What a waiting host answers, and what it learns from the members that call it. Clones share both.
+#[derive(Debug, Clone)]
+pub struct WaitingHost(Arc<Mutex<Observed>>);
+
+#[derive(Debug)]
+struct Observed {
+    applicant: Applicant,
+    caller_urls: BTreeSet<String>,
+}
+
+impl WaitingHost {
+    pub fn new(applicant: Applicant) -> Self {
+        WaitingHost(Arc::new(Mutex::new(Observed { applicant, caller_urls: BTreeSet::new() })))
+    }
+
+    pub fn applicant(&self) -> Applicant {
+        self.0.lock().applicant.clone()
+    }
+
+    /// The peer URLs of the members that have called, as they state them.
+    pub fn caller_urls(&self) -> BTreeSet<String> {
+        self.0.lock().caller_urls.clone()
+    }
+
+    /// Only members name a cluster in their requests; other waiting hosts do not.
+    fn note_request(&self, headers: &HeaderMap) {
+        let cluster = headers::text(headers, &CLUSTER_ID).and_then(headers::parse_id);
+        let (Some(cluster), Some((member, urls))) = (cluster, headers::sender(headers)) else {
+            return;
+        };
+        let mut observed = self.0.lock();
+        observed.applicant.sign_of_cluster =
+            Some(format!("member {member:x} of cluster {cluster:x} has called it"));
+        let free = CALLER_URLS_MAX.saturating_sub(observed.caller_urls.len());
+        observed.caller_urls.extend(urls.into_iter().take(free));
+    }
 }
 
 /// Asks whether a machine may join.
@@ -69,10 +116,10 @@ pub struct PlaceRequest {
     pub chosen: Option<u64>,
 }
 
-/// Answers every caller that this host is no member yet, and that it is this applicant, until the future is dropped. A
+/// Answers every caller that this host is no member yet, and what `host` says, until the future is dropped. A
 /// connection may last for `limit`.
 pub async fn answer_as(
-    applicant: Option<Applicant>,
+    host: Option<WaitingHost>,
     listener: Listener,
     tls_mode: TlsMode,
     limit: Duration,
@@ -90,13 +137,16 @@ pub async fn answer_as(
                 continue;
             }
         };
-        let (applicant, tls_mode) = (applicant.clone(), tls_mode.clone());
+        let (host, tls_mode) = (host.clone(), tls_mode.clone());
         connections.spawn(tokio::time::timeout(limit, async move {
             let remote = socket.remote_addr();
             let stream = tls_mode.accept(socket.into_stream().ok()?, remote, UrlKind::Peer).await?;
             let service = service_fn(|request: Request<Incoming>| {
-                let answer = match (request.uri().path(), &applicant) {
-                    (APPLICANT, Some(applicant)) => json_line(applicant),
+                if let Some(host) = &host {
+                    host.note_request(request.headers());
+                }
+                let answer = match (request.uri().path(), &host) {
+                    (APPLICANT, Some(host)) => json_line(&host.applicant()),
                     _ => error(StatusCode::SERVICE_UNAVAILABLE, "this machine is no member yet"),
                 };
                 std::future::ready(Ok::<_, Infallible>(answer.map(Full::new)))

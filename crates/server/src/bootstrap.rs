@@ -26,13 +26,13 @@ use retcd_consensus::{FirstMember, InitialState};
 use retcd_net::{Bound, DNS_PATIENCE, Dialer, Url, UrlList, are_same};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
-use retcd_peer::joining::{self, Applicant};
+use retcd_peer::joining::{self, WaitingHost};
 use retcd_ports::listeners::TlsMode;
 use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::{self, Kind, Member};
-use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::data_dir::{DataDir, Layout, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::Snapshots;
@@ -61,6 +61,8 @@ pub enum Error {
     OtherMember { dir: PathBuf, found_member: u64, found_cluster: u64, member: u64, cluster: u64 },
     #[error("the log in {} does not tell which member wrote it: {source}", dir.display())]
     Metadata { dir: PathBuf, source: prost::DecodeError },
+    #[error("the log in {} is missing, but the database {} exists", dir.display(), database.display())]
+    LogMissing { dir: PathBuf, database: PathBuf },
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]
@@ -105,7 +107,9 @@ impl Error {
                 matches!(error, retcd_storage::snapshot::Error::Damaged { .. })
             }
             Error::Failure(failure) => failure.is_damage,
-            Error::Metadata { .. } | Error::Raft(retcd_consensus::Error::InvalidState(_)) => true,
+            Error::Metadata { .. }
+            | Error::LogMissing { .. }
+            | Error::Raft(retcd_consensus::Error::InvalidState(_)) => true,
             _ => false,
         }
     }
@@ -179,13 +183,13 @@ impl PeerAccess<'_> {
     /// Answers at the peer ports that this host is no member yet, for as long as the result exists.
     pub(crate) fn answer_as(
         &self,
-        applicant: Option<&Applicant>,
+        host: Option<&WaitingHost>,
         config: &Config,
     ) -> std::io::Result<JoinSet<()>> {
         let mut answers = JoinSet::new();
         for (bound, tls_mode) in self.listeners {
-            let (applicant, limit) = (applicant.cloned(), config.request_timeout());
-            answers.spawn(joining::answer_as(applicant, bound.lend()?, tls_mode.clone(), limit));
+            let (host, limit) = (host.cloned(), config.request_timeout());
+            answers.spawn(joining::answer_as(host, bound.lend()?, tls_mode.clone(), limit));
         }
         Ok(answers)
     }
@@ -214,6 +218,11 @@ pub(crate) fn boot(
         .with_keys(peer_access.keys.clone());
     let is_initialized = wal::exists(fs.as_ref(), &dir);
     config.log_start(is_initialized);
+    // A member creates its log before its database. A new log would hide the loss, from this member and from `etcdutl recover`.
+    let database = data_dir.layout().backend_path();
+    if !is_initialized && is_lmdb(&database).unwrap_or(false) {
+        return Err(Error::LogMissing { dir, database });
+    }
     let start = if is_initialized {
         restart(config, fs, data_dir.layout(), &snapshots, peer_access, joined)?
     } else if let Some(joined) = joined {

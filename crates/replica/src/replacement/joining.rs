@@ -24,20 +24,24 @@ pub struct Waiting {
     pub url: String,
     /// It will hold keys and vote.
     pub may_found: bool,
+    /// A member has called it, or it has files that a member left behind.
+    pub knows_of_cluster: bool,
 }
 
 /// Whether the machine with the peer URL `own` founds a cluster. `answers`: of all addresses that it was given; `None` for one that
 /// did not say that it waits.
 ///
 /// Silence proves nothing: a member with all data may be down. Of machines that were given the same addresses at most one founds a
-/// cluster, since it says no more that it waits once it has.
+/// cluster, since it says no more that it waits once it has. The cluster may have grown beyond these addresses, so a sign of it at
+/// any of the hosts stops all of them.
 pub fn founds(own: &str, answers: &[Option<Waiting>]) -> bool {
     let waiting = answers.iter().flatten();
     let all_wait = answers.iter().all(Option::is_some) || is_on(Mutant::FoundWithoutAllAnswers);
     let first =
         waiting.clone().filter(|machine| machine.may_found).map(|machine| &machine.url).min();
     let has_company = answers.iter().any(|answer| answer.as_ref().is_none_or(|it| it.url != own));
-    all_wait && has_company && first.is_some_and(|first| first == own)
+    let is_first_start = waiting.clone().all(|host| !host.knows_of_cluster);
+    all_wait && is_first_start && has_company && first.is_some_and(|first| first == own)
 }
 
 impl Plan {
@@ -127,10 +131,27 @@ mod tests {
 
     #[test]
     fn only_the_first_full_member_founds_and_only_if_all_wait() {
-        let waits = |url: &str, may_found| Some(Waiting { url: url.to_owned(), may_found });
+        let waits = |url: &str, may_found| {
+            Some(Waiting { url: url.to_owned(), may_found, knows_of_cluster: false })
+        };
         let all = [waits("c", true), waits("a", false), waits("b", true)];
         assert_eq!(["a", "b", "c", "d"].map(|own| founds(own, &all)), [false, true, false, false]);
         assert!(!founds("b", &[waits("b", true), waits("c", true), None]));
         assert!(!founds("b", &[waits("b", true), waits("b", true)]), "it has asked only itself");
+    }
+
+    #[test]
+    fn a_sign_of_a_cluster_at_any_host_forbids_bootstrapping() {
+        let hosts = ["a", "b", "c"];
+        for witness in hosts {
+            let answers = hosts.map(|url| {
+                Some(Waiting {
+                    url: url.to_owned(),
+                    may_found: url != "c",
+                    knows_of_cluster: url == witness,
+                })
+            });
+            assert!(!hosts.iter().any(|own| founds(own, &answers)), "{witness} has the sign");
+        }
     }
 }

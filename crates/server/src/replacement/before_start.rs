@@ -88,8 +88,9 @@ impl Replacement<'_> {
         loop {
             let is_saved = saved.is_some();
             if !is_saved {
-                forget(layout)?;
                 saved = search.plan().await?;
+                // Only now: until a cluster is found, the old plan proves that there is one.
+                forget(layout)?;
             }
             let Some(plan) = saved.take() else { return Ok(Prepared::Founder) };
             if let Prepared::Joined(joined) = self.run(plan, is_saved).await? {
@@ -159,6 +160,7 @@ impl Replacement<'_> {
                 Step::Wait(Reason::NoAnswer)
                     if plan.is_newcomer() && !self.config.joining.urls.is_empty() =>
                 {
+                    self.wait(Some(Reason::NoAnswer)).await;
                     return Ok(Prepared::Nothing);
                 }
                 Step::Wait(Reason::OtherLearner) => {
@@ -297,10 +299,12 @@ impl Replacement<'_> {
         let reason = reason.or_else(|| (self.proposals > 3).then_some(Reason::NoMajority));
         if let Some(reason) = reason.filter(|_| is_due) {
             self.warned = Some(Instant::now());
+            let urls: Vec<_> = self.others.iter().flatten().map(Url::to_string).collect();
+            let peer_urls = urls.join(",");
             if self.damage.is_some() {
-                tracing::warn!(%reason, "this member waits until the others can replace it; its files stay as they are");
+                tracing::warn!(%reason, peer_urls, "this member waits until the others can replace it; its files stay as they are");
             } else {
-                tracing::warn!(%reason, "this member waits until the others can add it");
+                tracing::warn!(%reason, peer_urls, "this member waits until the others can add it");
             }
         }
         tokio::time::sleep(PAUSE).await;

@@ -18,7 +18,7 @@ pub(crate) struct History {
     times: Vec<u64>,
 }
 
-fn path(data_dir: &Path) -> PathBuf {
+pub(super) fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("replacements.json")
 }
 

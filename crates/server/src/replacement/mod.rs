@@ -49,6 +49,11 @@ pub enum Error {
         "cannot join the cluster: another machine answers at {0}, which this one advertises as its own peer URL"
     )]
     UrlInUse(String),
+    #[error(
+        "cannot join the cluster: it has authentication, and its etcd members cannot check a token; run `etcdctl member add --learner` \
+         for this host first"
+    )]
+    EtcdAuthentication,
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]

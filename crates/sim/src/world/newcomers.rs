@@ -277,8 +277,11 @@ impl World {
     fn search(&mut self, key: u64, has_answer: bool) {
         let waiting = |(key, machine): (&u64, &Machine)| {
             let may_found = machine.flags.kind.is_full();
-            (machine.member.is_none() && !machine.is_lost)
-                .then(|| Waiting { url: url(*key), may_found })
+            (machine.member.is_none() && !machine.is_lost).then(|| Waiting {
+                url: url(*key),
+                may_found,
+                knows_of_cluster: false,
+            })
         };
         let answers: Vec<_> = self.machines.all.range(..FIRST_KEY).map(waiting).collect();
         let Some(machine) = self.machines.all.get_mut(&key) else { return };

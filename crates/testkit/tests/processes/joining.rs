@@ -1,6 +1,8 @@
 //! Machines that join by themselves, take the place of members that are gone, and get the leadership that they ask for.
 
-use retcd_api::etcdserverpb::RangeRequest;
+use retcd_api::etcdserverpb::alarm_request::AlarmAction;
+use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT};
 
 use crate::fixture::{client_of, etcdctl_of, put, until};
@@ -36,6 +38,88 @@ async fn empty_machines_found_no_cluster_while_one_address_is_silent() {
         cluster.process(slot).expect("a new cluster is founded only when", CLUSTER_TIMEOUT);
         assert!(!cluster.data_dir(slot).join("member/wal").exists());
     }
+}
+
+/// `--join` names only the two hosts that lose their disks.
+#[tokio::test]
+async fn empty_hosts_return_to_the_members_that_call_them() {
+    let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
+    for _ in 0..3 {
+        let slot = cluster.join(MemberPlan::new());
+        cluster.joined(slot).await;
+    }
+    client_of(&cluster, 2).put(put("key", "value")).await.unwrap();
+    for slot in [0, 1] {
+        cluster.destroy(slot);
+    }
+    for slot in [0, 1] {
+        cluster.start_again(slot);
+    }
+    for slot in [0, 1] {
+        cluster.joined(slot).await;
+        assert!(has_key(&cluster, slot).await);
+    }
+}
+
+#[tokio::test]
+async fn a_leftover_file_on_one_host_keeps_all_from_bootstrapping() {
+    let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
+    for slot in [0, 1] {
+        cluster.destroy(slot);
+    }
+    let snapshots = cluster.data_dir(1).join("member/snap");
+    std::fs::create_dir_all(&snapshots).unwrap();
+    std::fs::write(snapshots.join("0000000000000002-0000000000000009.snap"), "old").unwrap();
+    for slot in [0, 1] {
+        cluster.start_again(slot);
+    }
+    for slot in [0, 1] {
+        cluster.process(slot).expect("the cluster that these hosts belonged to", CLUSTER_TIMEOUT);
+        assert!(!cluster.data_dir(slot).join("member/wal").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_host_waits_while_its_addresses_lead_to_two_clusters() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let mut other = Cluster::start(Plan::new(1)).await;
+    let join = format!("--join={},{}", cluster.peer_url(0), other.peer_url(0));
+    let slot = cluster.join(MemberPlan::new().with_args(&[&join]));
+    cluster.process(slot).expect("members of different clusters answer", CLUSTER_TIMEOUT);
+    assert_eq!(other.members(0).await.unwrap().len(), 1);
+    other.kill(0);
+    cluster.joined(slot).await;
+}
+
+#[tokio::test]
+async fn an_observer_neither_disarms_an_alarm_nor_raises_one_for_its_quota() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let action = AlarmAction::Activate.into();
+    let corrupt = AlarmRequest { action, member_id: 0, alarm: AlarmType::Corrupt.into() };
+    MaintenanceClient::new(cluster.channel(0)).alarm(corrupt).await.unwrap();
+    let slot =
+        cluster.join(MemberPlan::new().with_args(&["--observer", "--quota-backend-bytes=1"]));
+    cluster.joined(slot).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    assert!(etcdctl.expect(&["alarm", "list"]).contains("CORRUPT"));
+
+    etcdctl.expect(&["alarm", "disarm"]);
+    for slot in [0, slot, 0, slot] {
+        client_of(&cluster, slot).put(put("key", "value")).await.unwrap();
+    }
+    assert_eq!(etcdctl.expect(&["alarm", "list"]), "");
+}
+
+#[tokio::test]
+async fn a_single_member_without_its_log_does_not_bootstrap() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    cluster.kill(0);
+    let log = cluster.data_dir(0).join("member/wal");
+    std::fs::remove_dir_all(&log).unwrap();
+    cluster.start_again(0);
+    cluster.process(0).expect("is missing, but the database", TIMEOUT);
+    assert!(!cluster.process(0).wait(TIMEOUT).success());
+    assert!(!log.exists());
 }
 
 #[tokio::test]
