@@ -120,11 +120,11 @@ async fn one_endpoint_shows_the_whole_cluster() {
         stdout.contains("1 of 1 endpoints") && roles(&cluster, stdout)[1].is_none()
     });
 
-    // It has no endpoint that could be unhealthy.
+    // The arbiter has no endpoint, but the cluster cannot lose another voter without it.
     cluster.kill(2);
-    let missing = format!("Warning: {} (ID {:x}) is missing: ", cluster.name(2), cluster.id(2));
+    let missing = format!("{} (ID {:x}) is missing: ", cluster.name(2), cluster.id(2));
     Printed::until(&tool, "endpoint health --cluster", |Printed { code, stderr, .. }| {
-        *code == 0 && stderr.contains(&missing) && stderr.contains("one more loss stops writes")
+        *code == 1 && stderr.contains(&missing) && stderr.contains("one more loss stops writes")
     });
 }
 
