@@ -3,8 +3,9 @@
 use retcd_api::retcdpb::{
     ChildrenRequest, ChildrenResponse, DecodeRequest, DecodeResponse, HistoryRequest,
     HistoryResponse, KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest,
-    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, RulesRequest,
-    RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
+    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, RedundancyRequest,
+    RedundancyResponse, RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest,
+    UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -122,6 +123,11 @@ impl Inspection {
     /// Which members are observers, and which are arbiters.
     pub async fn kinds(&self) -> Result<KindsResponse, Error> {
         self.ask("/retcdpb.Inspection/Kinds", &KindsRequest {}).await
+    }
+
+    /// Which voters the cluster cannot go on without, as its leader sees it. The list is empty if no leader can tell.
+    pub async fn redundancy(&self) -> Result<RedundancyResponse, Error> {
+        self.ask("/retcdpb.Inspection/Redundancy", &RedundancyRequest::default()).await
     }
 
     /// The limits of users and prefixes with their use, as one member sees it. Prefixes are those of the store, without a namespace.

@@ -79,6 +79,10 @@ pub enum Error {
     Conflict(&'static str, &'static str),
     #[error("--{0} needs --{1}")]
     Needs(&'static str, &'static str),
+    #[error(
+        "--cluster-id {0:?} is neither `any` nor an ID as `etcdctl endpoint status -w fields` prints it"
+    )]
+    ClusterId(String),
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     DiscoveryHalfSet,
     #[error("unexpected clusterState {0:?}")]

@@ -14,6 +14,10 @@ pub struct Joining {
     pub urls: Vec<Url>,
     pub token: Option<String>,
     pub is_observer: bool,
+    /// `--cluster-id` is set, so this host never bootstraps.
+    pub is_pinned: bool,
+    /// The ID that it names, unless it is `any`.
+    pub cluster_id: Option<u64>,
     /// For how long a member must be gone to give its place to a newcomer; none: for ever.
     pub replace_after: Option<Duration>,
 }
@@ -59,11 +63,41 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
     }
     urls.sort_by_key(Url::to_string);
     urls.dedup();
+    let pin = settings.text("cluster-id").trim().to_owned();
     let token = settings.text("join-token").trim().to_owned();
     Ok(Joining {
         urls,
         token: Some(token).filter(|token| !token.is_empty()),
+        is_pinned: !pin.is_empty(),
+        cluster_id: cluster_id(&pin)?,
         is_observer: settings.bool("observer"),
         replace_after: Some(settings.duration("replace-after")).filter(|after| !after.is_zero()),
     })
+}
+
+/// Logs have cluster IDs in hexadecimal, and responses in decimal, which takes more than 16 digits.
+fn cluster_id(text: &str) -> Result<Option<u64>, Error> {
+    let lower = text.to_ascii_lowercase();
+    let id = match (lower.as_str(), lower.strip_prefix("0x")) {
+        ("" | "any", _) => return Ok(None),
+        (_, Some(digits)) => u64::from_str_radix(digits, 16),
+        (digits, None) => u64::from_str_radix(digits, if digits.len() > 16 { 10 } else { 16 }),
+    };
+    id.ok().filter(|id| *id != 0).map(Some).ok_or_else(|| Error::ClusterId(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_id_is_read_as_logs_and_responses_have_it() {
+        for text in ["cdf818194e3a8c32", "0xCDF818194E3A8C32", "14841639068965178418"] {
+            assert_eq!(cluster_id(text).unwrap(), Some(0xcdf8_1819_4e3a_8c32), "{text}");
+        }
+        assert_eq!(cluster_id("Any").unwrap(), None);
+        for text in ["0", "production", "1.4841639068965178e+19", "cdf818194e3a8c32f"] {
+            assert!(cluster_id(text).is_err(), "{text}");
+        }
+    }
 }

@@ -54,6 +54,7 @@ mod priority;
 mod random;
 mod read_index;
 mod relay;
+mod reports;
 mod status;
 
 pub use arbiter::MissingEntries;
@@ -64,4 +65,5 @@ pub use initial::{FirstMember, InitialState};
 pub use node::Node;
 pub use output::{Output, Persist, ReadState, SoftState};
 pub use relay::is_relayed;
+pub use reports::Report;
 pub use status::{PeerProgress, ProgressState, Role, Status};

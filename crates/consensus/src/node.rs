@@ -30,6 +30,7 @@ use crate::priority::Priorities;
 use crate::random::Random;
 use crate::read_index::read_states;
 use crate::relay::{self, Relay};
+use crate::reports::Reports;
 use crate::{
     Config, Error, InitialState, Output, PeerProgress, Persist, ProgressState, ReadState, Refusal,
     Role, SoftState, Status, check, convert, logger,
@@ -54,6 +55,7 @@ pub struct Node {
     /// `None` unless this member is one.
     pub(crate) arbiter: Option<Arbiter>,
     pub(crate) priorities: Priorities,
+    pub(crate) reports: Reports,
     /// See [`set_kinds`](Node::set_kinds).
     pub(crate) observers: Vec<u64>,
     pub(crate) arbiters: Vec<u64>,
@@ -132,6 +134,7 @@ impl Node {
             relay: Relay::new(config),
             arbiter: config.is_arbiter.then(Arbiter::default),
             priorities: Priorities::new(config.priority),
+            reports: Reports::default(),
             observers: Vec::new(),
             arbiters: Vec::new(),
             supported: 0,
@@ -148,6 +151,7 @@ impl Node {
             lost_to: 0,
             journal: None,
         };
+        node.note_log_start(node.first_index());
         node.update();
         Ok(node)
     }
@@ -159,6 +163,7 @@ impl Node {
         self.tick_relay();
         self.tick_arbiter();
         self.tick_priority();
+        self.tick_lag();
         if self.is_election_due() && !self.may_campaign() {
             return;
         }
@@ -299,6 +304,7 @@ impl Node {
         messages.append(&mut ready.take_persisted_messages());
         let (mut at_once, later) = self.split(messages);
         self.adapt_heartbeats(&mut at_once);
+        self.add_commit_to_heartbeats(&mut at_once);
         let mut output = Output {
             number: ready.number(),
             messages: at_once.into_iter().map(convert::message_from_raft).collect(),
@@ -344,6 +350,7 @@ impl Node {
         let messages = mem::take(&mut self.raft.raft.msgs);
         let (mut at_once, later) = self.split(messages);
         self.adapt_heartbeats(&mut at_once);
+        self.add_commit_to_heartbeats(&mut at_once);
         self.raft.raft.msgs = later;
         self.write_journal();
         relayed.extend(at_once.into_iter().map(convert::message_from_raft));
@@ -521,6 +528,7 @@ impl Node {
                     progress.state.into()
                 },
                 priority: self.priorities.of(id),
+                report: self.report_of(id),
             })
             .collect();
         peers.sort_unstable_by_key(|peer| peer.id);
@@ -608,7 +616,10 @@ impl Node {
 
     fn step_other(&mut self, message: eraftpb::Message) -> raft::Result<()> {
         match message.msg_type {
-            MessageType::MsgAppend => self.step_append(message),
+            MessageType::MsgAppend => {
+                self.reports.note_leaders_commit(message.commit);
+                self.step_append(message)
+            }
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 self.step_candidacy(message)
             }
@@ -622,6 +633,7 @@ impl Node {
                 if self.is_leader() && message.term == self.term() =>
             {
                 self.priorities.note(&message);
+                self.reports.note_response(&message);
                 self.note_commit_of(&message);
                 self.note_source(&message);
                 self.raft.step(message)
@@ -639,13 +651,16 @@ impl Node {
     /// Steps a heartbeat, and fills fields of the response that the library and etcd leave empty.
     fn step_heartbeat(&mut self, message: eraftpb::Message) -> raft::Result<()> {
         self.note_leaders_commit(&message);
+        self.reports.note_leaders_commit(message.log_term);
         let before = self.raft.raft.msgs.len();
         self.raft.step(message)?;
         let (source, priority) = (self.source_number(), self.priorities.reported());
+        let own = self.report_of(self.id());
         if let Some(response) = self.raft.raft.msgs.get_mut(before)
             && response.msg_type == MessageType::MsgHeartbeatResponse
         {
             (response.index, response.reject_hint) = (source, priority);
+            own.add_to(response);
         }
         Ok(())
     }
@@ -695,6 +710,7 @@ impl Node {
             self.last_state = now;
             self.notices = CommitNotices::default();
             self.relay.leader_changed();
+            self.reports.leader_changed();
             // As if the messages were lost.
             self.drop_forwarded();
         }
@@ -731,6 +747,7 @@ impl Node {
             output.persist.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.clone())
         {
             self.raft.mut_store().restore(metadata.index, metadata.term);
+            self.note_log_start(metadata.index + 1);
             self.committed_output = CommittedOutput::at(metadata.index);
             self.restored = Some(metadata);
         }

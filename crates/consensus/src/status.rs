@@ -2,6 +2,8 @@
 
 use retcd_api::raftpb::ConfState;
 
+use crate::Report;
+
 /// The role of a member in the current term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -75,6 +77,7 @@ pub struct PeerProgress {
     pub state: ProgressState,
     /// As it has last reported it; 0 while it has much to apply.
     pub priority: u32,
+    pub report: Report,
 }
 
 /// How a leader sends entries to a member.

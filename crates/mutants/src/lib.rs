@@ -128,6 +128,14 @@ mutants! {
     // Newcomers.
     /// A machine founds a cluster though one of the others has not answered.
     FoundWithoutAllAnswers,
+    /// Hosts bootstrap a cluster though members of an existing one call them.
+    IgnoreSignsOfCluster,
+    /// A host that is pinned to a cluster bootstraps or joins another one.
+    IgnorePin,
+    /// A host whose addresses lead to two clusters joins one of them.
+    JoinAnyCluster,
+    /// A member counts as a copy of the data as soon as it answers.
+    CountConnections,
     /// A newcomer becomes a voter while its former member still counts.
     JoinBesideFormer,
     /// A member gives its place to a newcomer as soon as it is missed.

@@ -10,12 +10,14 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
 use retcd_api::retcdpb::MemberState;
+use retcd_replica::PlaceRequest;
+use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::cluster::{Member, Place};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::chunks::{ChunkSender, Chunks};
-use super::joining::{Application, Denial, PlaceRequest};
+use super::joining::{Application, Denial};
 use super::wire::own::{Open, Opened, Row};
 
 /// The future of a method in a trait that is used as an object.
@@ -79,6 +81,9 @@ pub trait PeerRequests: Send + Sync + 'static {
 
     /// The place of a newcomer, if this member leads.
     fn place(&self, request: PlaceRequest) -> Place;
+
+    /// The state of the voters, if this member leads and can tell.
+    fn redundancy(&self) -> Option<Redundancy>;
 
     /// Renews leases for a retcd member. Returns the time to live of each in seconds; 0 if it cannot be renewed now.
     fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>>;

@@ -17,15 +17,17 @@ use retcd_http_server::http_response::Version;
 use retcd_net::Dialer;
 use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
+use retcd_replica::PlaceRequest;
+use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::cluster::{Member, Place};
 use tokio::time::timeout;
 
 use super::callbacks::LeaseError;
 use super::ids::Ids;
-use super::joining::{ADMISSION, APPLICANT, Applicant, Application, Denial, PLACE, PlaceRequest};
+use super::joining::{ADMISSION, APPLICANT, Applicant, Application, Denial, PLACE};
 use super::kept_connections::KeptConnections;
 use super::pipeline::{self, PROTOBUF};
-use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, STATE};
+use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, REDUNDANCY, STATE};
 use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
 use super::wire::own;
 
@@ -109,6 +111,11 @@ impl Client<'_> {
     /// The place of a newcomer. `None` as above.
     pub async fn place(&self, request: PlaceRequest) -> Result<Option<Place>, Error> {
         self.ask_own(PLACE, &request).await
+    }
+
+    /// The state of the voters. `None` as above, and `Some(None)` if the member does not lead or cannot tell yet.
+    pub async fn redundancy(&self) -> Result<Option<Option<Redundancy>>, Error> {
+        self.ask_own(REDUNDANCY, &()).await
     }
 
     async fn ask_own<T: serde::de::DeserializeOwned>(

@@ -27,7 +27,7 @@ use super::wire::headers::{self, CLUSTER_ID};
 pub(crate) const APPLICANT: &str = "/retcd/applicant";
 /// `POST` [`Application`] → `Result<(), `[`Denial`]`>`
 pub(crate) const ADMISSION: &str = "/retcd/admission";
-/// `POST` [`PlaceRequest`] → [`Place`](retcd_state_machine::cluster::Place)
+/// `POST` [`PlaceRequest`](retcd_replica::PlaceRequest) → [`Place`](retcd_state_machine::cluster::Place)
 pub(crate) const PLACE: &str = "/retcd/place";
 
 /// Connections at a time while a machine waits. More wait in the kernel.
@@ -106,14 +106,6 @@ pub enum Denial {
     InvalidToken,
     #[error("member {0:?} is etcd or an older release, and knows neither observers nor arbiters")]
     OtherProgram(String),
-}
-
-/// Asks the leader for the place of a newcomer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlaceRequest {
-    pub newcomer: u64,
-    /// The member whose place it has been given before.
-    pub chosen: Option<u64>,
 }
 
 /// Answers every caller that this host is no member yet, and what `host` says, until the future is dropped. A

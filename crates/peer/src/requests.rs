@@ -28,6 +28,8 @@ const JSON_REQUEST_BYTES_MAX: usize = 64 << 10;
 const PROMOTE: &str = "/members/promote/";
 /// Ours alone: members of etcd do not have it.
 pub const STATE: &str = "/retcd/state";
+/// `POST` → the [`Redundancy`](retcd_replica::redundancy::Redundancy) as JSON; `null` if this member cannot tell.
+pub(crate) const REDUNDANCY: &str = "/retcd/redundancy";
 
 /// Answers a request that is not Raft's.
 pub async fn answer(
@@ -49,6 +51,7 @@ pub async fn answer(
         PLACE => json_request(body)
             .await
             .map_or_else(|refusal| refusal, |request| json_line(&requests.place(request))),
+        REDUNDANCY => json_line(&requests.redundancy()),
         "/version" => version(requests),
         "/leases" => renew_lease(requests, head, body).await,
         "/leases/internal" => lease_time_to_live(requests, body).await,
@@ -67,7 +70,7 @@ fn method_of(path: &str) -> Option<Method> {
         "/members" | "/version" | "/members/hashkv" | "/downgrade/enabled" | STATE => {
             Some(Method::GET)
         }
-        "/leases" | "/leases/internal" | ADMISSION | PLACE => Some(Method::POST),
+        "/leases" | "/leases/internal" | ADMISSION | PLACE | REDUNDANCY => Some(Method::POST),
         _ if path.starts_with(PROMOTE) => Some(Method::POST),
         _ => None,
     }

@@ -1,5 +1,5 @@
 //! [`Presence`]: what a leader has seen of the other members over time, and what follows from it: who gives its place to a
-//! newcomer, and to whom the leadership goes.
+//! newcomer, to whom the leadership goes, and the cluster's [`Redundancy`].
 //!
 //! A new leader begins with nothing, so it waits the whole time again. So does one that was paused.
 //!
@@ -8,14 +8,17 @@
 //! - **One at a time, and not against an operator.** Each change of the voters or of their URLs starts the time again, and a removal
 //!   is proposed only if no change of members was applied or proposed since it was decided.
 //! - **A newcomer takes one place.** It keeps in its plan which one.
+//! - **A newcomer that waits keeps nobody out.** If another host needs its learner slot, it becomes an additional voter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use retcd_consensus::{Node, ProgressState, Status};
+use retcd_consensus::{Node, ProgressState, Report, Status};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::{Member, Place};
+use retcd_state_machine::cluster::{Kind, Member, Place};
+use serde::{Deserialize, Serialize};
 
+use crate::redundancy::{Progress, Redundancy, Voter};
 use crate::replacement::removal;
 use crate::replica::Replica;
 
@@ -23,6 +26,21 @@ use crate::replica::Replica;
 const STEADY_TIMEOUTS: u32 = 5;
 /// Each hand-over that has not lasted doubles that time, at most so often.
 const DOUBLINGS_MAX: u32 = 7;
+/// For so many election timeouts after its last request a host counts as waiting for a learner slot.
+const QUEUED_TIMEOUTS: u32 = 10;
+/// Further hosts make no difference.
+const QUEUED_MAX: usize = 16;
+
+/// Asks the leader for the place of a newcomer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlaceRequest {
+    pub newcomer: u64,
+    /// The member whose place it has been given before.
+    pub chosen: Option<u64>,
+    /// Of a host that waits for a learner slot: the kind of place that it will ask for. `None` if it returns to its own.
+    #[serde(default)]
+    pub wanted: Option<Kind>,
+}
 
 /// A leader's decision to remove a member that is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +64,8 @@ pub(crate) struct Presence {
     voters_changed: Option<Duration>,
     /// When this member has last handed over to a preferred one, and how often in a row.
     handed_over: Option<(Duration, u32)>,
+    /// Hosts that wait for a learner slot: when each has last asked, and for what.
+    queued: BTreeMap<u64, (Duration, Option<Kind>)>,
 }
 
 struct Peer {
@@ -55,6 +75,11 @@ struct Peer {
     mark: (u64, Duration),
     /// Since when it keeps up and reports a priority.
     steady_since: Option<Duration>,
+    /// When the newest commit index that it has reached was current.
+    current_at: Option<Duration>,
+    /// It has all entries up to this one.
+    position: u64,
+    report: Report,
 }
 
 impl Presence {
@@ -68,6 +93,7 @@ impl Presence {
             peers: BTreeMap::new(),
             voters_changed: None,
             handed_over: None,
+            queued: BTreeMap::new(),
         }
     }
 
@@ -87,6 +113,10 @@ impl Presence {
         self.member(id).is_some_and(|member| !member.is_learner && member.kind.is_full())
     }
 
+    pub(crate) fn is_arbiter(&self, id: u64) -> bool {
+        self.member(id).is_some_and(|member| member.kind == Kind::Arbiter)
+    }
+
     fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -98,16 +128,29 @@ impl Presence {
             before.clear();
         }
         (self.term, self.observed) = (status.term, now);
+        self.queued.retain(|_, (asked, _)| now < *asked + QUEUED_TIMEOUTS * self.election_timeout);
         self.voters_changed.get_or_insert(now);
         for progress in &status.progress {
-            let new = Peer { known_since: now, heard: None, mark: (0, now), steady_since: None };
+            let new = Peer {
+                known_since: now,
+                heard: None,
+                mark: (status.commit, now),
+                steady_since: None,
+                current_at: None,
+                position: 0,
+                report: Report::default(),
+            };
             let mut peer = before.remove(&progress.id).unwrap_or(new);
             if progress.recently_active {
                 peer.heard = Some(now);
             }
-            if progress.matched >= peer.mark.0 {
+            // A leader applies what a quorum has written, so its own disk may be behind.
+            let written = if progress.id == status.id { status.commit } else { progress.matched };
+            if written >= peer.mark.0 {
+                peer.current_at = Some(if written >= status.commit { now } else { peer.mark.1 });
                 peer.mark = (status.commit, now);
             }
+            (peer.position, peer.report) = (written.max(progress.report.commit), progress.report);
             let is_steady = progress.priority > 0
                 && progress.state == ProgressState::Replicate
                 && now.saturating_sub(peer.mark.1) <= self.election_timeout / 2
@@ -122,8 +165,43 @@ impl Presence {
         now.saturating_sub(self.observed) > self.election_timeout
     }
 
+    fn is_current(&self, term: u64, now: Duration) -> bool {
+        term == self.term && !self.is_outdated(now)
+    }
+
     fn is_present(&self, peer: &Peer, now: Duration) -> bool {
         peer.heard.is_some_and(|heard| now.saturating_sub(heard) <= self.election_timeout)
+    }
+
+    /// `None` while a voter that is not caught up has not been observed for long enough to tell.
+    fn redundancy(&self) -> Option<Redundancy> {
+        let now = self.observed;
+        // A mark takes a round trip to be reached, and so does the next one.
+        let is_caught_up = |peer: &Peer| {
+            let is_recent = |at| now.saturating_sub(at) <= 2 * self.election_timeout;
+            self.is_present(peer, now) && peer.current_at.is_some_and(is_recent)
+        };
+        let members = self.members.iter().filter(|member| !member.is_learner);
+        let peers: Vec<_> =
+            members.map(|it| Some((it, self.peers.get(&it.id)?))).collect::<Option<_>>()?;
+        let arbiter_for = |position: u64| {
+            let has_rest = |start| start <= position + 1;
+            let mut fit = peers.iter().filter(|(_, peer)| is_caught_up(peer));
+            fit.find(|(_, peer)| peer.report.log_start.is_some_and(has_rest)).map(|it| it.0.id)
+        };
+        let voter = |(member, peer): &(&Member, &Peer)| {
+            // An arbiter may not have published its kind yet.
+            let is_arbiter = member.kind == Kind::Arbiter || peer.report.log_start.is_some();
+            let progress = match arbiter_for(peer.position) {
+                _ if is_caught_up(peer) => Progress::CaughtUp,
+                _ if now < peer.known_since + 2 * self.election_timeout => return None,
+                _ if !self.is_present(peer, now) => Progress::Missing,
+                Some(arbiter) if !is_arbiter => Progress::CoveredBy(arbiter),
+                Some(_) | None => Progress::Lagging,
+            };
+            Some(Voter { id: member.id, is_arbiter, is_damaged: peer.report.is_damaged, progress })
+        };
+        Some(Redundancy { voters: peers.iter().map(voter).collect::<Option<_>>()? })
     }
 
     /// The member to hand over to now, for its priority.
@@ -161,11 +239,15 @@ impl Presence {
 
     /// See [`Replica::place_for`]. Returns the member to remove now, too.
     fn place(
-        &self,
-        (newcomer, chosen): (u64, Option<u64>),
+        &mut self,
+        PlaceRequest { newcomer, chosen, wanted }: PlaceRequest,
         after: Duration,
-        now: Duration,
     ) -> (Place, Option<u64>) {
+        let now = self.observed;
+        self.queued.remove(&newcomer);
+        if self.member(newcomer).is_none() && self.queued.len() < QUEUED_MAX {
+            self.queued.insert(newcomer, (now, wanted));
+        }
         let absent = self.members.iter().filter_map(|m| Some((m, self.absence(m.id, now)?)));
         let is_gone = |absence: Duration| absence > after || is_on(Mutant::ReplaceAtOnce);
         let Some(newcomer) = self.member(newcomer) else {
@@ -178,36 +260,51 @@ impl Presence {
         let fitting = missed.iter().filter(|(member, _)| {
             member.kind == newcomer.kind && chosen.is_none_or(|chosen| chosen == member.id)
         });
+        // Hosts that would wait for the same places lose no time behind this one, as long as there is a place for each.
+        let is_in_the_way = !self.queued.is_empty()
+            && (self.queued.values().any(|(_, wanted)| *wanted != Some(newcomer.kind))
+                || self.queued.len() >= fitting.clone().count());
         match fitting.max_by_key(|(_, absence)| *absence) {
             None if self.would_have_missed(newcomer.id, now) => (Place::Additional, None),
             Some((member, absence)) if is_gone(*absence) && 2 * missed.len() < voters => {
                 (Place::Of(member.id), chosen)
             }
+            Some(_) if is_in_the_way => (Place::Additional, None),
             Some(_) | None => (Place::Undecided, None),
         }
     }
 }
 
 impl<R: Copy + Ord> Replica<R> {
-    /// The place of a newcomer that has caught up, and what the commit loop has to propose for it. `chosen`: the member whose place
-    /// it has been given before. `replace_after`: for how long that must be gone; `None` for ever.
+    /// The place of a newcomer that has caught up, and what the commit loop has to propose for it.
+    /// `replace_after`: for how long a member must be gone to lose its place; `None` for ever.
     ///
     /// A newcomer that is no member yet waits for room among the learners: then a learner that is gone is removed.
     pub fn place_for(
         &self,
-        newcomer: u64,
-        chosen: Option<u64>,
+        request: PlaceRequest,
         replace_after: Option<Duration>,
         now: Duration,
     ) -> (Place, Option<Removal>) {
-        let presence = self.presence.lock();
-        let is_current = |term: &u64| *term == presence.term && !presence.is_outdated(now);
-        let Some(term) = self.leading_term().filter(is_current) else {
+        let mut presence = self.presence.lock();
+        let Some(term) = self.leading_term().filter(|term| presence.is_current(*term, now)) else {
             return (Place::Undecided, None);
         };
         let Some(after) = replace_after else { return (Place::Additional, None) };
-        let (place, gone) = presence.place((newcomer, chosen), after, presence.observed);
+        let (place, gone) = presence.place(request, after);
         (place, gone.map(|member| Removal { member, term, changes: presence.changes }))
+    }
+
+    /// The voters as this leader sees them. `None` on other members, and for a moment after an election or a change of the voters.
+    pub fn redundancy(&self, now: Duration) -> Option<Redundancy> {
+        let presence = self.presence.lock();
+        self.leading_term().filter(|term| presence.is_current(*term, now))?;
+        presence.redundancy()
+    }
+
+    /// The leader, unless it is an arbiter, which serves nothing.
+    pub fn serving_leader(&self) -> Option<u64> {
+        self.leader().filter(|leader| !self.presence.lock().is_arbiter(*leader))
     }
 
     /// Raft refuses it while another change is under way. The newcomer asks again.

@@ -77,6 +77,23 @@ pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
     1 + segments.iter().rev().skip(1).take_while(is_needed).count()
 }
 
+/// Reports where the log in `dir` begins once segments are deleted. Runs until it is dropped.
+///
+/// The oldest tenth does not count, since it may be deleted before a member needs it.
+pub(crate) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Duration) {
+    loop {
+        let dir = dir.clone();
+        let listed = tokio::task::spawn_blocking(move || wal::list_segments(&RealFs, &dir)).await;
+        if let Ok(Ok(segments)) = listed
+            && segments[0].sequence > 0
+        {
+            // The first entry of a segment only tells the term that the next one follows.
+            node.note_log_start(segments[segments.len() / 10].first_index + 1);
+        }
+        tokio::time::sleep(period).await;
+    }
+}
+
 /// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
 pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     let mut warned = None;

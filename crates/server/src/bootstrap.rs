@@ -16,18 +16,18 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prost::Message;
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_api::{etcdserverpb, walpb};
 use retcd_config::{Config, Discovery, InitialCluster};
 use retcd_consensus::{FirstMember, InitialState};
-use retcd_net::{Bound, DNS_PATIENCE, Dialer, Url, UrlList, are_same};
+use retcd_net::{Bound, DNS_PATIENCE, Dialer, UrlList, are_same};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
 use retcd_peer::joining::{self, WaitingHost};
-use retcd_ports::listeners::TlsMode;
+use retcd_ports::listeners::{ClientListener, TlsMode};
 use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
@@ -94,6 +94,14 @@ pub enum Error {
         "the cluster has added this member as kind {added:?}, but the flags ask for kind {wanted:?}"
     )]
     OtherKind { added: &'static str, wanted: &'static str },
+    #[error(
+        "this host has no data, and --cluster-id forbids it to bootstrap a cluster: name the members with --join, or restore the data"
+    )]
+    Pinned,
+    #[error(
+        "--cluster-id is {pinned:x}, but this member belongs to cluster {found:x}; a restored or recovered cluster has a new ID"
+    )]
+    NotPinnedCluster { pinned: u64, found: u64 },
     #[error("error validating peerURLs {urls}: {reason}")]
     OtherCluster { urls: String, reason: String },
 }
@@ -165,6 +173,7 @@ pub(crate) struct PeerAccess<'a> {
     pub(crate) runtime: &'a Runtime,
     pub(crate) dialer: &'a Dialer,
     pub(crate) listeners: &'a [(Bound, TlsMode)],
+    pub(crate) client_listeners: &'a [ClientListener],
     pub(crate) files: &'a Files,
     pub(crate) lifeline: &'a Lifeline,
 }
@@ -175,9 +184,7 @@ impl PeerAccess<'_> {
         &self,
         task: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        let Lifeline { stop, halt, .. } = self.lifeline;
-        let task = halt.run_until_cancelled(stop.run_until_cancelled(task));
-        self.runtime.block_on(task).flatten().ok_or(GivenUp)?
+        self.lifeline.block_on(self.runtime, task)
     }
 
     /// Answers at the peer ports that this host is no member yet, for as long as the result exists.
@@ -283,6 +290,9 @@ fn first_start(
     peer_access: &PeerAccess<'_>,
 ) -> Result<Start, Error> {
     if config.is_new_cluster {
+        if config.joining.is_pinned {
+            return Err(Error::Pinned);
+        }
         let first = FirstMembers::of(config);
         if config.is_arbiter && first.members.len() == 1 {
             return Err(Error::OnlyArbiter);
@@ -321,7 +331,13 @@ fn join(
     peer_access: &PeerAccess<'_>,
 ) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
+    check_pin(config, ids.cluster)?;
     Ok(Start::empty(ids, create_log(config, fs, dir, ids, peer_access)?, members))
+}
+
+fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
+    let other = config.joining.cluster_id.filter(|pinned| *pinned != found);
+    other.map_or(Ok(()), |pinned| Err(Error::NotPinnedCluster { pinned, found }))
 }
 
 fn create_log(
@@ -353,6 +369,7 @@ fn restart(
     let metadata = etcdserverpb::Metadata::decode(replayed.metadata.clone())
         .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
     let ids = Ids { member: metadata.node_id, cluster: metadata.cluster_id };
+    check_pin(config, ids.cluster)?;
     if from.index == 0 && replayed.entries.is_empty() {
         // The last start was interrupted between the creation of the log and its first entries.
         if let Some(Joined { members, .. }) = joined.filter(|joined| joined.ids == ids) {
@@ -440,11 +457,9 @@ impl FirstMembers {
         config: &Config,
         access: &PeerAccess<'_>,
     ) -> Result<(), Error> {
-        let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
-        let urls = others.flat_map(|(_, urls)| urls.iter());
         // The members of a new cluster ask each other at the same time, and must not wait for the timeout.
         let _answers = access.answer_as(None, config).map_err(Error::Listen)?;
-        let Some(running) = fetch_members(access.dialer, urls, config.peer_timeout()).await else {
+        let Some(running) = next_members(&mut request_members(config, access.dialer)).await else {
             return Ok(());
         };
         let known = running.members.iter().find(|member| member.id == self.ids.member);
@@ -456,14 +471,31 @@ impl FirstMembers {
 }
 
 /// Requests the member list from the other members of `--initial-cluster`, and finds this member in it.
+///
+/// A member that lags may not list this one yet, or still list the one that ran here before. So the first answer counts only if it
+/// has this member as one that has not started.
 async fn find_running_cluster(
     config: &Config,
     dialer: &Dialer,
 ) -> Result<(Ids, Vec<Member>), Error> {
-    let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
-    let limit = config.peer_timeout();
-    let running = fetch_members(dialer, others.flat_map(|(_, urls)| urls.iter()), limit).await;
-    let Membership { cluster_id, members } = running.ok_or(Error::NoAnswer)?;
+    let mut requests = request_members(config, dialer);
+    let mut best = Err(Error::NoAnswer);
+    while let Some(running) = next_members(&mut requests).await {
+        match find_own_member(config, running) {
+            Ok((ids, members))
+                if members.iter().any(|it| it.id == ids.member && !it.is_published()) =>
+            {
+                return Ok((ids, members));
+            }
+            found if best.is_err() => best = found,
+            _ => {}
+        }
+    }
+    best
+}
+
+fn find_own_member(config: &Config, running: Membership) -> Result<(Ids, Vec<Member>), Error> {
+    let Membership { cluster_id, members } = running;
     let other = |reason: String| Error::OtherCluster {
         urls: members
             .iter()
@@ -507,24 +539,25 @@ fn check_kind(added: Kind, wanted: Kind) -> Result<(), Error> {
     }
 }
 
-/// The member list of the first member that answers; none if no member does.
-pub(crate) async fn fetch_members<'a>(
-    dialer: &Dialer,
-    urls: impl Iterator<Item = &'a Url>,
-    limit: Duration,
-) -> Option<Membership> {
+type MemberRequests = JoinSet<Result<Membership, retcd_peer::client::Error>>;
+
+/// Asks all other members of `--initial-cluster` at once.
+fn request_members(config: &Config, dialer: &Dialer) -> MemberRequests {
+    let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut requests = JoinSet::new();
-    for url in urls {
-        let (dialer, url) = (dialer.clone(), url.clone());
-        let request = async move { Client { dialer: &dialer, url: &url, limit }.members().await };
-        requests.spawn(request);
+    for url in others.flat_map(|(_, urls)| urls.iter()) {
+        let (dialer, url, limit) = (dialer.clone(), url.clone(), config.peer_timeout());
+        requests.spawn(async move { Client { dialer: &dialer, url: &url, limit }.members().await });
     }
+    requests
+}
+
+/// The member list of the next member that answers.
+async fn next_members(requests: &mut MemberRequests) -> Option<Membership> {
     while let Some(answer) = requests.join_next().await {
         match answer {
             Ok(Ok(membership)) => return Some(membership),
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "could not fetch the member list");
-            }
+            Ok(Err(error)) => tracing::debug!(%error, "could not fetch the member list"),
             Err(_) => {}
         }
     }

@@ -4,7 +4,7 @@
 //!  found by                                       then
 //!  ────────                                       ────
 //!  commits, reads, database, corruption checks ─► note, restart at once: an answer would need what is lost
-//!  exports to members and clients              ─► report ─► another member leads ─► stop ─► note, restart
+//!  exports to members and clients              ─► report ─► the others can go on ─► stop ─► note, restart
 //!  the next start                              ─► reads note and files, and decides
 //! ```
 //!
@@ -56,11 +56,12 @@ impl Reporter {
         }
     }
 
-    /// Waits for a report. Never ends if the member is not replaced.
+    pub(crate) fn first_report(&self) -> Option<&str> {
+        self.0.reported.get().map(String::as_str)
+    }
+
+    /// Waits for a report.
     pub(crate) async fn reported(&self) -> &str {
-        if !self.is_enabled() {
-            return std::future::pending().await;
-        }
         self.0.reported.wait().await
     }
 
@@ -154,10 +155,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_not_replaced_goes_on_and_leaves_no_note() {
+    fn a_member_that_is_not_replaced_leaves_no_note() {
         let reporter = Reporter::default();
         reporter.report("a page".to_owned());
-        assert_eq!(poll_reported(&reporter), Poll::Pending);
+        assert_eq!(reporter.first_report(), Some("a page"));
         assert!(!reporter.leave_note("a page"));
     }
 

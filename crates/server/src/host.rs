@@ -10,6 +10,7 @@ use retcd_ports::listeners::Listeners;
 use retcd_storage::backend;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::wal;
+use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::Control;
@@ -56,6 +57,18 @@ pub struct Lifeline {
     pub stop: CancellationToken,
     /// Ends it at once. To clients and other members that looks like a crash. A failure triggers this, too.
     pub halt: CancellationToken,
+}
+
+impl Lifeline {
+    /// Runs a task of the start, until the start is given up.
+    pub(crate) fn block_on<T, E: From<GivenUp>>(
+        &self,
+        runtime: &Runtime,
+        task: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let task = self.halt.run_until_cancelled(self.stop.run_until_cancelled(task));
+        runtime.block_on(task).flatten().ok_or(GivenUp)?
+    }
 }
 
 /// Learns what becomes of a member.

@@ -25,3 +25,4 @@ mod replacement;
 pub mod server;
 mod services;
 mod storage_thread;
+mod waiting_ports;

@@ -11,6 +11,7 @@
 mod announced_urls;
 mod error;
 mod files;
+mod mounts;
 mod start;
 mod threads;
 
@@ -43,16 +44,13 @@ use crate::host::{Host, Lifeline};
 use crate::node::background_commit;
 use crate::node::commit_thread::Committer;
 use crate::node::peers::NodeInbox;
-use crate::replacement::{self, History};
 use crate::services::peer_requests::PeerService;
-use crate::services::{Services, inspection, limits};
+use crate::services::{Services, conditions, inspection, limits};
 use crate::storage_thread::Importer;
-use crate::{arbiter, damage, encryption, member_thread};
+use crate::{arbiter, damage, encryption, member_thread, replacement};
 
-/// How often a damaged member checks whether the others can do without it.
-const MAJORITY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the member waits for a leader before it serves without one. It still becomes ready later.
-const READY_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -161,14 +159,20 @@ impl Member {
         // It locks the store, which the background runtime must not.
         let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
         tasks.spawn_on(measure_load, &threads.handles()[0]);
-        let finish = replacement::finish(node.clone(), reader.clone(), self.config.clone());
-        tasks.spawn(self.until_stop(finish));
+        tasks.spawn(self.until_stop(replacement::finish(self.services.clone())));
+        tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
         let encryption = &self.services.encryption;
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
         tasks.spawn(self.until_stop(encryption::move_log_on(self.services.clone())));
         tasks.spawn(self.until_stop(limits::keep_agreed(self.services.clone())));
         if self.config.is_arbiter {
             let dir = Layout::of_arbiter(&self.config.data_dir).wal_dir();
+            let period = self.config.heartbeat_interval;
+            tasks.spawn(self.until_stop(arbiter::report_log_start(
+                node.clone(),
+                dir.clone(),
+                period,
+            )));
             tasks.spawn(self.until_stop(arbiter::give_entries(
                 node.clone(),
                 dir,
@@ -262,27 +266,8 @@ impl Member {
                 tokio::time::sleep(self.config.election_timeout / 2).await;
                 Reason::End(End::Removed)
             }
-            damage = self.until_replaceable() => Reason::Damaged(damage),
+            damage = replacement::until_replaceable(&self.services) => Reason::Damaged(damage),
         }
-    }
-
-    /// Waits for a report of damage, and then until the others can replace this member. Until then it serves what is whole.
-    async fn until_replaceable(&self) -> String {
-        let node = &self.services.node;
-        let damage = node.damage().reported().await;
-        let can_be_replaced = || {
-            node.others_have_majority()
-                && replacement::has_room(node, &self.services.reader, &self.config)
-                && !History::load(&self.config.data_dir).is_too_often()
-        };
-        // Without room for the note it goes on, too.
-        while !(can_be_replaced() && node.damage().leave_note(damage)) {
-            if let Some(to) = node.transferee(&node.raft_status()) {
-                node.transfer_leader(to);
-            }
-            tokio::time::sleep(MAJORITY_CHECK_INTERVAL).await;
-        }
-        damage.to_owned()
     }
 
     fn start_network(

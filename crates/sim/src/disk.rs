@@ -238,6 +238,11 @@ impl Disk {
         let _ = wal::purge(&self.fs, &wal_dir(), segments_max);
     }
 
+    /// The first entry that an arbiter can hand over, as far as the names of the segments tell.
+    pub(crate) fn log_start(&self) -> u64 {
+        wal::list_segments(&self.fs, &wal_dir()).map_or(0, |segments| segments[0].first_index + 1)
+    }
+
     pub(crate) fn purge_former_keys(&mut self) {
         self.encryption.purge(&self.fs, &wal_dir());
     }
@@ -410,6 +415,10 @@ impl Log {
     /// Whether the log or the snapshot has an entry.
     pub(crate) fn holds(&self, entry: &Entry) -> bool {
         entry.index <= self.snapshot || self.entries.get(&entry.index) == Some(entry)
+    }
+
+    pub(crate) fn last_index(&self) -> u64 {
+        self.entries.last_key_value().map_or(self.snapshot, |(index, _)| *index)
     }
 
     /// The entries after the snapshot.

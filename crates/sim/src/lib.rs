@@ -66,6 +66,8 @@ pub struct Plan {
     pub splits_leader_off: bool,
     /// Machines join as members and observers and lose their disks, and most clusters have an arbiter.
     pub has_newcomers: bool,
+    /// Several of them lose their disks at once, and an operator removes voters.
+    pub loses_several_disks: bool,
     /// Faults come and go so many times as often as usual.
     pub fault_rate: u64,
     /// Between members, without the jitter. A run with one also checks that the cluster is available at that distance.
@@ -95,6 +97,7 @@ impl Plan {
             replaces: false,
             splits_leader_off: false,
             has_newcomers: false,
+            loses_several_disks: false,
             fault_rate: 1,
             round_trip_ms: None,
             has_slow_applies: false,
@@ -120,6 +123,7 @@ impl Plan {
             replaces: true,
             splits_leader_off: false,
             has_newcomers: false,
+            loses_several_disks: false,
             fault_rate: 1,
             round_trip_ms: None,
             has_slow_applies: false,
@@ -147,6 +151,12 @@ impl Plan {
             has_newcomers: true,
             ..Plan::of(seed)
         }
+    }
+
+    /// A run that is about the identity of the cluster, and the copies of its data.
+    pub fn with_lost_disks(seed: u64) -> Self {
+        let members = if seed.is_multiple_of(5) { 3 } else { 5 };
+        Plan { members, loses_several_disks: true, ..Plan::with_newcomers(seed) }
     }
 
     /// A run that is about leaders that have been replaced and do not know it yet.
@@ -208,6 +218,10 @@ pub struct Counts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Newcomers {
     pub disks_lost: usize,
+    /// Times that several were lost at once.
+    pub simultaneous_losses: usize,
+    /// Voters that an operator has removed.
+    pub removals: usize,
     /// Machines that have joined to the end.
     pub joined: usize,
     /// Those among them that have taken the place of a member elsewhere that was gone.
@@ -223,6 +237,8 @@ pub struct Newcomers {
 impl std::ops::AddAssign for Newcomers {
     fn add_assign(&mut self, other: Newcomers) {
         self.disks_lost += other.disks_lost;
+        self.simultaneous_losses += other.simultaneous_losses;
+        self.removals += other.removals;
         self.joined += other.joined;
         self.places_taken += other.places_taken;
         self.entries_relayed += other.entries_relayed;

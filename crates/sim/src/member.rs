@@ -14,14 +14,14 @@ use std::time::Duration;
 use prost::Message as _;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_api::membershippb::ClusterMemberAttrSetRequest;
+use retcd_api::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 use retcd_api::walpb;
 use retcd_consensus::{Config, InitialState, Output, ReadState};
 use retcd_replica::{
     Apply, Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
-    EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests,
-    Waiter, Write, commit_loop, leases, start, with_snapshot,
+    EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, PlaceRequest, Progress, Proposal, Replica,
+    Requests, Waiter, Write, commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
 use retcd_state_machine::cluster::{Kind, Place};
@@ -365,6 +365,10 @@ impl Process {
     pub(crate) fn publish(&mut self, rules_level: u32, now: u64) {
         let publish = ClusterMemberAttrSetRequest {
             member_id: self.id,
+            member_attributes: Some(Attributes {
+                name: format!("m{}", self.id),
+                client_urls: Vec::new(),
+            }),
             rules_level,
             is_arbiter: self.local.flags.is_arbiter(),
             ..ClusterMemberAttrSetRequest::default()
@@ -399,11 +403,11 @@ impl Process {
     /// Asks this member for the place of a newcomer. Returns the member that it has decided to remove, too.
     pub(crate) fn place_for(
         &mut self,
-        (newcomer, chosen): (u64, Option<u64>),
+        request: PlaceRequest,
         after: Option<Duration>,
         now: u64,
     ) -> (Place, Option<u64>) {
-        let (place, removal) = self.replica.place_for(newcomer, chosen, after, self.clock(now));
+        let (place, removal) = self.replica.place_for(request, after, self.clock(now));
         self.local.requests.commands.extend(removal.map(Command::RemoveAbsent));
         (place, removal.map(|removal| removal.member))
     }
@@ -519,7 +523,7 @@ impl Process {
         if self.committed_at > environment.now {
             return Ok(());
         }
-        let Process { writer, local, reader, .. } = self;
+        let Process { writer, local, reader, replica, .. } = self;
         let database = &mut Database { disk, local };
         writer.write_taken(database)?;
         match environment.rng.below(100) {
@@ -537,6 +541,7 @@ impl Process {
             }
             7 if database.local.flags.is_arbiter() => {
                 database.disk.purge(database.local.flags.segments_kept);
+                replica.raft().note_log_start(database.disk.log_start());
             }
             7 => database.disk.purge(1),
             8 if environment.plan.protects && environment.rng.one_in(10) => {

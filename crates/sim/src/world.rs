@@ -2,7 +2,9 @@
 
 mod availability;
 mod barrier;
+mod identity;
 mod newcomers;
+mod removals;
 mod replacements;
 
 use std::collections::BTreeSet;

@@ -194,6 +194,8 @@ metrics! {
     limit_allowed: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_allowed", "What the limit of a user or a prefix allows: writes, reads, throughput, watches, keys or bytes.";
     limit_used: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_used", "How much of that is used, as this member sees it.";
     limit_refused_total: CounterVec<2> = by(["scope", "name"]), "retcd_limit_refused_total", "Calls that this member has refused because of a limit.";
+    data_copies: GaugeVec<0> = by([]), "retcd_data_copies", "Voters that answer and have all data, alone or with an arbiter's log. Only the leader has it.";
+    member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader has it.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";

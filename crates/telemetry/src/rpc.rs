@@ -118,6 +118,7 @@ rpcs! {
     Load: "retcdpb.Inspection" "Load" Unary;
     Rules: "retcdpb.Inspection" "Rules" Unary;
     Kinds: "retcdpb.Inspection" "Kinds" Unary;
+    Redundancy: "retcdpb.Inspection" "Redundancy" Unary;
     Limits: "retcdpb.Inspection" "Limits" Unary;
     Search: "retcdpb.Inspection" "Search" Unary;
     Decode: "retcdpb.Inspection" "Decode" Unary;

@@ -620,6 +620,77 @@ impl ::prost::Name for KindsResponse {
         "/retcdpb.KindsResponse".into()
     }
 }
+/// Asks for the redundancy of the cluster.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedundancyRequest {}
+impl ::prost::Name for RedundancyRequest {
+    const NAME: &'static str = "RedundancyRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.RedundancyRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.RedundancyRequest".into()
+    }
+}
+/// The voters as the leader sees them.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RedundancyResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// Empty without a leader, and while etcd or an older release leads.
+    #[prost(message, repeated, tag = "2")]
+    pub voters: ::prost::alloc::vec::Vec<VoterState>,
+    /// How many of them answer and have all data, alone or with an arbiter's log.
+    #[prost(uint32, tag = "3")]
+    pub copies: u32,
+}
+impl ::prost::Name for RedundancyResponse {
+    const NAME: &'static str = "RedundancyResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.RedundancyResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.RedundancyResponse".into()
+    }
+}
+/// The state of a voter.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VoterState {
+    /// The id of the member.
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// Whether it answers the leader.
+    #[prost(bool, tag = "2")]
+    pub answers: bool,
+    /// Whether it has everything that was committed two election timeouts ago.
+    #[prost(bool, tag = "3")]
+    pub is_caught_up: bool,
+    /// Whether it has found damage in its files.
+    #[prost(bool, tag = "4")]
+    pub is_damaged: bool,
+    /// Whether the others would lack a quorum or data without it.
+    #[prost(bool, tag = "5")]
+    pub is_needed: bool,
+}
+impl ::prost::Name for VoterState {
+    const NAME: &'static str = "VoterState";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.VoterState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.VoterState".into()
+    }
+}
 /// Asks for a token to join with.
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1294,6 +1365,31 @@ pub mod inspection_client {
             let path = http::uri::PathAndQuery::from_static("/retcdpb.Inspection/Kinds");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Kinds"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells which voters the cluster cannot go on without, for which the member asks the leader.
+        pub async fn redundancy(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RedundancyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RedundancyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Redundancy",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Inspection", "Redundancy"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the limits of users and prefixes, with their use.

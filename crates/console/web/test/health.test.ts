@@ -46,3 +46,13 @@ test('alarms are read from the errors of a status', () => {
     { memberID: '0', alarm: 'CORRUPT' },
   ]);
 });
+
+test('a member that answers is no copy of the data while the leader says that it lags', () => {
+  const members = ['1', '2', '3'].map((ID): MemberState => ({ member: { ID }, status: {} }));
+  const needed = { answers: true, is_caught_up: true, is_needed: true };
+  const voters = [{ member: '1', ...needed }, { member: '2', answers: true }, { member: '3', ...needed }];
+  const health = healthOf(members, ['3'], { voters, copies: 1 });
+  expect([health.unfit, health.spare]).toEqual([[members[1]], 0]);
+  expect(verdictOf(health, true).text).toBe('Only one copy of the data is left');
+  expect(verdictOf(healthOf(members, [], { voters, copies: 2 }), true).text).toBe('One more loss stops writes');
+});

@@ -8,7 +8,7 @@ use retcd_client::{Client, Consistency, Error};
 use tokio::task::JoinSet;
 
 use super::member_list::{Fallback, MemberList};
-use crate::diagnosis::{Survey, cause};
+use crate::diagnosis::{Survey, cause, name};
 use crate::failure::{self, last_attempt};
 use crate::log;
 use crate::print::{EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, status_columns};
@@ -30,8 +30,8 @@ pub(super) const CLUSTER: Flag = Flag::bool("cluster", "ask every endpoint of th
 const HEALTH: Command = Command {
     short: "Checks that the endpoints answer linearizable reads and have no alarms",
     long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\nWith --cluster it also says on stderr which \
-           members are missing, and which cannot reach others at their peer URLs. That alone does not change the exit code, \
-           unless the member is a voter without client URLs, such as an arbiter.",
+           members are missing, and which cannot reach others at their peer URLs. It fails if a voter that has started is \
+           missing, lags or has damaged files, also an arbiter. So it tells whether the next member may be restarted.",
     ..Command::new("health", "", Action::Run(health))
 };
 
@@ -112,6 +112,9 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
         return Err(unhealthy);
     }
     let mut survey = session.block_on(Survey::take(session.connector()));
+    if is_cluster {
+        session.block_on(survey.ask_leader(&session.client()));
+    }
     if !is_healthy {
         return Err(survey.explain(unhealthy));
     }
@@ -119,6 +122,12 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
     if !failed.is_empty() {
         let cause = format!("voters that are missing or have no leader: {}", failed.join(", "));
         return Err(unhealthy.with_note(survey.notes()).with_cause(Some(cause)));
+    }
+    let unfit =
+        survey.unfit_voters().map(|(member, problem)| format!("{} {problem}", name(member)));
+    let unfit: Vec<_> = unfit.collect();
+    if !unfit.is_empty() {
+        return Err(unhealthy.with_note(survey.notes()).with_cause(Some(unfit.join("; "))));
     }
     for note in survey.notes() {
         eprintln!("Warning: {note}");

@@ -4,7 +4,7 @@
 //! here do not count against members of retcd, and neither does an arbiter, which has none.
 
 use retcd_api::etcdserverpb::{Member, StatusResponse};
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberState, VoterState};
 use retcd_client::{Client, Error};
 use retcd_command_line::Failure;
 
@@ -79,6 +79,9 @@ impl Survey {
             format!("{} (ID {:x}) is missing: {}", name(member), member.id, self.absence(member))
         });
         let mut notes: Vec<String> = missing.chain(self.broken_links()).collect();
+        let unfit: Vec<_> =
+            self.unfit_voters().filter(|(member, _)| self.answers(member)).collect();
+        notes.extend(unfit.iter().map(|(member, problem)| format!("{} {problem}.", name(member))));
         let voters = self.voters();
         if self.lacks_majority() {
             notes.extend([
@@ -88,6 +91,12 @@ impl Survey {
                 "If they are gone for good, `etcdutl recover` makes a new cluster of what is left."
                     .to_owned(),
             ]);
+        } else if !unfit.is_empty() {
+            let needed = self.started_voters().filter(|(_, state)| state.is_needed);
+            let needed: Vec<_> = needed.map(|(member, _)| name(member)).collect();
+            if !needed.is_empty() {
+                notes.push(format!("The cluster cannot go on without: {}.", needed.join(", ")));
+            }
         } else if voters.answering < voters.all && voters.answering >= voters.needed() {
             notes.push(match voters.answering - voters.needed() {
                 0 => format!("{voters}: one more loss stops writes."),
@@ -95,6 +104,23 @@ impl Survey {
             });
         }
         notes
+    }
+
+    /// The started voters that the leader cannot rely on, each with the reason.
+    pub(crate) fn unfit_voters(&self) -> impl Iterator<Item = (&Member, &'static str)> {
+        self.started_voters().filter_map(|(member, state)| match state {
+            VoterState { answers: false, .. } => Some((member, "does not answer the leader")),
+            VoterState { is_damaged: true, .. } => Some((member, "has damaged files")),
+            VoterState { is_caught_up: false, .. } => Some((member, "lags behind the leader")),
+            _ => None,
+        })
+    }
+
+    fn started_voters(&self) -> impl Iterator<Item = (&Member, &VoterState)> {
+        let started = self.members().iter().filter(|member| !member.name.is_empty());
+        started.filter_map(|it| {
+            Some((it, self.voter_states.iter().find(|state| state.member == it.id)?))
+        })
     }
 
     /// The names of the started voters without client URLs, such as an arbiter, that are missing or have no leader. No check of an
@@ -273,6 +299,7 @@ mod tests {
         Survey {
             list: Some(MemberListResponse { header, members: (1..=3).map(member).collect() }),
             probes: vec![Probe { endpoint: "forwarded:1".to_owned(), outcome, view: Vec::new() }],
+            voter_states: Vec::new(),
         }
     }
 
@@ -287,6 +314,23 @@ mod tests {
         };
         relayed.probes[0].view = relayed.members().iter().map(state).collect();
         assert_eq!((relayed.cause(), relayed.notes()), (None, Vec::new()));
+    }
+
+    #[test]
+    fn a_voter_that_answers_but_lags_is_named_with_those_that_are_needed() {
+        let mut survey = survey(2);
+        let state = |member: &Member| {
+            let status = Some(StatusResponse { leader: 2, ..Default::default() });
+            MemberState { member: Some(member.clone()), status, ..Default::default() }
+        };
+        survey.probes[0].view = survey.members().iter().map(state).collect();
+        survey.voter_states = vec![VoterState::default(); 3];
+        for (id, state) in (1..).zip(&mut survey.voter_states) {
+            (state.member, state.answers, state.is_caught_up, state.is_needed) =
+                (id, true, id != 3, id != 3);
+        }
+        let expected = ["m3 lags behind the leader.", "The cluster cannot go on without: m1, m2."];
+        assert_eq!(survey.notes(), expected);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::{MemberListResponse, StatusResponse};
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberState, VoterState};
 use retcd_client::{Client, Consistency, Error, RpcError};
 use tokio::task::JoinSet;
 
@@ -23,6 +23,8 @@ pub(crate) struct Survey {
     pub(crate) list: Option<MemberListResponse>,
     /// With a list, of one given endpoint and of the members' client URLs. Otherwise of all given endpoints.
     pub(crate) probes: Vec<Probe>,
+    /// As the leader sees them. Empty until [`ask_leader`](Survey::ask_leader), and if no leader can tell.
+    pub(crate) voter_states: Vec<VoterState>,
 }
 
 /// What one endpoint has said.
@@ -73,6 +75,11 @@ impl Survey {
         survey
     }
 
+    /// Adds which voters are caught up, and which the cluster depends on.
+    pub(crate) async fn ask_leader(&mut self, client: &Client) {
+        self.voter_states = client.inspection().redundancy().await.unwrap_or_default().voters;
+    }
+
     async fn of_given_endpoints(connector: &Connector) -> Self {
         let mut asked = JoinSet::new();
         for (position, endpoint) in connector.config.endpoints.iter().enumerate() {
@@ -82,12 +89,12 @@ impl Survey {
         let mut probes = Vec::new();
         while let Some(Ok((position, (probe, list)))) = asked.join_next().await {
             if list.is_some() {
-                return Survey { list, probes: vec![probe] };
+                return Survey { list, probes: vec![probe], voter_states: Vec::new() };
             }
             probes.push((position, probe));
         }
         probes.sort_by_key(|(position, _)| *position);
-        Survey { list: None, probes: probes.into_iter().map(|(_, probe)| probe).collect() }
+        Survey { probes: probes.into_iter().map(|(_, probe)| probe).collect(), ..Survey::default() }
     }
 }
 

@@ -16,7 +16,7 @@ use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
 
 use super::member::DEADLINE;
-use crate::joining::{Application, Denial, PlaceRequest};
+use crate::joining::{Application, Denial};
 use crate::{
     BoxFuture, Callbacks, Follower, Inbox, IncomingSnapshot, LeaseError, Network, OutgoingSnapshot,
     PeerRequests, SnapshotReceiver, SnapshotSource, Versions, chunks,
@@ -174,8 +174,12 @@ impl PeerRequests for Recorder {
         Err(Denial::NeedsToken)
     }
 
-    fn place(&self, _: PlaceRequest) -> Place {
+    fn place(&self, _: retcd_replica::PlaceRequest) -> Place {
         Place::Undecided
+    }
+
+    fn redundancy(&self) -> Option<retcd_replica::redundancy::Redundancy> {
+        None
     }
 
     fn note_reads(&self, _: &[(Topic, i64)]) -> BTreeSet<Topic> {

@@ -10,46 +10,29 @@
 //!                      be promoted, unless it is an observer
 //! ```
 //!
-//! If no cluster exists yet, one of the machines [`founds`] it, and the others join.
+//! Which cluster it joins is decided [before](super::identity).
 
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::cluster::{Kind, Member, Place};
 
-use super::{Plan, Reason, Stage, Step, Task, has, has_room, removal, save};
+use crate::PlaceRequest;
 
-/// The answer of a machine that has no files and waits for a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Waiting {
-    /// Its first peer URL.
-    pub url: String,
-    /// It will hold keys and vote.
-    pub may_found: bool,
-    /// A member has called it, or it has files that a member left behind.
-    pub knows_of_cluster: bool,
-}
-
-/// Whether the machine with the peer URL `own` founds a cluster. `answers`: of all addresses that it was given; `None` for one that
-/// did not say that it waits.
-///
-/// Silence proves nothing: a member with all data may be down. Of machines that were given the same addresses at most one founds a
-/// cluster, since it says no more that it waits once it has. The cluster may have grown beyond these addresses, so a sign of it at
-/// any of the hosts stops all of them.
-pub fn founds(own: &str, answers: &[Option<Waiting>]) -> bool {
-    let waiting = answers.iter().flatten();
-    let all_wait = answers.iter().all(Option::is_some) || is_on(Mutant::FoundWithoutAllAnswers);
-    let first =
-        waiting.clone().filter(|machine| machine.may_found).map(|machine| &machine.url).min();
-    let has_company = answers.iter().any(|answer| answer.as_ref().is_none_or(|it| it.url != own));
-    let is_first_start = waiting.clone().all(|host| !host.knows_of_cluster);
-    all_wait && is_first_start && has_company && first.is_some_and(|first| first == own)
-}
+use super::{Plan, Reason, Refusal, Stage, Step, Task, has, has_room, removal, save};
 
 impl Plan {
-    /// A plan to join as `new`, of which nobody knows yet. `peer_urls` are sorted.
-    pub fn to_join(cluster: u64, new: u64, kind: Kind, peer_urls: Vec<String>) -> Self {
-        let none =
-            Member { peer_urls, kind, is_learner: kind == Kind::Observer, ..Member::default() };
-        Plan { is_newcomer: true, removes_old: true, ..Plan::new(cluster, &none, new, Vec::new()) }
+    /// A plan to join as `own`, of which nobody knows yet. Its peer URLs are sorted. An empty name is not checked.
+    pub fn to_join(cluster: u64, own: &Member) -> Self {
+        let none = Member { id: 0, is_learner: own.kind == Kind::Observer, ..own.clone() };
+        let name = Some(own.name.clone()).filter(|name| !name.is_empty());
+        let plan = Plan::new(cluster, &none, own.id, Vec::new());
+        Plan { is_newcomer: true, name, removes_old: true, ..plan }
+    }
+
+    /// The request of a host that waits for a learner slot. `members`: as one of them knows them.
+    pub fn slot_request(&self, members: &[Member]) -> PlaceRequest {
+        let is_returning = !self.is_newcomer || members.iter().any(|it| self.is_former(it));
+        let wanted = (!is_returning).then_some(self.kind);
+        PlaceRequest { newcomer: self.new, chosen: None, wanted }
     }
 
     pub fn is_newcomer(&self) -> bool {
@@ -75,16 +58,46 @@ impl Plan {
         let mut known = answers.iter().filter(|members| !members.is_empty());
         let count = known.clone().count();
         let Some(members) = known.next() else { return Step::Wait(Reason::NoAnswer) };
-        if count <= members.iter().filter(|member| !member.is_learner).count() / 2 {
+        if let Some(namesake) = self.namesake(answers) {
+            return Step::Refuse(Refusal::NameInUse(namesake), None);
+        }
+        let former: Vec<_> = members.iter().filter(|member| self.is_former(member)).collect();
+        let voters = members.iter().filter(|member| !member.is_learner).count();
+        // `member add` has made a second voter, without which nothing is committed. So the first one has every committed entry,
+        // and an empty log under the added ID loses nothing.
+        let is_awaited = |member: &&&Member| !member.is_learner && !member.is_started();
+        if let Some(added) = former.iter().find(is_awaited).filter(|_| voters == 2 && self.is_voter)
+        {
+            return save(Plan {
+                new: added.id,
+                members: members.clone(),
+                ..self.at(Stage::Emptied)
+            });
+        }
+        if count <= voters / 2 {
             return Step::Wait(Reason::NoMajority);
         }
-        if let Some(former) = members.iter().find(|m| self.is_former(m) && m.is_promotable()) {
-            return Step::Propose(removal(former.id));
+        // One former observer stays for now: it admits this host and tells its kind, should the disk be lost again.
+        let is_surplus = |it: &&&Member| it.is_promotable() || it.is_learner && former.len() > 1;
+        if let Some(surplus) = former.iter().find(is_surplus) {
+            return Step::Propose(removal(surplus.id));
         }
         if !has_room(self.kind, members, learners_max) {
             return Step::Wait(Reason::OtherLearner);
         }
         Step::Propose(self.addition(members))
+    }
+
+    /// A member on another host that has this one's name, by all answers: a single one may still list a member that was removed. A
+    /// host that has had the name before keeps it.
+    fn namesake(&self, answers: &[Vec<Member>]) -> Option<u64> {
+        let has_name = |member: &&Member| Some(&member.name) == self.name.as_ref();
+        let mut namesakes = answers.iter().flatten().filter(has_name);
+        if namesakes.clone().any(|member| self.is_former(member)) {
+            return None;
+        }
+        let lists = || answers.iter().filter(|members| !members.is_empty());
+        namesakes.find(|it| lists().all(|members| has(members, it.id))).map(|it| it.id)
     }
 
     /// The next task of the new member, which has caught up.
@@ -127,31 +140,46 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Files;
     use super::*;
 
-    #[test]
-    fn only_the_first_full_member_founds_and_only_if_all_wait() {
-        let waits = |url: &str, may_found| {
-            Some(Waiting { url: url.to_owned(), may_found, knows_of_cluster: false })
-        };
-        let all = [waits("c", true), waits("a", false), waits("b", true)];
-        assert_eq!(["a", "b", "c", "d"].map(|own| founds(own, &all)), [false, true, false, false]);
-        assert!(!founds("b", &[waits("b", true), waits("c", true), None]));
-        assert!(!founds("b", &[waits("b", true), waits("b", true)]), "it has asked only itself");
+    fn member(id: u64, name: &str, host: &str) -> Member {
+        let peer_urls = vec![format!("http://{host}:2380")];
+        Member { id, name: name.to_owned(), peer_urls, ..Member::default() }
+    }
+
+    /// The first step of the host `b` with this name, when so many members answer with this list.
+    fn first_step(name: &str, members: &[Member], answers: usize) -> Step {
+        let own = member(9, name, "b");
+        let answers = vec![members.to_vec(); answers];
+        Plan::to_join(1, &own).before_start(Files::Missing, &answers, 1)
     }
 
     #[test]
-    fn a_sign_of_a_cluster_at_any_host_forbids_bootstrapping() {
-        let hosts = ["a", "b", "c"];
-        for witness in hosts {
-            let answers = hosts.map(|url| {
-                Some(Waiting {
-                    url: url.to_owned(),
-                    may_found: url != "c",
-                    knows_of_cluster: url == witness,
-                })
-            });
-            assert!(!hosts.iter().any(|own| founds(own, &answers)), "{witness} has the sign");
+    fn a_name_belongs_to_one_host() {
+        let members = [member(1, "a", "a"), member(2, "x", "b"), member(3, "x", "c")];
+        assert_eq!(first_step("a", &members, 2), Step::Refuse(Refusal::NameInUse(1), None));
+        for name in ["b", "", "x"] {
+            assert!(matches!(first_step(name, &members, 2), Step::Propose(_)), "{name}");
         }
+    }
+
+    #[test]
+    fn the_second_voter_starts_as_the_member_that_was_added_for_it() {
+        let step = first_step("b", &[member(1, "a", "a"), member(2, "", "b")], 1);
+        assert!(
+            matches!(step, Step::Save(plan) if plan.new == 2 && plan.stage() == Stage::Emptied)
+        );
+        let has_run = [member(1, "a", "a"), member(2, "b", "b")];
+        assert_eq!(first_step("b", &has_run, 1), Step::Wait(Reason::NoMajority));
+    }
+
+    #[test]
+    fn an_observer_that_is_wiped_again_and_again_leaves_two_members_at_most() {
+        let observer =
+            |id| Member { is_learner: true, kind: Kind::Observer, ..member(id, "", "b") };
+        let members = vec![member(1, "a", "a"), observer(2), observer(3)];
+        let step = Plan::to_join(1, &observer(9)).before_start(Files::Missing, &[members], 1);
+        assert_eq!(step, Step::Propose(removal(2)));
     }
 }

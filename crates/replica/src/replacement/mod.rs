@@ -25,9 +25,10 @@
 //!
 //! Two members cannot have the same peer URL. Until the old one is removed, the new one has its URLs with the scheme in other letters.
 //!
-//! A machine without files [joins](joining) by the same stages. The server carries the steps out, and so does the simulation.
+//! A machine without files joins by the same stages. The server carries the steps out, and so does the simulation.
 
-pub mod joining;
+pub mod identity;
+mod joining;
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_mutants::{Mutant, is_on};
@@ -59,6 +60,9 @@ pub struct Plan {
     /// The machine had no files when the plan was made.
     #[serde(default)]
     is_newcomer: bool,
+    /// The name of a newcomer, if no other member may have it.
+    #[serde(default)]
+    name: Option<String>,
     pub peer_urls: Vec<String>,
     /// Where the others are.
     pub others: Vec<String>,
@@ -157,6 +161,10 @@ pub enum Refusal {
     TooOften,
     #[error("the cluster does not know this member any more")]
     UnknownMember,
+    #[error(
+        "member {0:x} at another peer URL has this host's name: choose another --name, or remove that member"
+    )]
+    NameInUse(u64),
 }
 
 /// A disk that damages files again and again is no place for a member.
@@ -185,6 +193,7 @@ impl Plan {
             is_voter: !old.is_learner,
             kind: old.kind,
             is_newcomer: false,
+            name: None,
             peer_urls: old.peer_urls.clone(),
             others,
             members: Vec::new(),

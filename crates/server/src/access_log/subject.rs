@@ -84,6 +84,7 @@ pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
         | Rpc::Load
         | Rpc::Rules
         | Rpc::Kinds
+        | Rpc::Redundancy
         | Rpc::Search
         | Rpc::Decode
         | Rpc::Limits => Class::Read,

@@ -6,7 +6,8 @@
 //! - the leader periodically compares the hashes at its current revision, for which every member reads all its data;
 //! - the leader periodically compares the hashes that each member has kept of its last compactions, which costs little.
 //!
-//! A member whose data differ gets the alarm CORRUPT, which the state machine enforces. Members that do not answer are
+//! A member whose data differ gets the alarm CORRUPT, which the state machine enforces. A learner or an observer must not stop the
+//! voters, so it gets none: it compares its own data with theirs, and ends if they differ. Members that do not answer are
 //! ignored. Revisions without keys are not compared: at [rules level](retcd_state_machine::rules) 0 they have another hash
 //! after a compaction than before it.
 
@@ -44,6 +45,7 @@ pub enum Error {
 #[derive(Debug)]
 struct PeerHash {
     id: u64,
+    is_voter: bool,
     urls: Vec<String>,
     answer: Result<HashAnswer, client::Error>,
 }
@@ -150,10 +152,13 @@ pub(super) async fn check_data(
     );
     loop {
         tokio::time::sleep(period).await;
-        if !node.is_leader() {
-            continue;
-        }
-        if let Err(error) = compare_data(&node, &reader, limit).await {
+        if node.is_learner() && node.kind() != Kind::Arbiter {
+            if let Ok(own) = node.hash_kv(0).await {
+                compare_with_voters(&node, &reader, &own, limit).await;
+            }
+        } else if node.is_leader()
+            && let Err(error) = compare_data(&node, &reader, limit).await
+        {
             tracing::warn!(%error, "failed to check hash KV");
         }
     }
@@ -168,13 +173,43 @@ async fn compare_data(node: &NodeHandle, reader: &Reader, limit: Duration) -> Re
     // After this the leader has applied everything that a follower had applied when it answered.
     node.read_barrier().await?;
     let after = node.hash_kv(0).await?;
-    let answers: Vec<_> =
-        peers.iter().filter_map(|peer| Some((peer.id, *peer.answer.as_ref().ok()?))).collect();
-    if let Some(id) = suspect(node.member_id(), &before, &after, &answers) {
+    let [voters, others]: [Vec<_>; 2] = [true, false].map(|is_voter| {
+        let some = peers.iter().filter(|peer| peer.is_voter == is_voter);
+        some.filter_map(|peer| Some((peer.id, *peer.answer.as_ref().ok()?))).collect()
+    });
+    if let Some(id) = suspect(node.member_id(), &before, &after, &voters) {
         raise_alarm(node, id);
+    } else if let Some(id) = suspect(node.member_id(), &before, &after, &others) {
+        report_non_voter(id);
     }
-    tracing::info!(number_of_peers_checked = answers.len(), "finished peer corruption check");
+    let number_of_peers_checked = voters.len() + others.len();
+    tracing::info!(number_of_peers_checked, "finished peer corruption check");
     Ok(())
+}
+
+fn report_non_voter(id: u64) {
+    tracing::error!(
+        corrupt_member_id = %format!("{id:x}"),
+        "a member without a vote has other data; no alarm is raised. Unless it runs this check itself, remove it and add it again"
+    );
+}
+
+/// Ends this learner or observer as one with damaged files, if all voters that can be compared have equal data that differ from
+/// its own.
+async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, limit: Duration) {
+    if !own.has_keys {
+        return;
+    }
+    let peers = fetch_hashes(node, reader, own.hash_revision, limit).await;
+    let voters = peers.iter().filter(|peer| peer.is_voter);
+    let answers = voters.clone().filter_map(|peer| peer.answer.as_ref().ok());
+    let comparable = answers.filter(|answer| answer.compact_revision == own.compact_revision);
+    let hashes: Vec<u32> = comparable.map(|answer| answer.hash).collect();
+    if hashes.len() > voters.count() / 2
+        && hashes.iter().all(|it| *it == hashes[0] && *it != own.hash)
+    {
+        node.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
+    }
 }
 
 /// The first member whose data must be corrupt, by the leader's hashes before and after the others' answers.
@@ -242,6 +277,11 @@ pub(super) async fn check_compactions(
         tokio::time::sleep(period).await;
         if node.is_leader() {
             compare_compactions(&node, &reader, limit, &mut checked).await;
+        } else if node.is_learner()
+            && node.kind() != Kind::Arbiter
+            && let Some(newest) = reader.compaction_hashes().first()
+        {
+            compare_with_voters(&node, &reader, newest, limit).await;
         }
     }
 }
@@ -267,7 +307,23 @@ async fn compare_compactions(
             // Also for a cluster with one member.
             Verdict::Unknown => continue,
             Verdict::Equal => *checked = (*checked).max(hash.hash_revision),
-            Verdict::Corrupt(members) => members.iter().for_each(|id| raise_alarm(node, *id)),
+            Verdict::Corrupt(members) => {
+                let differs = |peer: &&PeerHash| {
+                    let is_other = |it: &HashAnswer| {
+                        it.compact_revision == hash.compact_revision && it.hash != hash.hash
+                    };
+                    peer.answer.as_ref().is_ok_and(is_other)
+                };
+                let (voters, others): (Vec<_>, Vec<_>) =
+                    peers.iter().filter(differs).partition(|peer| peer.is_voter);
+                if voters.is_empty() {
+                    others.iter().for_each(|peer| report_non_voter(peer.id));
+                } else {
+                    let has_vote =
+                        |id: &&u64| peers.iter().all(|peer| peer.id != **id || peer.is_voter);
+                    members.iter().filter(has_vote).for_each(|id| raise_alarm(node, *id));
+                }
+            }
         }
         break;
     }
@@ -404,7 +460,7 @@ async fn fetch_hashes(
                     "failed hash kv request"
                 );
             }
-            PeerHash { id: member.id, urls: member.peer_urls, answer }
+            PeerHash { id: member.id, is_voter: !member.is_learner, urls: member.peer_urls, answer }
         });
     }
     let mut hashes = requests.join_all().await;
@@ -454,7 +510,7 @@ mod tests {
 
     fn peer(id: u64, answer: Option<HashAnswer>) -> PeerHash {
         let answer = answer.ok_or(client::Error::Rpc(RpcError::FutureRev));
-        PeerHash { id, urls: Vec::new(), answer }
+        PeerHash { id, is_voter: true, urls: Vec::new(), answer }
     }
 
     #[test]

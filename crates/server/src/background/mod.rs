@@ -1,5 +1,6 @@
 //! Background tasks of a member: lease expiry, compaction, version and corruption monitors, clocks, publication.
 
+mod alarms;
 mod clock;
 mod compactor;
 mod corruption;

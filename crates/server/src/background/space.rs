@@ -7,7 +7,8 @@ use retcd_config::logging;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Size;
 
-use crate::node::{NodeHandle, Request};
+use super::alarms;
+use crate::node::NodeHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Between two attempts to make the file smaller, which write all that is in use.
@@ -36,8 +37,6 @@ pub(super) async fn keep_room(
     patience: Option<Duration>,
 ) {
     let quota = quota.unwrap_or(u64::MAX);
-    let alarm =
-        pb::AlarmMember { member_id: node.member_id(), alarm: pb::AlarmType::Nospace as i32 };
     let mut shrunk: Option<Instant> = None;
     let mut roomy: Option<Instant> = None;
     let mut is_warned = false;
@@ -54,9 +53,10 @@ pub(super) async fn keep_room(
         }
         is_warned = size.total_bytes > percent(quota, if is_warned { 75 } else { 80 });
 
-        let is_alarmed =
-            reader.has_alarm(pb::AlarmType::Nospace) && reader.alarms().contains(&alarm);
-        let has_room = is_alarmed && size.in_use_bytes <= percent(quota, 80);
+        let mut alarms = alarms::of_removed_members(&node, &reader);
+        alarms.extend(reader.alarms().into_iter().filter(|it| it.member_id == node.member_id()));
+        alarms.retain(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
+        let has_room = !alarms.is_empty() && size.in_use_bytes <= percent(quota, 80);
         roomy = if has_room { roomy.or_else(|| Some(Instant::now())) } else { None };
         let ends_alarm =
             roomy.zip(patience).is_some_and(|(since, patience)| since.elapsed() >= patience);
@@ -64,7 +64,9 @@ pub(super) async fn keep_room(
         // A compaction that runs is about to free more.
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
-            end_alarm(&node, &alarm);
+            if alarms.iter().all(|alarm| alarms::disarm(&node, alarm)) {
+                tracing::info!("the database has room again, the alarm NOSPACE ends");
+            }
             roomy = None;
         } else if ends_alarm && is_due(ALARM_SHRINK_PAUSE)
             || is_wasteful(size) && !is_compacting && is_due(SHRINK_PAUSE)
@@ -74,18 +76,6 @@ pub(super) async fn keep_room(
                 tracing::warn!(%error, "free room of the database stays in its file");
             }
         }
-    }
-}
-
-fn end_alarm(node: &NodeHandle, alarm: &pb::AlarmMember) {
-    let request = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Deactivate as i32,
-        member_id: alarm.member_id,
-        alarm: alarm.alarm,
-    };
-    match node.propose_unattended(Request::Alarm, &request, None) {
-        Ok(()) => tracing::info!("the database has room again, the alarm NOSPACE ends"),
-        Err(error) => tracing::debug!(%error, "the alarm NOSPACE does not end yet"),
     }
 }
 

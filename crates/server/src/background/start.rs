@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
-use super::{clock, corruption, leases, space, versions};
+use super::{alarms, clock, corruption, leases, space, versions};
 use crate::node::NodeHandle;
 
 /// Starts all tasks on the caller's runtime. They run until `stop`.
@@ -40,6 +40,7 @@ pub(crate) fn start(
     }
     let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
     tasks.until_stop(space::keep_room(node.clone(), reader.clone(), quota, patience));
+    tasks.until_stop(alarms::end_corrupt_alarms(node.clone(), reader.clone()));
     if node.damage().is_enabled() && !config.is_arbiter {
         tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));
     }

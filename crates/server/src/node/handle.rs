@@ -236,7 +236,7 @@ impl NodeHandle {
 
     pub(crate) fn status(&self) -> RaftStatus {
         RaftStatus {
-            leader: self.leader(),
+            leader: self.serving_leader(),
             term: self.term(),
             committed: self.shared.replica.committed(),
             is_learner: self.is_learner(),

@@ -34,6 +34,7 @@ mod failure;
 mod full_disk;
 mod handle;
 pub(crate) mod inline_commit;
+pub(crate) mod leader_requests;
 pub(crate) mod mailbox;
 pub(crate) mod peers;
 pub(crate) mod proposals;

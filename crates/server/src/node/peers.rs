@@ -21,10 +21,9 @@ use retcd_api::raftpb::Message;
 use retcd_config::logging;
 use retcd_consensus::{MissingEntries, Role, Status};
 use retcd_net::Url;
-use retcd_peer::joining::PlaceRequest;
 use retcd_peer::{Inbox, Network};
-use retcd_replica::{Command, EarlyElection};
-use retcd_state_machine::cluster::{Kind, Member, Place};
+use retcd_replica::EarlyElection;
+use retcd_state_machine::cluster::{Kind, Member};
 use retcd_storage::wal::Excerpt;
 use tokio_util::sync::CancellationToken;
 
@@ -223,19 +222,27 @@ impl NodeHandle {
         self.shared.replica.raft().source()
     }
 
-    /// See [`Replica::place_for`](retcd_replica::Replica::place_for).
-    pub(crate) fn place_for(&self, request: PlaceRequest, after: Option<Duration>) -> Place {
-        let PlaceRequest { newcomer, chosen } = request;
-        let (place, removal) = self.shared.replica.place_for(newcomer, chosen, after, self.now());
-        if let Some(removal) = removal {
-            tracing::warn!(
-                member_id = %format!("{:x}", removal.member),
-                newcomer_id = %format!("{newcomer:x}"),
-                "a member is gone for longer than --replace-after, and gives its place to a newcomer"
-            );
-            self.shared.proposals.command(Command::RemoveAbsent(removal));
-        }
-        place
+    /// See [`Replica::serving_leader`](retcd_replica::Replica::serving_leader).
+    pub(crate) fn serving_leader(&self) -> Option<u64> {
+        self.shared.replica.serving_leader()
+    }
+
+    /// Whether this follower is far behind its leader. An etcd leader does not say so while it sends a database.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let Some(leader) = self.leader().filter(|id| *id != self.member_id()) else { return false };
+        let receiving = &self.shared.metrics.network_snapshot_receive_inflights_total;
+        self.shared.replica.raft().lag().is_some()
+            || receiving.get([&format!("{leader:x}")]).is_some_and(|count| count.get() > 0.0)
+    }
+
+    /// See [`Node::note_damage`](retcd_consensus::Node::note_damage).
+    pub(crate) fn note_damage(&self) {
+        self.shared.replica.raft().note_damage();
+    }
+
+    /// See [`Node::note_log_start`](retcd_consensus::Node::note_log_start).
+    pub(crate) fn note_log_start(&self, index: u64) {
+        self.shared.replica.raft().note_log_start(index);
     }
 
     /// See [`Node::has_lost_entries`](retcd_consensus::Node::has_lost_entries).
@@ -352,7 +359,7 @@ impl NodeHandle {
 
     /// Whether there was no leader for three election timeouts: streams that need one end then.
     pub(crate) fn has_lost_leader(&self) -> bool {
-        if self.leader().is_some() {
+        if self.serving_leader().is_some() {
             return false;
         }
         let since = Duration::from_millis(self.shared.leaderless_since.load(Ordering::Relaxed));

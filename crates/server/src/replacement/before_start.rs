@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use prost::Message;
+use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, EntryType};
 use retcd_config::Config;
@@ -10,7 +11,6 @@ use retcd_conversion::Remains;
 use retcd_net::{Dialer, Url};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
-use retcd_peer::joining::PlaceRequest;
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::schema::Bucket;
@@ -25,6 +25,7 @@ use super::{
     save, urls_of,
 };
 use crate::bootstrap::PeerAccess;
+use crate::waiting_ports::WaitingPorts;
 
 /// Goes on with a plan of an earlier start, or makes one: because of `damage`, or to join.
 ///
@@ -40,7 +41,9 @@ pub(crate) fn prepare(
     if let Some(damage) = &damage {
         tracing::error!(damage, "files of this member are damaged");
     }
+    let ports = WaitingPorts::new(config, access.client_listeners);
     let mut replacement = Replacement {
+        ports: &ports,
         config,
         data_dir,
         dialer: access.dialer,
@@ -54,7 +57,7 @@ pub(crate) fn prepare(
     let joins = !config.joining.urls.is_empty() && replacement.files() == Files::Missing;
     access.block_on(async {
         if joins {
-            return replacement.join(&Search::begin(config, access)?).await;
+            return replacement.join(&Search::begin(config, access, &ports)?).await;
         }
         let (plan, is_saved) = match plan {
             Some(plan) => (plan, true),
@@ -66,6 +69,7 @@ pub(crate) fn prepare(
 }
 
 struct Replacement<'a> {
+    ports: &'a WaitingPorts<'a>,
     config: &'a Config,
     data_dir: &'a DataDir,
     dialer: &'a Dialer,
@@ -83,8 +87,11 @@ impl Replacement<'_> {
     async fn join(&mut self, search: &Search<'_>) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
         // An earlier start may have removed the former member, which alone admits this machine and tells its kind.
-        let mut saved =
-            load(layout).filter(|plan| plan.is_newcomer() && plan.stage() != Stage::Running);
+        let mut saved = load(layout).filter(|plan| {
+            plan.is_newcomer()
+                && plan.stage() != Stage::Running
+                && search.pin().admits(plan.cluster)
+        });
         loop {
             let is_saved = saved.is_some();
             if !is_saved {
@@ -165,7 +172,7 @@ impl Replacement<'_> {
                 }
                 Step::Wait(Reason::OtherLearner) => {
                     // One of them leads, and may find that the learner is gone.
-                    let request = PlaceRequest { newcomer: plan.new, chosen: None };
+                    let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
                         ask_place(self.dialer, urls, request, self.config.peer_timeout()).await;
                     }
@@ -183,6 +190,9 @@ impl Replacement<'_> {
     }
 
     fn refused(&self, reason: Refusal) -> Error {
+        if matches!(reason, Refusal::NameInUse(_)) {
+            return Error::CannotJoin(reason);
+        }
         let damage = self.damage.clone();
         let damage = damage.unwrap_or_else(|| "files of this member are missing".to_owned());
         Error::Refused { damage, reason }
@@ -297,14 +307,21 @@ impl Replacement<'_> {
     async fn wait(&mut self, reason: Option<Reason>) {
         let is_due = self.warned.is_none_or(|warned| warned.elapsed() > BETWEEN_WARNINGS);
         let reason = reason.or_else(|| (self.proposals > 3).then_some(Reason::NoMajority));
-        if let Some(reason) = reason.filter(|_| is_due) {
-            self.warned = Some(Instant::now());
-            let urls: Vec<_> = self.others.iter().flatten().map(Url::to_string).collect();
-            let peer_urls = urls.join(",");
-            if self.damage.is_some() {
-                tracing::warn!(%reason, peer_urls, "this member waits until the others can replace it; its files stay as they are");
+        if let Some(reason) = reason {
+            let message = if self.damage.is_some() {
+                "this member waits until the others can replace it; its files stay as they are"
             } else {
-                tracing::warn!(%reason, peer_urls, "this member waits until the others can add it");
+                "this member waits until the others can add it"
+            };
+            // Clients repeat even a write at another endpoint after the error of a learner.
+            let is_cluster_up = reason == Reason::OtherLearner;
+            let refusal =
+                if is_cluster_up { RpcError::NotSupportedForLearner } else { RpcError::NoLeader };
+            self.ports.set_reason(&format!("{message}: {reason}"), refusal);
+            if is_due {
+                self.warned = Some(Instant::now());
+                let urls: Vec<_> = self.others.iter().flatten().map(Url::to_string).collect();
+                tracing::warn!(%reason, peer_urls = urls.join(","), "{message}");
             }
         }
         tokio::time::sleep(PAUSE).await;

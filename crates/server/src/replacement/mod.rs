@@ -11,6 +11,7 @@
 
 mod before_start;
 mod history;
+mod leftovers;
 mod search;
 mod while_running;
 
@@ -20,20 +21,20 @@ use std::time::Duration;
 use retcd_net::{Dialer, Url};
 use retcd_peer::Ids;
 use retcd_peer::client::Client;
-use retcd_peer::joining::PlaceRequest;
+use retcd_replica::PlaceRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
 use retcd_state_machine::cluster::{Member, Place, member_id};
 use retcd_storage::data_dir::{self, Layout};
 
 pub(crate) use before_start::prepare;
 pub(crate) use history::History;
+pub(crate) use leftovers::has_files;
 pub(crate) use search::as_founder;
-pub(crate) use while_running::{finish, has_room};
+pub(crate) use while_running::{finish, until_replaceable};
 
 use crate::bootstrap::Joined;
 use crate::damage;
 
-/// Between two looks at the others.
 /// Between two steps, each of which waits for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
 const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
@@ -43,6 +44,8 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
 pub enum Error {
     #[error("{damage}; {reason}")]
     Refused { damage: String, reason: Refusal },
+    #[error("cannot join the cluster: {0}")]
+    CannotJoin(Refusal),
     #[error("cannot join the cluster: {0}")]
     Denied(#[from] retcd_peer::joining::Denial),
     #[error(

@@ -1,22 +1,26 @@
 //! The search of a machine without data for its cluster: asks the addresses of `--join` and the members that call it,
 //! and answers others that search.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_net::{Dialer, InitialCluster, Url};
 use retcd_peer::client::{Client, Membership};
 use retcd_peer::joining::{Applicant, Application, Denial, WaitingHost};
 use retcd_replica::replacement::Plan;
-use retcd_replica::replacement::joining::{Waiting, founds};
-use retcd_storage::data_dir::Layout;
+use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
+use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
+use super::leftovers::leftover_file;
 use super::{BETWEEN_WARNINGS, Error, PAUSE, new_id, urls_of};
 use crate::arbiter;
 use crate::bootstrap::PeerAccess;
+use crate::waiting_ports::WaitingPorts;
+
+/// Hosts without `--name` all have this one.
+const DEFAULT_NAME: &str = "default";
 
 /// The configuration of a member that founds a cluster alone. Its id is new, so that no member of an earlier cluster at the same
 /// addresses takes it for its own.
@@ -33,6 +37,7 @@ pub(crate) fn as_founder(config: &Config) -> Config {
 pub(super) struct Search<'a> {
     config: &'a Config,
     dialer: &'a Dialer,
+    ports: &'a WaitingPorts<'a>,
     host: WaitingHost,
     began: Instant,
     peer_urls: Vec<String>,
@@ -47,17 +52,37 @@ enum Answer {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn begin(config: &'a Config, access: &PeerAccess<'a>) -> Result<Self, Error> {
+    pub(super) fn begin(
+        config: &'a Config,
+        access: &PeerAccess<'a>,
+        ports: &'a WaitingPorts<'a>,
+    ) -> Result<Self, Error> {
         let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
         peer_urls.sort();
         let (url, kind) = (peer_urls[0].clone(), arbiter::kind(config));
+        let leftover = leftover_file(config).map(|path| format!("it still has {}", path.display()));
         let sign_of_cluster =
-            leftover_file(config).map(|path| format!("it still has {}", path.display()));
+            leftover.or(config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
         let process = retcd_tokens::random_letters();
         let host = WaitingHost::new(Applicant { url, kind, process, sign_of_cluster });
         let answers = access.answer_as(Some(&host), config).map_err(Error::Listen)?;
         let began = Instant::now();
-        Ok(Search { config, dialer: access.dialer, host, began, peer_urls, _answers: answers })
+        Ok(Search {
+            config,
+            dialer: access.dialer,
+            ports,
+            host,
+            began,
+            peer_urls,
+            _answers: answers,
+        })
+    }
+
+    pub(super) fn pin(&self) -> Pin {
+        let joining = &self.config.joining;
+        joining
+            .cluster_id
+            .map_or(if joining.is_pinned { Pin::Any } else { Pin::None }, Pin::Cluster)
     }
 
     /// Waits for a cluster that admits this machine. `None`: it founds one.
@@ -69,27 +94,44 @@ impl<'a> Search<'a> {
             let has_listened = Instant::now() >= listened;
             let (answers, callers) =
                 tokio::join!(self.ask_all(self.config.joining.urls.clone()), self.ask_callers());
-            let clusters = clusters(answers.iter().chain(&callers));
-            if let Some((url, found)) = clusters.values().next().filter(|_| clusters.len() == 1) {
-                match self.apply(url, found).await {
-                    Ok(Some(plan)) => return Ok(Some(plan)),
-                    Ok(None) => {}
-                    // Members forget which programs the others run after one has received a database, until all publish again.
-                    Err(Error::Denied(Denial::OtherProgram(_)))
-                        if denied.get_or_insert_with(Instant::now).elapsed()
-                            < self.config.request_timeout() => {}
-                    Err(error) => return Err(error),
+            let all = || answers.iter().chain(&callers);
+            let given: Vec<_> = answers.iter().map(|(_, answer)| answer.summary()).collect();
+            let calling: Vec<_> =
+                callers.iter().filter_map(|(_, it)| Some(it.list()?.cluster_id)).collect();
+            let own = waiting(&self.host.applicant());
+            let reason = match identity::decide(&own, self.pin(), &given, &calling) {
+                Decision::Join(cluster) => {
+                    let lists = all().filter_map(|(url, answer)| Some((url, answer.list()?)));
+                    let lists = lists.filter(|(_, list)| list.cluster_id == cluster);
+                    let longest = lists.max_by_key(|(_, list)| list.members.len());
+                    let (url, found) =
+                        longest.expect("the decision is for a cluster that has answered");
+                    match self.apply(url, found).await {
+                        Ok(Some(plan)) => return Ok(Some(plan)),
+                        Ok(None) => {}
+                        // Members forget which programs the others run after one has received a database, until all publish again.
+                        Err(Error::Denied(Denial::OtherProgram(_)))
+                            if denied.get_or_insert_with(Instant::now).elapsed()
+                                < self.config.request_timeout() => {}
+                        Err(error) => return Err(error),
+                    }
+                    "waiting for the cluster to admit this host".to_owned()
                 }
-            }
-            let own = self.host.applicant();
-            let waiting: Vec<_> = answers.iter().map(|(_, answer)| answer.waiting()).collect();
-            if has_listened && own.sign_of_cluster.is_none() && founds(&own.url, &waiting) {
-                tracing::warn!("none of the members of --join has data: this one founds a cluster");
-                return Ok(None);
-            }
+                Decision::Bootstrap if has_listened => {
+                    tracing::warn!(
+                        "none of the members of --join has data: this one founds a cluster"
+                    );
+                    return Ok(None);
+                }
+                Decision::Bootstrap => Obstacle::NoMember.to_string(),
+                Decision::Wait(obstacle) => obstacle.to_string(),
+            };
+            let answers: Vec<_> = all().map(|(url, answer)| format!("{url}: {answer}")).collect();
+            let answers = answers.join("; ");
+            self.ports.set_reason(&format!("{reason} ({answers})"), RpcError::NoLeader);
             if Instant::now() >= next_warning {
                 next_warning = Instant::now() + BETWEEN_WARNINGS;
-                warn(answers.iter().chain(&callers), clusters.len());
+                tracing::warn!(answers, "{reason}");
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -122,7 +164,11 @@ impl<'a> Search<'a> {
     /// The plan to join the cluster that was found at `url`. `None` if it has not said whether it admits this machine.
     async fn apply(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
         let (urls, kind) = (&self.peer_urls, arbiter::kind(self.config));
-        let mut plan = Plan::to_join(found.cluster_id, new_id(urls), kind, urls.clone());
+        let name =
+            Some(self.config.name.clone()).filter(|name| name != DEFAULT_NAME).unwrap_or_default();
+        let own =
+            Member { id: new_id(urls), name, kind, peer_urls: urls.clone(), ..Member::default() };
+        let mut plan = Plan::to_join(found.cluster_id, &own);
         let (former, others): (Vec<_>, Vec<_>) =
             found.members.iter().partition(|member| plan.is_former(member));
         plan.others = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
@@ -190,70 +236,6 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The clusters that have answered, by their IDs: the URL with the longest member list, and that list.
-fn clusters<'a>(
-    answers: impl Iterator<Item = &'a (Url, Answer)>,
-) -> BTreeMap<u64, (&'a Url, &'a Membership)> {
-    let lists = answers.filter_map(|(url, answer)| match answer {
-        Answer::Member(found) if !found.members.is_empty() => Some((url, found)),
-        Answer::Member(_) | Answer::Applicant(_) | Answer::Nothing(_) => None,
-    });
-    let mut lists: Vec<_> = lists.collect();
-    lists.sort_by_key(|(_, found)| found.members.len());
-    let mut clusters = BTreeMap::new();
-    for (url, found) in lists {
-        clusters.insert(found.cluster_id, (url, found));
-    }
-    clusters
-}
-
-/// Says what the search waits for.
-fn warn<'a>(answers: impl Iterator<Item = &'a (Url, Answer)> + Clone, clusters: usize) {
-    let has_sign = answers.clone().filter_map(|(_, it)| it.waiting()).any(|it| it.knows_of_cluster);
-    let answers: Vec<_> = answers.map(|(url, answer)| format!("{url}: {answer}")).collect();
-    let answers = answers.join("; ");
-    match clusters {
-        0 if has_sign => tracing::warn!(
-            answers,
-            "waiting for a member of the cluster that these hosts belonged to; to bootstrap an empty cluster instead, stop its \
-             members, empty the data and log directories, and restart the hosts"
-        ),
-        0 => tracing::warn!(
-            answers,
-            "waiting for a member of the cluster; a new cluster is founded only when all addresses of --join answer, this \
-             member's among them"
-        ),
-        1 => tracing::warn!(answers, "waiting for the cluster to admit this host"),
-        _ => tracing::warn!(
-            answers,
-            "waiting, because members of different clusters answer; correct --join, or stop the members of the wrong cluster"
-        ),
-    }
-}
-
-/// A file that an earlier member has left on this host. Other files, such as certificates, may be in a new data directory.
-fn leftover_file(config: &Config) -> Option<PathBuf> {
-    let dir = &config.data_dir;
-    let members = [Layout::new(dir, None), Layout::of_arbiter(dir)].map(|it| it.member_dir());
-    let damaged = members.iter().map(|member| member.with_extension("damaged"));
-    let notes = [super::path(&Layout::new(dir, None)), super::history::path(dir)];
-    let mut places = damaged.chain(members.clone()).chain(notes).chain(config.wal_dir.clone());
-    places.find_map(|place| first_file(&place))
-}
-
-/// Ignores the temporary files of a bootstrap that was interrupted, and hidden files and `lost+found`, which a new volume may have.
-fn first_file(path: &Path) -> Option<PathBuf> {
-    let Ok(entries) = path.read_dir() else { return path.is_file().then(|| path.to_owned()) };
-    let is_ignored = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with('.')
-            || name == "lost+found"
-            || path.extension().is_some_and(|it| it == "tmp")
-    };
-    let paths = entries.flatten().map(|entry| entry.path());
-    paths.filter(|path| !is_ignored(path)).find_map(|path| first_file(&path))
-}
-
 async fn ask(dialer: &Dialer, url: &Url, limit: Duration) -> Answer {
     let client = Client { dialer, url, limit };
     match client.members().await {
@@ -266,13 +248,26 @@ async fn ask(dialer: &Dialer, url: &Url, limit: Duration) -> Answer {
     }
 }
 
+fn waiting(Applicant { url, kind, sign_of_cluster, .. }: &Applicant) -> Waiting {
+    let knows_of_cluster = sign_of_cluster.is_some();
+    Waiting { url: url.clone(), may_bootstrap: kind.is_full(), knows_of_cluster }
+}
+
 impl Answer {
-    fn waiting(&self) -> Option<Waiting> {
-        let Answer::Applicant(Applicant { url, kind, sign_of_cluster, .. }) = self else {
-            return None;
-        };
-        let knows_of_cluster = sign_of_cluster.is_some();
-        Some(Waiting { url: url.clone(), may_found: kind.is_full(), knows_of_cluster })
+    /// A member that has just joined lists nobody.
+    fn list(&self) -> Option<&Membership> {
+        match self {
+            Answer::Member(found) => Some(found).filter(|found| !found.members.is_empty()),
+            Answer::Applicant(_) | Answer::Nothing(_) => None,
+        }
+    }
+
+    fn summary(&self) -> identity::Answer {
+        match (self, self.list()) {
+            (Answer::Applicant(applicant), _) => identity::Answer::Waiting(waiting(applicant)),
+            (_, Some(found)) => identity::Answer::Member(found.cluster_id),
+            (_, None) => identity::Answer::Silent,
+        }
     }
 }
 

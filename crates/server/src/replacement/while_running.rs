@@ -1,46 +1,102 @@
-//! The steps of a replacement while the new member runs; and of the old one, if its files were repaired meanwhile.
+//! The steps of a replacement while a member runs: the damaged one, the new one, or the old one with repaired files.
 
 use std::sync::Arc;
 
-use retcd_api::etcdserverpb as pb;
-use retcd_config::Config;
-use retcd_peer::joining::PlaceRequest;
-use retcd_replica::replacement::{self, Plan, Task};
-use retcd_state_machine::Reader;
+use retcd_replica::PlaceRequest;
+use retcd_replica::replacement::{self, Reason, Refusal, Task};
+use retcd_state_machine::cluster::Place;
 use retcd_storage::data_dir::Layout;
 
-use super::{PAUSE, ask_place, forget, load, save};
-use crate::node::{NodeHandle, Request};
+use super::{History, PAUSE, ask_place, forget, load, save};
+use crate::node::leader_requests::Unknown;
+use crate::services::Services;
 
-/// Whether the cluster has room for the learner that would take this member's place.
-pub(crate) fn has_room(node: &NodeHandle, reader: &Reader, config: &Config) -> bool {
+const WAITING_FOR_DATA: &str =
+    "this member has joined, and waits until it has all data from the others";
+const WAITING_FOR_PLACE: &str = "this member waits as a learner: a voter is missing, and it takes that one's place after --replace-after";
+
+/// Waits for a report of damage, and then until the others can replace this member. Until then it serves what is intact.
+pub(crate) async fn until_replaceable(services: &Services) -> String {
+    let node = &services.node;
+    let damage = node.damage().reported().await;
+    node.note_damage();
+    if !node.damage().is_enabled() {
+        *services.waiting.lock() =
+            Some("this member is not replaced, since --self-heal is off".to_owned());
+        return std::future::pending().await;
+    }
+    loop {
+        match check_withdrawal(services).await {
+            Ok(()) if node.damage().leave_note(damage) => return damage.to_owned(),
+            // Without room for the note it goes on, too.
+            Ok(()) => {}
+            Err(reason) => {
+                *services.waiting.lock() =
+                    Some(format!("this member cannot be replaced yet: {reason}"))
+            }
+        }
+        if let Some(to) = node.transferee(&node.raft_status()) {
+            node.transfer_leader(to);
+        }
+        tokio::time::sleep(services.config.election_timeout).await;
+    }
+}
+
+async fn check_withdrawal(services: &Services) -> Result<(), String> {
+    let Services { node, reader, config, .. } = services;
+    if History::load(&config.data_dir).is_too_often() {
+        return Err(Refusal::TooOften.to_string());
+    }
     let members = reader.members();
     let others = members.iter().filter(|member| member.id != node.member_id());
-    replacement::has_room(node.kind(), others, config.learners_max())
+    if !replacement::has_room(node.kind(), others, config.learners_max()) {
+        ask_leader(services, PlaceRequest { newcomer: 0, chosen: None, wanted: None }).await;
+        return Err(Reason::OtherLearner.to_string());
+    }
+    match node.redundancy().await {
+        Ok(redundancy) => redundancy.check_stop(node.member_id()).map_err(|it| it.to_string())?,
+        Err(Unknown::Unsupported) => {}
+        Err(Unknown::NoAnswer) => return Err(Reason::NoMajority.to_string()),
+    }
+    // The new member has to reach them from this host.
+    if node.others_have_majority() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
+}
+
+async fn ask_leader(services: &Services, request: PlaceRequest) -> Place {
+    let Services { node, config, .. } = services;
+    if node.is_leader() {
+        return node.place_for(request, config.joining.replace_after);
+    }
+    ask_place(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
 }
 
 /// Carries out the rest of the plan, if there is one: makes the new member a voter in the place of the old one, once it has caught up.
-pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>) {
+pub(crate) async fn finish(services: Arc<Services>) {
+    let Services { node, reader, config, .. } = &*services;
     let layout = Layout::new(&config.data_dir, None);
     let Some(mut plan) = load(&layout) else { return };
     let own = node.member_id();
+    // Even without a missing voter the leader takes three election timeouts to decide.
+    let mut patience = None;
+    let set_waiting = |reason: Option<&str>| {
+        if node.damage().first_report().is_none() {
+            *services.waiting.lock() = reason.map(str::to_owned);
+        }
+    };
+    set_waiting((own == plan.new).then_some(WAITING_FOR_DATA));
     loop {
         // Everything is applied that was committed before.
         if node.read_barrier().await.is_ok() {
             let (members, removed) = (reader.members(), reader.removed_members());
             let mut task = plan.while_running(own, &members, &removed, config.learners_max());
+            let mut is_overdue = false;
             if let Task::AskLeader(chosen) = task {
-                let request = PlaceRequest { newcomer: own, chosen };
-                task = plan.placed(
-                    ask_place(
-                        node.network().dialer(),
-                        &node.leader_urls(),
-                        request,
-                        config.peer_timeout(),
-                    )
-                    .await,
-                );
+                let request = PlaceRequest { newcomer: own, chosen, wanted: None };
+                task = plan.placed(ask_leader(&services, request).await);
+                is_overdue =
+                    node.now() > *patience.get_or_insert(node.now() + 4 * config.election_timeout);
             }
+            set_waiting(is_overdue.then_some(WAITING_FOR_PLACE));
             match task {
                 Task::End => break,
                 Task::Wait | Task::AskLeader(_) => {}
@@ -61,33 +117,10 @@ pub(crate) async fn finish(node: NodeHandle, reader: Reader, config: Arc<Config>
         }
         tokio::time::sleep(PAUSE).await;
     }
-    while own == plan.new && !disarm(&node, &reader, &plan, &config) {
-        tokio::time::sleep(config.election_timeout).await;
-    }
     if let Err(error) = forget(&layout) {
         tracing::warn!(%error, "cannot remove the plan of a replacement that is done");
     }
     if own == plan.new {
         tracing::info!("this member has caught up, with all data from the others");
     }
-}
-
-/// Proposes to disarm the alarms of the replaced member, whose files are gone. Returns true once it has none.
-///
-/// An alarm for member 0 blames no particular member, so only an operator may disarm it.
-fn disarm(node: &NodeHandle, reader: &Reader, plan: &Plan, config: &Config) -> bool {
-    let mut alarms = reader.alarms();
-    alarms.retain(|alarm| plan.old != 0 && alarm.member_id == plan.old);
-    if config.auto_disarm_after.is_none() {
-        alarms.retain(|alarm| alarm.alarm() != pb::AlarmType::Nospace);
-    }
-    for alarm in &alarms {
-        let request = pb::AlarmRequest {
-            action: pb::alarm_request::AlarmAction::Deactivate as i32,
-            member_id: alarm.member_id,
-            alarm: alarm.alarm,
-        };
-        let _ = node.propose_unattended(Request::Alarm, &request, None);
-    }
-    alarms.is_empty()
 }

@@ -8,7 +8,7 @@ use retcd_storage::{backend, data_dir};
 use retcd_tokens as tokens;
 
 use crate::background::Inconsistent;
-use crate::host::Failed;
+use crate::host::{Failed, GivenUp};
 use crate::{arbiter, bootstrap, encryption, replacement};
 
 /// Why a member does not start, or could not go on.
@@ -46,6 +46,12 @@ pub enum Error {
     AccessLog(#[from] retcd_config::logging::Error),
     #[error(transparent)]
     Replacement(#[from] replacement::Error),
+}
+
+impl From<GivenUp> for Error {
+    fn from(given_up: GivenUp) -> Self {
+        Error::Bootstrap(given_up.into())
+    }
 }
 
 impl Error {

@@ -15,7 +15,7 @@ use retcd_tokens::Tokens;
 use tokio::runtime::Runtime;
 
 use super::threads::Threads;
-use super::{Error, Member, announced_urls, files};
+use super::{Error, Member, announced_urls, files, mounts};
 use crate::access_log::AccessLog;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, PeerAccess};
@@ -27,6 +27,7 @@ use crate::node::mailbox::Mailbox;
 use crate::node::{Limits, NodeHandle};
 use crate::services::Services;
 use crate::storage_thread::{self, Importer, StorageLoop};
+use crate::waiting_ports::WaitingPorts;
 use crate::{arbiter, damage};
 
 /// See [`commit_loop::Settings`]. Both only delay a message to save others, and wait for no response.
@@ -42,6 +43,8 @@ impl Member {
     ) -> Result<Self, Error> {
         let Host { listeners, files, lifeline, restarts } = host;
         let tokens = Tokens::load(&config.auth_token)?;
+        let ports = WaitingPorts::new(&config, &listeners.clients);
+        lifeline.block_on(runtime, mounts::wait(&config, ports))?;
         let layout = arbiter::layout(&config)?;
         let data_dir = files::lock(&layout, files.waits_for_lock)?;
         let encryption = Arc::new(Encryption::load(&config, &layout)?);
@@ -51,6 +54,7 @@ impl Member {
             runtime,
             dialer: &listeners.dialer,
             listeners: &listeners.peers,
+            client_listeners: &listeners.clients,
             files,
             lifeline,
         };

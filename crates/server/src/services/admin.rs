@@ -4,6 +4,7 @@ use bytes::Bytes;
 use retcd_api::etcdserverpb::{AlarmType, RangeRequest};
 use retcd_http_server::memory_budget::Use;
 use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
+use retcd_replica::redundancy::Redundancy;
 use retcd_telemetry::metrics::{Metrics, Sources};
 
 use super::Services;
@@ -11,7 +12,7 @@ use crate::access_log::AccessLog;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
-        self.node.leader().is_some()
+        self.node.serving_leader().is_some()
     }
 
     fn alarms(&self) -> Vec<Alarm> {
@@ -85,7 +86,18 @@ impl Sources for Services {
     fn sample(&self, metrics: &Metrics) {
         let status = self.node.status();
         let size = self.reader.size();
-        metrics.server_has_leader.set_bool(status.leader.is_some());
+        let redundancy = self.node.own_redundancy();
+        let commits = redundancy.as_ref().is_none_or(Redundancy::commits);
+        metrics.server_has_leader.set_bool(status.leader.is_some() && commits);
+        metrics.data_copies.clear();
+        metrics.member_needed.clear();
+        if let Some(redundancy) = &redundancy {
+            metrics.data_copies.with([]).set_count(redundancy.copies() as u64);
+            for voter in &redundancy.voters {
+                let id = format!("{:x}", voter.id);
+                metrics.member_needed.with([&id]).set_bool(redundancy.needs(voter));
+            }
+        }
         metrics.server_is_leader.set_bool(self.node.is_leader());
         metrics.server_is_learner.set_bool(status.is_learner);
         self.encryption.sample(metrics);

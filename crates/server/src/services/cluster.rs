@@ -2,7 +2,7 @@
 //!
 //! A change is checked twice. Before the proposal, `--strict-reconfig-check` ensures that it does not cost the cluster
 //! its quorum: enough members must have started and be connected. When the entry is applied, all members alike check
-//! that it is valid: no id or URL is taken, and the member exists.
+//! that it is valid: no id or URL is taken, and the member exists. A removal also needs the leader's word that the others have all data.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,10 +13,12 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_http_server::grpc::Metadata;
 use retcd_net::Url;
 use retcd_peer::client;
+use retcd_replica::redundancy::Shortfall;
 use retcd_state_machine::Rejection;
 use retcd_state_machine::cluster::{Kind, Member, member_id};
 
 use super::{Answer, HeaderKind, Services, admission, decode, guard};
+use crate::node::leader_requests::Unknown;
 
 /// How long a member must have been connected to count as healthy, as in etcd. No request has to finish within it.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
@@ -201,6 +203,9 @@ async fn change(
         if services.config.strict_reconfig_check {
             check()?;
         }
+        if kind == ConfChangeType::ConfChangeRemoveNode {
+            check_redundancy(services, node_id).await?;
+        }
         match node.propose_change(change.clone()).await {
             Err(RpcError::ProposalDropped) if node.now() < deadline => {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -253,6 +258,35 @@ fn check_removal(services: &Services, id: u64) -> Result<(), RpcError> {
         return Err(RpcError::Unhealthy);
     }
     Ok(())
+}
+
+/// Checks that the other voters can go on without a member. Its data is protected even without `--strict-reconfig-check`.
+async fn check_redundancy(services: &Services, id: u64) -> Result<(), RpcError> {
+    let voters = voters(services);
+    let has_successor = voters.iter().any(|voter| voter.id != id && voter.kind.is_full());
+    // The state machine refuses the removal of the last voter with keys.
+    if !has_successor || voters.iter().all(|voter| voter.id != id) {
+        return Ok(());
+    }
+    let shortfall = match services.node.redundancy().await {
+        Ok(redundancy) => redundancy.check_removal(id).err(),
+        // Without an arbiter, each quorum has all data.
+        Err(Unknown::NoAnswer) if voters.iter().any(|voter| voter.kind == Kind::Arbiter) => {
+            return Err(RpcError::NoLeader);
+        }
+        Err(Unknown::NoAnswer | Unknown::Unsupported) => None,
+    };
+    let error = match shortfall {
+        Some(Shortfall::LastCopy) => RpcError::other(
+            Code::FailedPrecondition,
+            format!("etcdserver: cannot remove member {id:x}: {}", Shortfall::LastCopy),
+        ),
+        Some(Shortfall::NoQuorum) if services.config.strict_reconfig_check => RpcError::Unhealthy,
+        Some(Shortfall::NoQuorum) | None => return Ok(()),
+    };
+    let reason = shortfall.map(tracing::field::display);
+    tracing::warn!(requested_member_remove_id = %format!("{id:x}"), reason, "rejecting member remove request");
+    Err(error)
 }
 
 fn voters(services: &Services) -> Vec<Member> {

@@ -87,6 +87,7 @@ async fn unary(
         Rpc::MemberAdd => Box::pin(cluster::member_add(services, metadata, message)).await,
         Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
         Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
+        Rpc::Redundancy => Box::pin(inspection::redundancy(services, metadata)).await,
         Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
         Rpc::Search => Box::pin(inspection::search(services, metadata, message)).await,
         Rpc::Decode => Box::pin(values::decode(services, metadata, message)).await,

@@ -30,7 +30,7 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses unary calls on a learner, except status, load, rules, kinds, limits and serializable ranges; and most on an arbiter.
+/// Refuses unary calls on a learner, except those about its state and serializable ranges; and most on an arbiter.
 pub(super) fn check_learner(
     services: &Services,
     rpc: Rpc,
@@ -41,7 +41,13 @@ pub(super) fn check_learner(
         return Ok(());
     }
     let is_served = match rpc {
-        Rpc::Status | Rpc::Members | Rpc::Load | Rpc::Rules | Rpc::Kinds | Rpc::Limits => true,
+        Rpc::Status
+        | Rpc::Members
+        | Rpc::Load
+        | Rpc::Rules
+        | Rpc::Kinds
+        | Rpc::Redundancy
+        | Rpc::Limits => true,
         Rpc::Range => {
             pb::RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
         }
@@ -61,13 +67,14 @@ pub(super) fn check_learner_stream(services: &Services, rpc: Rpc) -> Result<(), 
 
 /// An arbiter tells only how it and the other members are.
 fn check_arbiter(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
-    const SERVED: [Rpc; 10] = [
+    const SERVED: [Rpc; 11] = [
         Rpc::Status,
         Rpc::MemberList,
         Rpc::Members,
         Rpc::Load,
         Rpc::Rules,
         Rpc::Kinds,
+        Rpc::Redundancy,
         Rpc::Authenticate,
         Rpc::HealthCheck,
         Rpc::HealthList,

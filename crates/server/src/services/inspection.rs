@@ -11,6 +11,7 @@ use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
 use retcd_net::{Dialer, Url};
 use retcd_peer::client;
+use retcd_replica::redundancy::Progress;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::cluster::{Kind, Member};
@@ -125,6 +126,27 @@ pub(super) async fn kinds(services: &Services, metadata: &Metadata) -> Result<An
     let ids = |kind| members.iter().filter(|it| it.kind == kind).map(|it| it.id).collect();
     let (observers, arbiters) = (ids(Kind::Observer), ids(Kind::Arbiter));
     Ok(answer(services, &pb::KindsResponse { header: None, observers, arbiters }))
+}
+
+pub(super) async fn redundancy(
+    services: &Services,
+    metadata: &Metadata,
+) -> Result<Answer, RpcError> {
+    guard::require_authenticated(services, metadata).await?;
+    let mut response = pb::RedundancyResponse::default();
+    if let Ok(redundancy) = services.node.redundancy().await {
+        response.copies = u32::try_from(redundancy.copies()).unwrap_or(u32::MAX);
+        for voter in &redundancy.voters {
+            let mut state = pb::VoterState::default();
+            state.member = voter.id;
+            state.answers = voter.progress != Progress::Missing;
+            state.is_caught_up = voter.progress == Progress::CaughtUp;
+            state.is_damaged = voter.is_damaged;
+            state.is_needed = redundancy.needs(voter);
+            response.voters.push(state);
+        }
+    }
+    Ok(answer(services, &response))
 }
 
 async fn authorize_prefix(

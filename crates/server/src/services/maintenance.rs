@@ -11,7 +11,7 @@ use retcd_api::{ETCD_VERSION, membershippb};
 use retcd_config::Gate;
 use retcd_http_server::grpc::Metadata;
 
-use super::{Answer, HeaderKind, Services, admission, decode, guard};
+use super::{Answer, HeaderKind, Services, admission, conditions, decode, guard};
 use crate::background::Minor;
 use crate::backup::BackupStatus;
 use crate::node::Request;
@@ -37,6 +37,7 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
                 .to_owned(),
         );
     }
+    errors.extend(conditions::current(services).iter().map(|text| format!("etcdserver: {text}")));
     errors.extend(services.reader.alarms().iter().map(alarm_text));
     errors.extend(services.node.disk_room().shortage().map(str::to_owned));
     errors.extend(services.replacements.complaint());

@@ -9,6 +9,7 @@ mod admission;
 mod answer;
 mod auth;
 mod cluster;
+pub(crate) mod conditions;
 pub(crate) mod dispatch;
 mod election;
 mod guard;
@@ -62,6 +63,8 @@ pub(crate) struct Services {
     pub(crate) tokens: Tokens,
     pub(crate) encryption: Arc<Encryption>,
     pub(crate) access_log: Option<AccessLog>,
+    /// What this member waits for before it has joined, or before it can be replaced.
+    pub(crate) waiting: parking_lot::Mutex<Option<String>>,
     password_hasher: PasswordHasher,
     health: Health,
     large_answers: LargeAnswers,
@@ -96,6 +99,7 @@ impl Services {
             tokens,
             encryption,
             access_log,
+            waiting: parking_lot::Mutex::default(),
             password_hasher,
             health: Health::default(),
             large_answers,

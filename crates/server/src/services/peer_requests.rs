@@ -7,8 +7,10 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::MemberState;
 use retcd_http_server::grpc::Credentials;
-use retcd_peer::joining::{Application, Denial, PlaceRequest};
+use retcd_peer::joining::{Application, Denial};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
+use retcd_replica::PlaceRequest;
+use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::cluster::{Member, Place};
 use retcd_state_machine::mvcc::HashKv;
@@ -58,6 +60,10 @@ impl PeerRequests for PeerService {
 
     fn place(&self, request: PlaceRequest) -> Place {
         self.services.node.place_for(request, self.services.config.joining.replace_after)
+    }
+
+    fn redundancy(&self) -> Option<Redundancy> {
+        self.services.node.own_redundancy()
     }
 
     fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>> {

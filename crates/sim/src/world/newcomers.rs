@@ -1,18 +1,21 @@
 //! Machines that join by themselves, by the steps that ship: as members, observers and arbiters, for the first time or after they have
 //! lost their disks. Some never come back, and an operator changes members meanwhile.
 //!
-//! A voter loses its disk only while all others have theirs and know the voters: no cluster of three survives more.
+//! A voter loses its disk only while all others have theirs and know the voters: no cluster of three survives more. For
+//! several at once see [`identity`](super::identity).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Message, MessageType};
 use retcd_consensus::InitialState;
-use retcd_replica::replacement::joining::{Waiting, founds};
+use retcd_replica::PlaceRequest;
 use retcd_replica::replacement::{self, Files, Reason, Step, Task};
 use retcd_state_machine::cluster::{self, Kind, Place};
 
 use super::World;
 use super::barrier::FIRST_CALL;
+use super::identity::Outage;
+use super::removals::Removals;
 use super::replacements::LEARNERS_MAX;
 use crate::Plan;
 use crate::disk::{Log, durable_state};
@@ -21,7 +24,7 @@ use crate::member::{Flags, Member, Process};
 use crate::workload::Members;
 
 /// Keys of machines that are not there at the beginning, and ids of members that join.
-const FIRST_KEY: u64 = 50;
+pub(super) const FIRST_KEY: u64 = 50;
 const FIRST_ID: u64 = 100;
 const NEWCOMERS_MAX: usize = 2;
 /// `--replace-after`, in steps.
@@ -32,9 +35,14 @@ const SETTLE_STEPS: u64 = 6000;
 #[derive(Default)]
 pub(super) struct Machines {
     /// By the number in their peer URLs.
-    all: BTreeMap<u64, Machine>,
+    pub(super) all: BTreeMap<u64, Machine>,
     created: u64,
-    lost_logs: Vec<(u64, Log)>,
+    /// By member: when its disk was lost, and the log on it.
+    pub(super) lost: BTreeMap<u64, (u64, Log)>,
+    pub(super) outage: Option<Outage>,
+    /// Members that were planned during an outage, and never run.
+    pub(super) abandoned: BTreeSet<u64>,
+    pub(super) removals: Removals,
     /// When a leader has last got a response from a member: by leader and member.
     heard: BTreeMap<(u64, u64), u64>,
     /// The voters that each leader knows, and since when.
@@ -44,28 +52,30 @@ pub(super) struct Machines {
 /// Ids and peer URLs.
 type Voters = Vec<(u64, Vec<String>)>;
 
-struct Machine {
-    flags: Flags,
+pub(super) struct Machine {
+    pub(super) flags: Flags,
     /// Whose files it has.
-    member: Option<u64>,
-    plan: Option<replacement::Plan>,
+    pub(super) member: Option<u64>,
+    pub(super) plan: Option<replacement::Plan>,
     /// It never runs again.
-    is_lost: bool,
+    pub(super) is_lost: bool,
+    /// A member has called it since it has lost its disk.
+    pub(super) was_called: bool,
     /// The member elsewhere that was removed for it.
     displaced: Option<u64>,
 }
 
 impl Machine {
     fn new(flags: Flags, member: Option<u64>) -> Self {
-        Machine { flags, member, plan: None, is_lost: false, displaced: None }
+        Machine { flags, member, plan: None, is_lost: false, was_called: false, displaced: None }
     }
 
-    fn is_joining(&self) -> bool {
+    pub(super) fn is_joining(&self) -> bool {
         !self.is_lost && (self.member.is_none() || self.plan.is_some())
     }
 }
 
-fn url(key: u64) -> String {
+pub(super) fn url(key: u64) -> String {
     super::member(key).peer_urls.remove(0)
 }
 
@@ -100,7 +110,7 @@ impl Machines {
 
     /// The logs on lost disks. Acknowledgements of what they had may still be on their way.
     pub(super) fn lost_logs(&self) -> impl Iterator<Item = (u64, &Log)> {
-        self.lost_logs.iter().map(|(id, log)| (*id, log))
+        self.lost.iter().map(|(id, (_, log))| (*id, log))
     }
 
     /// A message reaches a member.
@@ -123,6 +133,13 @@ impl World {
         }
         if !self.environment.is_calm {
             self.change_machines();
+        }
+        if self.environment.plan.loses_several_disks {
+            self.end_outage();
+            self.advance_removals();
+            if self.environment.rng.one_in(50) {
+                self.remove_abandoned_learners();
+            }
         }
         if replaces_absent(self.environment.plan) {
             self.note_voters();
@@ -156,7 +173,8 @@ impl World {
             12 if newcomers < NEWCOMERS_MAX && self.environment.acts() => {
                 self.machines.add(Flags::default());
             }
-            13..28 if self.may_lose(key) && self.environment.acts() => self.lose_disk(key),
+            13..24 | 46..80 if plan.loses_several_disks => self.lose_several_disks(),
+            13..28 if self.may_lose(key) && self.environment.acts() => drop(self.lose_disk(key)),
             28..38 if replaces_absent(plan) && newcomers < NEWCOMERS_MAX && self.may_lose(key) => {
                 let flags = self.machines.all[&key].flags;
                 if flags.kind != Kind::Observer && self.environment.acts() {
@@ -171,13 +189,13 @@ impl World {
     }
 
     /// The members as the process knows them that has applied the most.
-    fn newest_members(&self) -> Vec<cluster::Member> {
+    pub(super) fn newest_members(&self) -> Vec<cluster::Member> {
         let processes = self.members.values().filter_map(|member| member.process.as_ref());
         let furthest = processes.max_by_key(|process| process.reader.applied_index());
         furthest.map(|process| process.reader.members()).unwrap_or_default()
     }
 
-    fn may_lose(&self, key: u64) -> bool {
+    pub(super) fn may_lose(&self, key: u64) -> bool {
         let machine = &self.machines.all[&key];
         if machine.is_lost || machine.flags.kind == Kind::Observer {
             return !machine.is_lost;
@@ -204,24 +222,26 @@ impl World {
                 })
         };
         is_alone
+            && self.machines.outage.is_none()
+            && self.machines.removals.pending.is_none()
             && !may_hold_alone
             && !has_lost_voter()
             && (is_returning || newest.voters.len() > 2 && newest.voters.iter().all(knows_voters))
     }
 
-    fn lose_disk(&mut self, key: u64) {
-        let Some(machine) = self.machines.all.get_mut(&key) else { return };
+    /// Returns the member that was on the disk.
+    pub(super) fn lose_disk(&mut self, key: u64) -> Option<Member> {
+        let machine = self.machines.all.get_mut(&key)?;
         self.environment.trace(format_args!("machine {key} loses its disk: {:?}", machine.member));
         self.environment.newcomers.disks_lost += 1;
-        (machine.plan, machine.displaced) = (None, None);
+        (machine.plan, machine.displaced, machine.was_called) = (None, None, false);
         self.barriers.forget(key);
-        if let Some(id) = machine.member.take() {
-            self.crash(id);
-            self.machines
-                .lost_logs
-                .extend(self.members.remove(&id).map(|it| (id, it.disk.durable)));
-            self.replacements.own.insert(id);
-        }
+        let id = machine.member.take()?;
+        self.crash(id);
+        self.replacements.own.insert(id);
+        let member = self.members.remove(&id)?;
+        self.machines.lost.insert(id, (self.environment.now, member.disk.durable.clone()));
+        Some(member)
     }
 
     fn add_url(&mut self, key: u64) {
@@ -245,7 +265,10 @@ impl World {
         let first = self.environment.rng.index(answers.len().max(1));
         answers.rotate_left(first);
         let Some(plan) = self.machines.all[&key].plan.clone() else {
-            return self.search(key, !answers.is_empty());
+            if self.search(key, &answers) {
+                self.plan_to_join(key);
+            }
+            return;
         };
         let lists: Vec<_> = answers.iter().map(|(_, members)| members.clone()).collect();
         let step = plan.before_start(Files::Missing, &lists, LEARNERS_MAX);
@@ -264,7 +287,7 @@ impl World {
             Step::Propose(change) => self.send_change(plan.new, &change, &answers),
             Step::Wait(Reason::NoAnswer) => machine.plan = None,
             Step::Wait(Reason::OtherLearner) => {
-                self.ask_place(key, answers[0].0, (plan.new, None));
+                self.ask_place(key, answers[0].0, plan.slot_request(&lists[0]));
             }
             Step::Wait(Reason::NoMajority) => {}
             Step::Start | Step::Forget | Step::Renew | Step::SetAside | Step::Refuse(..) => {
@@ -273,30 +296,21 @@ impl World {
         }
     }
 
-    /// Every machine was given the addresses of the first members.
-    fn search(&mut self, key: u64, has_answer: bool) {
-        let waiting = |(key, machine): (&u64, &Machine)| {
-            let may_found = machine.flags.kind.is_full();
-            (machine.member.is_none() && !machine.is_lost).then(|| Waiting {
-                url: url(*key),
-                may_found,
-                knows_of_cluster: false,
-            })
-        };
-        let answers: Vec<_> = self.machines.all.range(..FIRST_KEY).map(waiting).collect();
+    fn plan_to_join(&mut self, key: u64) {
         let Some(machine) = self.machines.all.get_mut(&key) else { return };
-        if has_answer {
-            self.machines.created += 1;
-            let id = FIRST_ID + self.machines.created;
-            self.replacements.own.insert(id);
-            machine.plan =
-                Some(replacement::Plan::to_join(1, id, machine.flags.kind, vec![url(key)]));
-        } else if founds(&url(key), &answers) {
-            self.environment
-                .checkers
-                .violations
-                .push(format!("machine {key} founds a second cluster"));
+        self.machines.created += 1;
+        let id = FIRST_ID + self.machines.created;
+        self.replacements.own.insert(id);
+        if self.machines.outage.as_ref().is_some_and(|outage| outage.includes(key)) {
+            self.machines.abandoned.insert(id);
         }
+        let own = cluster::Member {
+            id,
+            kind: machine.flags.kind,
+            peer_urls: vec![url(key)],
+            ..Default::default()
+        };
+        machine.plan = Some(replacement::Plan::to_join(1, &own));
     }
 
     /// One step of a machine whose new member runs.
@@ -316,7 +330,8 @@ impl World {
         let mut task =
             plan.while_running(id, &members, &process.reader.removed_members(), LEARNERS_MAX);
         if let Task::AskLeader(chosen) = task {
-            task = plan.placed(self.ask_place(key, leader.unwrap_or_default(), (id, chosen)));
+            let request = PlaceRequest { newcomer: id, chosen, wanted: None };
+            task = plan.placed(self.ask_place(key, leader.unwrap_or_default(), request));
         }
         self.environment.trace(format_args!("machine {key} runs {id}: {task:?}"));
         let Some(machine) = self.machines.all.get_mut(&key) else { return };
@@ -338,7 +353,7 @@ impl World {
     }
 
     /// Asks a member for a place, and checks the removal that it may decide.
-    fn ask_place(&mut self, key: u64, leader: u64, request: (u64, Option<u64>)) -> Place {
+    fn ask_place(&mut self, key: u64, leader: u64, request: PlaceRequest) -> Place {
         let (now, plan) = (self.environment.now, self.environment.plan);
         let member = self.members.get_mut(&leader).filter(|it| it.paused_until(now).is_none());
         let Some(process) = member.and_then(|member| member.process.as_mut()) else {
@@ -347,7 +362,7 @@ impl World {
         let after = replaces_absent(plan).then(|| clock(REPLACE_AFTER));
         let (place, gone) = process.place_for(request, after, now);
         let Some(gone) = gone else { return place };
-        self.environment.trace(format_args!("{leader} removes {gone} for {}", request.0));
+        self.environment.trace(format_args!("{leader} removes {gone} for {}", request.newcomer));
         let violations = &mut self.environment.checkers.violations;
         // The leader looks once in a tick.
         let is_recent = |at: u64| (STEPS_PER_TICK + 1..REPLACE_AFTER).contains(&(now - at));
@@ -357,7 +372,7 @@ impl World {
         if self.machines.voters.get(&leader).is_some_and(|(_, at)| now - at < REPLACE_AFTER) {
             violations.push(format!("{leader} removes {gone} soon after the voters have changed"));
         }
-        if let Some(machine) = self.machines.all.get_mut(&key).filter(|_| request.1.is_some())
+        if let Some(machine) = self.machines.all.get_mut(&key).filter(|_| request.chosen.is_some())
             && machine.displaced.replace(gone).is_some_and(|before| before != gone)
         {
             violations.push(format!("machine {key} takes the places of two members"));
@@ -395,6 +410,9 @@ impl World {
     }
 
     fn unsettled(&self) -> Option<String> {
+        if let Some((_, id)) = self.machines.removals.pending {
+            return Some(format!("{id} cannot be removed"));
+        }
         let members = self.newest_members();
         let full_voters = members.iter().filter(|it| !it.is_learner && it.kind.is_full()).count();
         let agreed = self.environment.checkers.agreement.len();
@@ -413,6 +431,12 @@ impl World {
             if machine.is_joining() || listed.is_none_or(|member| member.is_learner != is_observer)
             {
                 return Some(format!("machine {key} has not joined: {members:?}"));
+            }
+            if members
+                .iter()
+                .any(|it| it.id != id && it.peer_urls[0].eq_ignore_ascii_case(&url(*key)))
+            {
+                return Some(format!("machine {key} has two members: {members:?}"));
             }
             let Some(process) = &self.members[&id].process else {
                 return Some(format!("{id} is down"));

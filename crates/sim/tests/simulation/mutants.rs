@@ -62,6 +62,10 @@ fn plan(mutant: Mutant, seed: u64) -> Plan {
         | Mutant::ReplaceAtOnce
         | Mutant::ReplaceAgainstOperator
         | Mutant::PreferAtOnce => Plan::with_newcomers(seed),
+        Mutant::IgnoreSignsOfCluster
+        | Mutant::IgnorePin
+        | Mutant::JoinAnyCluster
+        | Mutant::CountConnections => Plan::with_lost_disks(seed),
         Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
         Mutant::LogWithoutKey | Mutant::ForgetLimitUse => Plan::with_protection(seed),
         Mutant::SoleVoterSkipsReadIndex

@@ -124,6 +124,14 @@ fn observers_arbiters_and_newcomers_do_no_harm() {
 
 /// The same variables choose the seeds.
 #[test]
+fn lost_disks_and_removals_leave_one_cluster_with_all_data() {
+    let Counts { runs: seeds, newcomers: sum, .. } =
+        run_seeds(Plan::with_lost_disks, Duration::ZERO);
+    assert!(seeds < 100 || sum.simultaneous_losses > seeds && sum.removals > seeds / 50, "{sum:?}");
+}
+
+/// The same variables choose the seeds.
+#[test]
 fn leaders_that_are_cut_off_answer_nothing_stale() {
     let sum = run_seeds(Plan::with_splits, Duration::ZERO);
     assert!(sum.runs < 100 || sum.reads > sum.runs * 20, "{sum:?}");

@@ -51,5 +51,7 @@ pub use preparation::Shortage;
 pub use reader::{Item, Reader, Replayed, Tail, read, valid_snapshots};
 pub use record::{EntryRef, Kind};
 pub use salvage::{Fragment, Salvaged, salvage};
-pub use segment::{SEGMENT_BYTES, SegmentName, exists, newest_segment, purge};
+pub use segment::{
+    SEGMENT_BYTES, SegmentName, exists, list as list_segments, newest_segment, purge,
+};
 pub use writer::{Flushed, Options, Wal};

@@ -51,7 +51,10 @@ pub fn newest_segment(fs: &dyn Fs, dir: &Path) -> Option<SegmentName> {
 }
 
 /// All segments of a directory, oldest first. Other files are ignored.
-pub(super) fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<SegmentName>, Error> {
+///
+/// # Errors
+/// The directory cannot be listed, or has no segment.
+pub fn list(fs: &dyn Fs, dir: &Path) -> Result<Vec<SegmentName>, Error> {
     let files = fs.list(dir).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => Error::NotFound { dir: dir.to_path_buf() },
         _ => Error::io(Operation::List, dir, 0, error),

@@ -50,9 +50,45 @@ async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
     lose_the_member_that_is_ahead(&mut cluster, 110).await;
     until(&mut cluster, "a small disk", async |it| size(&it.data_dir(ARBITER)) < 100_000_000).await;
     cluster.process(ARBITER).expect("lags by more than the arbiter's log reaches", CLUSTER_TIMEOUT);
+    for slot in [1, ARBITER] {
+        assert_eq!(cluster.status(slot).await.unwrap().leader, 0);
+        assert!(
+            get(&cluster.endpoint(slot), "/metrics").1.contains("\netcd_server_has_leader 0\n")
+        );
+    }
     cluster.start_again(0);
     cluster.leader().await;
     assert_eq!(count_keys(&cluster, 1).await, 220);
+}
+
+#[tokio::test]
+async fn the_last_copy_is_reported_and_cannot_be_removed() {
+    let arbiter = MemberPlan::new().with_args(&["--arbiter"]);
+    let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::new(), arbiter]);
+    let mut cluster = Cluster::start(plan.with_args(&["--strict-reconfig-check=false"])).await;
+    cluster.stop(1).await;
+    cluster.process(0).expect("only one copy of the data is left", CLUSTER_TIMEOUT);
+    assert!(cluster.status(0).await.unwrap().errors.concat().contains("only one copy"));
+    let metrics = get(&cluster.endpoint(0), "/metrics").1;
+    let id = format!("{:x}", cluster.id(0));
+    for line in
+        ["retcd_data_copies 1".to_owned(), format!("retcd_member_needed{{member_id=\"{id}\"}} 1")]
+    {
+        assert!(metrics.lines().any(|it| it == line), "{line}");
+    }
+    let refused = etcdctl_of(&cluster, 0).run(&["member", "remove", &id]);
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("no other voter has all data"),
+        "{refused:?}"
+    );
+
+    cluster.start_again(1);
+    let copies = async |it: &mut Cluster| {
+        client_of(it, ARBITER).inspection().redundancy().await.unwrap().copies == 2
+    };
+    until(&mut cluster, "a second copy", copies).await;
+    assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0]);
+    etcdctl_of(&cluster, 1).expect(&["member", "remove", &id]);
 }
 
 #[tokio::test]

@@ -3,9 +3,9 @@
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, TIMEOUT, server_binary};
 
-use crate::fixture::{client_of, etcdctl_of, put, until};
+use crate::fixture::{client_of, etcdctl_of, get, put, until};
 
 const QUICK: &[&str] = &["--heartbeat-interval=50", "--election-timeout=500"];
 
@@ -35,9 +35,15 @@ async fn empty_machines_found_no_cluster_while_one_address_is_silent() {
         cluster.start_again(slot);
     }
     for slot in [0, 1] {
-        cluster.process(slot).expect("a new cluster is founded only when", CLUSTER_TIMEOUT);
+        cluster.process(slot).expect("a new cluster is bootstrapped only when", CLUSTER_TIMEOUT);
         assert!(!cluster.data_dir(slot).join("member/wal").exists());
     }
+
+    let status = etcdctl_of(&cluster, 0).expect(&["endpoint", "status", "--command-timeout=20s"]);
+    assert!(status.contains("waiting for a member of the cluster"), "{status}");
+    assert_eq!(get(&cluster.endpoint(0), "/livez").1, "ok\n");
+    assert!(get(&cluster.endpoint(0), "/readyz").1.contains("waiting for a member"));
+    assert!(client_of(&cluster, 0).put(put("key", "value")).await.is_err());
 }
 
 /// `--join` names only the two hosts that lose their disks.
@@ -89,6 +95,79 @@ async fn a_host_waits_while_its_addresses_lead_to_two_clusters() {
     assert_eq!(other.members(0).await.unwrap().len(), 1);
     other.kill(0);
     cluster.joined(slot).await;
+}
+
+#[tokio::test]
+async fn a_pinned_host_joins_only_its_cluster_and_bootstraps_none() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let other = Cluster::start(Plan::new(1)).await;
+    let id = cluster.status(0).await.unwrap().header.unwrap().cluster_id;
+    let join = format!("--join={},{}", cluster.peer_url(0), other.peer_url(0));
+    let slot = cluster.join(MemberPlan::new().with_args(&[&join, &format!("--cluster-id={id:x}")]));
+    cluster.joined(slot).await;
+
+    cluster.kill(0);
+    cluster.kill(slot);
+    let refusal = |data_dir: &std::path::Path, pin: &str| {
+        let (peer, client) = (Port::reserve(), Port::reserve());
+        let mut command = std::process::Command::new(server_binary());
+        command.arg("--data-dir").arg(data_dir).args(["--cluster-id", pin]);
+        command.args(["--listen-peer-urls", &peer.url(), "--listen-client-urls", &client.url()]);
+        let output = command.args(["--advertise-client-urls", &client.url()]).output().unwrap();
+        assert!(!output.status.success());
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    assert!(refusal(&cluster.data_dir(0), "abc").contains(&format!("belongs to cluster {id:x}")));
+    assert!(
+        refusal(tempfile::tempdir().unwrap().path(), "any").contains("forbids it to bootstrap")
+    );
+}
+
+#[tokio::test]
+async fn a_name_that_another_member_has_is_refused() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let slot = cluster.join(MemberPlan::new().with_args(&["--name=m0"]));
+    cluster.process(slot).expect("has this host's name", CLUSTER_TIMEOUT);
+    assert!(!cluster.process(slot).wait(TIMEOUT).success());
+    assert_eq!(cluster.members(0).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_host_that_waits_for_a_place_says_so_and_keeps_no_returning_member_out() {
+    let member = MemberPlan::new().with_args(QUICK).with_args(&["--replace-after=1h"]);
+    let mut cluster = Cluster::start(Plan::of(vec![member.clone(); 3]).with_join()).await;
+    cluster.destroy(2);
+    let slot = cluster.join(member);
+    cluster.process(slot).expect("takes that one's place after --replace-after", CLUSTER_TIMEOUT);
+    assert!(cluster.status(slot).await.unwrap().errors.concat().contains("--replace-after"));
+
+    cluster.start_again(2);
+    cluster.joined(2).await;
+    assert_eq!(voters(&cluster, 2).await, ["m0", "m1", "m2", "m3"]);
+    until(&mut cluster, "a status without errors", async |it| {
+        it.status(slot).await.unwrap().errors.is_empty()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_alarms_of_a_removed_member_end_and_no_others() {
+    let plan = Plan::new(1).with_args(&["--auto-disarm-after=1s"]);
+    let mut cluster = Cluster::start(plan).await;
+    let slot = cluster.join(MemberPlan::new());
+    cluster.joined(slot).await;
+    let (removed, action) = (cluster.id(slot), AlarmAction::Activate.into());
+    for (member_id, alarm) in
+        [(removed, AlarmType::Nospace), (removed, AlarmType::Corrupt), (7, AlarmType::Nospace)]
+    {
+        let request = AlarmRequest { action, member_id, alarm: alarm.into() };
+        MaintenanceClient::new(cluster.channel(0)).alarm(request).await.unwrap();
+    }
+    cluster.remove(slot).await;
+    let is_left = async |it: &mut Cluster| {
+        etcdctl_of(it, 0).expect(&["alarm", "list"]).trim() == "memberID:7 alarm:NOSPACE"
+    };
+    until(&mut cluster, "the end of its alarms", is_left).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 Which pod may found a cluster.
 
 A pod with data ignores all this. One without data asks the addresses in ETCD_JOIN, and joins the cluster that it finds. Pod 0 founds
-one only if ALL addresses answer that they have no data either. So one address that never answers forbids it.
+one only if ALL addresses answer that they have no data either. ETCD_CLUSTER_ID forbids that. Images of older releases ignore it,
+and are stopped by one address that never answers.
 
   ConfigMap           made                                        ETCD_JOIN
   FULLNAME-members    with the release                            all pods; nothing for a single member, which founds alone
@@ -14,6 +15,7 @@ The second one overrides the first. Containers read both when they start, so a c
 {{- define "retcd.neverFound" -}}
 ETCD_JOIN: {{ include "retcd.urls" (list . "peer" (until 5)) }},{{ include "retcd.url" (list . "peer" "never-found-a-second-cluster") }}
 ETCD_INITIAL_CLUSTER: ""
+ETCD_CLUSTER_ID: any
 {{- end }}
 
 {{/* Not empty if Helm can read from the cluster, which `helm template` and the tools that build on it cannot. */}}

@@ -159,6 +159,20 @@ export interface Kinds extends Reply {
   arbiters?: string[];
 }
 
+/** A voter as the leader sees it. */
+export interface VoterState {
+  member: Int64;
+  answers?: boolean;
+  is_caught_up?: boolean;
+  is_damaged?: boolean;
+  is_needed?: boolean;
+}
+
+export interface Redundancy extends Reply {
+  voters?: VoterState[];
+  copies?: number;
+}
+
 export interface Alarm {
   memberID: Int64;
   alarm: 'NOSPACE' | 'CORRUPT';

@@ -167,12 +167,19 @@ impl Members {
             view: Vec::new(),
         };
         let probes = self.states.iter().map(probe).collect();
-        let mut survey = Survey { list: self.list.clone(), probes };
+        let mut survey = Survey { list: self.list.clone(), probes, voter_states: Vec::new() };
         let answering = self.states.iter().position(|state| state.status.is_ok());
         let is_complete = survey.members().iter().all(|member| survey.answers(member));
         if let Some(position) = answering.filter(|_| !is_complete) {
             let view = self.endpoints[position].1.inspection().members().await;
             survey.probes[position].view = view.unwrap_or_default().members;
+        }
+        if let Some(position) = answering {
+            // The leader answers by itself; another member would open a connection to it for each poll.
+            let is_leader =
+                |state: &State| state.status.as_ref().is_ok_and(|it| Some(it.leader) == state.id);
+            let position = self.states.iter().position(is_leader).unwrap_or(position);
+            survey.ask_leader(&self.endpoints[position].1).await;
         }
         // If none answers, it may be this machine that is cut off.
         self.notes = if answering.is_some() { survey.notes() } else { Vec::new() };

@@ -3,7 +3,7 @@
 import { useState } from 'preact/hooks';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
-import { alarmsOf, hex, type Kinds, type Members } from '../../api/messages';
+import { alarmsOf, hex, type Kinds, type Members, type Redundancy } from '../../api/messages';
 import { useAdministration } from '../../api/rights';
 import { Problem } from '../../parts/notes';
 import { Corrupt } from './alarms';
@@ -13,16 +13,17 @@ import { MemberTable, RoundTrips } from './members';
 import { MakeRoom } from './quota';
 import { Consoles, Verdict } from './verdict';
 
-/** All of this comes from the member itself, also while it has no leader. */
+/** The member answers all of this also while it has no leader. */
 async function readCluster(signal: AbortSignal) {
-  const [{ header, members = [] }, kinds] = await Promise.all([
+  const [{ header, members = [] }, kinds, redundancy] = await Promise.all([
     call<Members>('inspection/members', {}, signal),
     call<Kinds>('inspection/kinds', {}, signal),
+    call<Redundancy>('inspection/redundancy', {}, signal),
   ]);
   members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', { numeric: true }));
   const own = members.find(({ member }) => member.ID === header?.member_id);
   if (!own) throw new Error('This member is not part of the cluster.');
-  return { members, own, kinds, revision: header?.revision ?? '0' };
+  return { members, own, kinds, redundancy, revision: header?.revision ?? '0' };
 }
 
 export function Cluster() {
@@ -69,10 +70,10 @@ export function Cluster() {
 }
 
 /** The verdict and the alarms, the most urgent first. */
-function State({ members, own, kinds, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
+function State({ members, own, kinds, redundancy, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
   const hasLeader = own.status?.leader !== undefined;
   const alarms = alarmsOf(own.status);
-  const verdict = <Verdict health={healthOf(members, kinds.arbiters)} hasLeader={hasLeader} />;
+  const verdict = <Verdict health={healthOf(members, kinds.arbiters, redundancy)} hasLeader={hasLeader} />;
   const isVerdictFirst = !hasLeader || alarms.length === 0;
   return (
     <>

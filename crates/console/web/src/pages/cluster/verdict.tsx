@@ -5,7 +5,7 @@ import { listed } from '../../parts/text';
 import { type Health, nameOf, verdictOf } from './health';
 
 export function Verdict({ health, hasLeader }: { health: Health; hasLeader: boolean }) {
-  const { voters, majority, answering, missing, spare } = health;
+  const { voters, majority, answering, missing, unfit, spare } = health;
   const { level, text } = verdictOf(health, hasLeader);
   const names = listed(missing.map(nameOf));
   const needed = Math.max(1, majority - answering);
@@ -17,6 +17,12 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
         {answering} of {voters} voting {voters === 1 ? 'member' : 'members'} {answering === 1 ? 'answers' : 'answer'}; writes need {majority}.
         {spare >= 0 && missing.length > 0 && ` Start ${names} again, or remove and replace what is gone for good.`}
       </p>
+      {spare >= 0 && unfit.length > 0 && (
+        <p>
+          <strong>{`${listed(unfit.map(nameOf))} ${unfit.length === 1 ? 'is' : 'are'} lagging or damaged. `}</strong>
+          {health.needed.length > 0 && `Do not stop or remove ${listed(health.needed.map(nameOf))} until that has changed.`}
+        </p>
+      )}
       {spare >= 0 && !hasLeader && <p>An election takes a few seconds. If this lasts, check the network between the members, and their disks.</p>}
       {spare < 0 && (
         <>

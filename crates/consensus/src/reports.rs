@@ -1,0 +1,106 @@
+//! What leader and followers report to each other in heartbeats, so that both can tell who has which data.
+//!
+//! | message | field | meaning |
+//! |---|---|---|
+//! | heartbeat | `log_term` | the leader's commit index; `commit` is limited to what the follower has |
+//! | response | `commit` | the follower's commit index |
+//! | response | `log_term` | the first entry that an arbiter can hand over; 0 from other members |
+//! | response | `reject` | the follower's files are damaged |
+//!
+//! etcd and older releases leave these fields empty, and ignore them.
+
+use std::collections::BTreeMap;
+
+use raft::eraftpb::{self, MessageType};
+
+use crate::node::Node;
+
+/// A follower lags once it has not applied an entry for so many election timeouts after it has learned of its commit.
+const LAG_TIMEOUTS: usize = 4;
+
+/// What a member has last said about its data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Report {
+    /// Up to here its log is right, also if a new leader has not matched it yet.
+    pub commit: u64,
+    /// Of an arbiter: it has all entries from this one on.
+    pub log_start: Option<u64>,
+    pub is_damaged: bool,
+}
+
+impl Report {
+    pub(crate) fn add_to(self, response: &mut eraftpb::Message) {
+        (response.log_term, response.reject) = (self.log_start.unwrap_or(0), self.is_damaged);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    /// Older entries from before the start may be on the disk, too, but only a scan would tell.
+    log_start: u64,
+    is_damaged: bool,
+    /// The highest commit index that a leader has named.
+    leaders_commit: u64,
+    /// An earlier value of that, and for how many ticks it has not been applied.
+    unapplied: (u64, usize),
+    followers: BTreeMap<u64, Report>,
+}
+
+impl Reports {
+    pub(crate) fn note_response(&mut self, response: &eraftpb::Message) {
+        let log_start = Some(response.log_term).filter(|index| *index != 0);
+        let report = Report { commit: response.commit, log_start, is_damaged: response.reject };
+        self.followers.insert(response.from, report);
+    }
+
+    pub(crate) fn note_leaders_commit(&mut self, commit: u64) {
+        self.leaders_commit = self.leaders_commit.max(commit);
+    }
+
+    pub(crate) fn leader_changed(&mut self) {
+        self.followers.clear();
+    }
+}
+
+impl Node {
+    /// Notes that the log on the disk has no entries before `index` any more.
+    pub fn note_log_start(&mut self, index: u64) {
+        self.reports.log_start = self.reports.log_start.max(index);
+    }
+
+    /// Notes that this member's files are damaged, so that it no longer counts as a copy of the data.
+    pub fn note_damage(&mut self) {
+        self.reports.is_damaged = true;
+    }
+
+    /// How many committed entries this follower has not applied, if it has been behind for several election timeouts.
+    pub fn lag(&self) -> Option<u64> {
+        let Reports { leaders_commit, unapplied: (_, ticks), .. } = self.reports;
+        let is_late = ticks > LAG_TIMEOUTS * self.raft.raft.election_timeout();
+        leaders_commit.checked_sub(self.applied_index()).filter(|count| is_late && *count > 0)
+    }
+
+    pub(crate) fn report_of(&self, id: u64) -> Report {
+        if id != self.id() {
+            return self.reports.followers.get(&id).copied().unwrap_or_default();
+        }
+        Report {
+            commit: self.commit_index(),
+            log_start: self.is_arbiter().then_some(self.reports.log_start),
+            is_damaged: self.reports.is_damaged || self.has_lost_entries(),
+        }
+    }
+
+    pub(crate) fn add_commit_to_heartbeats(&self, messages: &mut [eraftpb::Message]) {
+        for message in messages.iter_mut().filter(|it| it.msg_type == MessageType::MsgHeartbeat) {
+            message.log_term = self.commit_index();
+        }
+    }
+
+    pub(crate) fn tick_lag(&mut self) {
+        let (index, ticks) = self.reports.unapplied;
+        let is_applied = self.applied_index() >= index;
+        self.reports.unapplied =
+            if is_applied { (self.reports.leaders_commit, 0) } else { (index, ticks + 1) };
+    }
+}

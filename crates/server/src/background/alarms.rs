@@ -1,0 +1,42 @@
+//! Alarms of members that were removed, which cannot end them any more.
+//!
+//! Corrupt data has left with its member. A full database has not, since the others have the same keys: [`space`](super::space) ends
+//! that alarm once they have free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
+
+use retcd_api::etcdserverpb as pb;
+use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Kind;
+
+use crate::node::{NodeHandle, Request};
+
+/// Those that this member may end: none unless it votes and has keys.
+pub(super) fn of_removed_members(node: &NodeHandle, reader: &Reader) -> Vec<pb::AlarmMember> {
+    let mut alarms = reader.alarms();
+    let may_end = !node.is_learner() && node.kind() == Kind::Full;
+    alarms.retain(|alarm| may_end && reader.removed_members().contains(&alarm.member_id));
+    alarms
+}
+
+/// Runs until it is dropped.
+pub(super) async fn end_corrupt_alarms(node: NodeHandle, reader: Reader) {
+    loop {
+        tokio::time::sleep(node.election_timeout()).await;
+        for alarm in of_removed_members(&node, &reader) {
+            if alarm.alarm() == pb::AlarmType::Corrupt && disarm(&node, &alarm) {
+                let member_id = format!("{:x}", alarm.member_id);
+                tracing::info!(member_id, "the corrupt member was removed, the alarm CORRUPT ends");
+            }
+        }
+    }
+}
+
+/// Returns true if the request was proposed.
+pub(super) fn disarm(node: &NodeHandle, alarm: &pb::AlarmMember) -> bool {
+    let request = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Deactivate as i32,
+        member_id: alarm.member_id,
+        alarm: alarm.alarm,
+    };
+    let proposed = node.propose_unattended(Request::Alarm, &request, None);
+    proposed.inspect_err(|error| tracing::debug!(%error, "an alarm does not end yet")).is_ok()
+}

@@ -1,0 +1,69 @@
+//! Questions about the members that only the leader can answer. Other members ask it at its peer port.
+
+use std::time::Duration;
+
+use retcd_peer::client::Client;
+use retcd_replica::redundancy::Redundancy;
+use retcd_replica::{Command, PlaceRequest};
+use retcd_state_machine::cluster::Place;
+
+use super::handle::NodeHandle;
+
+/// A new leader needs two election timeouts to tell that a member is missing.
+const UNDECIDED_TIMEOUTS_MAX: u32 = 3;
+
+/// Why the redundancy is not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unknown {
+    /// The leader is an etcd member or an older release.
+    Unsupported,
+    NoAnswer,
+}
+
+impl NodeHandle {
+    /// See [`Replica::redundancy`](retcd_replica::Replica::redundancy).
+    pub(crate) fn own_redundancy(&self) -> Option<Redundancy> {
+        let mut redundancy = self.shared.replica.redundancy(self.now())?;
+        let network = self.network();
+        redundancy.set_missing(|id| id != self.member_id() && network.active_since(id).is_none());
+        Some(redundancy)
+    }
+
+    /// The redundancy as the leader sees it. Fails at once without a leader.
+    pub(crate) async fn redundancy(&self) -> Result<Redundancy, Unknown> {
+        let deadline = self.now() + UNDECIDED_TIMEOUTS_MAX * self.election_timeout();
+        while self.serving_leader().is_some() && self.now() < deadline {
+            if let Some(redundancy) = self.own_redundancy() {
+                return Ok(redundancy);
+            }
+            for url in &self.leader_urls() {
+                let client =
+                    Client { dialer: self.network().dialer(), url, limit: self.peer_timeout() };
+                match client.redundancy().await {
+                    Ok(Some(Some(redundancy))) => return Ok(redundancy),
+                    Ok(Some(None)) => break,
+                    Ok(None) => return Err(Unknown::Unsupported),
+                    Err(error) => {
+                        tracing::debug!(%error, "could not ask the leader for the redundancy")
+                    }
+                }
+            }
+            tokio::time::sleep(self.shared.limits.heartbeat_interval).await;
+        }
+        Err(Unknown::NoAnswer)
+    }
+
+    /// See [`Replica::place_for`](retcd_replica::Replica::place_for).
+    pub(crate) fn place_for(&self, request: PlaceRequest, after: Option<Duration>) -> Place {
+        let (place, removal) = self.shared.replica.place_for(request, after, self.now());
+        if let Some(removal) = removal {
+            tracing::warn!(
+                member_id = %format!("{:x}", removal.member),
+                newcomer_id = %format!("{:x}", request.newcomer),
+                "a member is gone for longer than --replace-after, and gives its place to a newcomer"
+            );
+            self.shared.proposals.command(Command::RemoveAbsent(removal));
+        }
+        place
+    }
+}

@@ -1,0 +1,33 @@
+//! Files that an earlier member has left on a host. They prove that a cluster exists.
+
+use std::path::{Path, PathBuf};
+
+use retcd_config::Config;
+use retcd_storage::data_dir::Layout;
+
+/// A file that an earlier member has left on this host. Other files, such as certificates, may be in a new data directory.
+pub(super) fn leftover_file(config: &Config) -> Option<PathBuf> {
+    let dir = &config.data_dir;
+    let members = [Layout::new(dir, None), Layout::of_arbiter(dir)].map(|it| it.member_dir());
+    let damaged = members.iter().map(|member| member.with_extension("damaged"));
+    let notes = [super::path(&Layout::new(dir, None)), super::history::path(dir)];
+    let mut places = damaged.chain(members.clone()).chain(notes).chain(config.wal_dir.clone());
+    places.find_map(|place| first_file(&place))
+}
+
+pub(crate) fn has_files(dir: &Path) -> bool {
+    first_file(dir).is_some()
+}
+
+/// Ignores the temporary files of a bootstrap that was interrupted, and hidden files and `lost+found`, which a new volume may have.
+fn first_file(path: &Path) -> Option<PathBuf> {
+    let Ok(entries) = path.read_dir() else { return path.is_file().then(|| path.to_owned()) };
+    let is_ignored = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.starts_with('.')
+            || name == "lost+found"
+            || path.extension().is_some_and(|it| it == "tmp")
+    };
+    let paths = entries.flatten().map(|entry| entry.path());
+    paths.filter(|path| !is_ignored(path)).find_map(|path| first_file(&path))
+}

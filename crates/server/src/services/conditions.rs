@@ -1,0 +1,64 @@
+//! Conditions of a running member that an operator has to know: what it waits for, and what the cluster lacks. The status and the
+//! log have the same texts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::Services;
+
+const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
+
+pub(super) fn current(services: &Services) -> Vec<String> {
+    let node = &services.node;
+    let mut conditions = Vec::new();
+    if let Some(damage) = node.damage().first_report() {
+        conditions.push(format!(
+            "files of this member are damaged ({damage}); it serves what is intact until it is replaced"
+        ));
+    }
+    conditions.extend(services.waiting.lock().clone());
+    if node.leader().is_some() && node.serving_leader().is_none() {
+        conditions.push(
+            "the arbiter hands its entries to a member with keys; nothing is served until that has caught up".to_owned(),
+        );
+    } else if node.is_catching_up() {
+        conditions.push(
+            "this member lags behind the leader; linearizable reads wait until it has caught up"
+                .to_owned(),
+        );
+    }
+    if let Some(redundancy) = node.own_redundancy() {
+        if redundancy.lacks_second_copy() {
+            let left = if redundancy.copies() == 0 { "no intact copy" } else { "only one copy" };
+            conditions.push(format!(
+                "{left} of the data is left; the other voters with keys are missing, lagging or damaged"
+            ));
+        }
+        if !redundancy.commits() {
+            conditions.push("too few voters are caught up; writes wait".to_owned());
+        }
+    }
+    conditions
+}
+
+/// Logs each condition that lasts for an election timeout, and repeats it while it lasts. Runs until it is dropped.
+pub(crate) async fn log(services: Arc<Services>) {
+    let (mut seen, mut logged) = (BTreeSet::new(), BTreeSet::new());
+    let mut repeat_at = Instant::now();
+    loop {
+        tokio::time::sleep(services.config.election_timeout).await;
+        let now: BTreeSet<String> = current(&services).into_iter().collect();
+        if Instant::now() >= repeat_at {
+            repeat_at = Instant::now() + BETWEEN_WARNINGS;
+            logged.clear();
+        }
+        logged.retain(|condition| now.contains(condition));
+        for condition in now.intersection(&seen) {
+            if logged.insert(condition.clone()) {
+                tracing::warn!("{condition}");
+            }
+        }
+        seen = now;
+    }
+}
