@@ -99,6 +99,7 @@ pub(crate) struct Process {
 }
 
 /// What a process has besides the parts that ship.
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct Local {
     id: u64,
     pub(crate) flags: Flags,
@@ -113,6 +114,8 @@ pub(crate) struct Local {
     /// Entries wait for room in the log.
     is_log_full: bool,
     has_stamps: bool,
+    /// Only a host that returns to a cluster of two voters looks at it.
+    publishes_name: bool,
     last_id: u64,
     requests: Requests<u64>,
     renewals: Renewals,
@@ -304,6 +307,7 @@ impl Process {
                 ticks: 0,
                 is_log_full: false,
                 has_stamps: environment.plan.protects,
+                publishes_name: environment.plan.loses_several_disks,
                 last_id: id << 48 | incarnation << 32,
                 requests: Requests::default(),
                 renewals: Renewals::default(),
@@ -365,10 +369,10 @@ impl Process {
     pub(crate) fn publish(&mut self, rules_level: u32, now: u64) {
         let publish = ClusterMemberAttrSetRequest {
             member_id: self.id,
-            member_attributes: Some(Attributes {
-                name: format!("m{}", self.id),
-                client_urls: Vec::new(),
-            }),
+            member_attributes: self
+                .local
+                .publishes_name
+                .then(|| Attributes { name: format!("m{}", self.id), client_urls: Vec::new() }),
             rules_level,
             is_arbiter: self.local.flags.is_arbiter(),
             ..ClusterMemberAttrSetRequest::default()

@@ -206,8 +206,10 @@ settings! {
     auto_disarm_after(duration) = "auto-disarm-after";
     /// `--self-heal`: a member whose files are damaged sets them aside, joins the cluster again and gets all data from the others. Default: `true`.
     self_heal(bool) = "self-heal";
-    /// `--join`: peer URLs of members; without data this member joins their cluster, or takes its former place in it. If they all have no data, and this member is among them, they found a cluster.
+    /// `--join`: peer URLs of members; without data this member joins their cluster, or takes its former place in it. If they all have no data, and this member is among them, they bootstrap a cluster.
     join(list) = "join";
+    /// `--cluster-id`: pins this host to the cluster with this ID, or with `any` to the one that it finds: it never bootstraps a cluster, and runs in no other.
+    cluster_id(text) = "cluster-id";
     /// `--join-token`: a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates.
     join_token(text) = "join-token";
     /// `--observer`: join as an observer, which serves clients and never votes. Default: `false`.

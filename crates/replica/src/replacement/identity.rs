@@ -82,8 +82,8 @@ pub enum Obstacle {
 /// `answers`: of all addresses that it was given. `callers`: the clusters whose members call it and list its peer URL.
 pub fn decide(own: &Waiting, pin: Pin, answers: &[Answer], callers: &[u64]) -> Decision {
     let pin = if is_on(Mutant::IgnorePin) { Pin::None } else { pin };
-    let heeds_signs = !is_on(Mutant::IgnoreSignsOfCluster);
-    let mut clusters: BTreeSet<u64> = callers.iter().copied().filter(|_| heeds_signs).collect();
+    let respects_signs = !is_on(Mutant::IgnoreSignsOfCluster);
+    let mut clusters: BTreeSet<u64> = callers.iter().copied().filter(|_| respects_signs).collect();
     let mut waiting = Vec::new();
     for answer in answers {
         match answer {
@@ -101,7 +101,7 @@ pub fn decide(own: &Waiting, pin: Pin, answers: &[Answer], callers: &[u64]) -> D
         None if pin != Pin::None => return Decision::Wait(Obstacle::Pinned),
         None => {}
     }
-    if heeds_signs && waiting.iter().chain([&own]).any(|host| host.knows_of_cluster) {
+    if respects_signs && waiting.iter().chain([&own]).any(|host| host.knows_of_cluster) {
         return Decision::Wait(Obstacle::ClusterExists);
     }
     let all_wait = waiting.len() == answers.len() || is_on(Mutant::FoundWithoutAllAnswers);
