@@ -317,7 +317,9 @@ async fn compare_compactions(
                 let (voters, others): (Vec<_>, Vec<_>) =
                     peers.iter().filter(differs).partition(|peer| peer.is_voter);
                 if voters.is_empty() {
-                    others.iter().for_each(|peer| report_non_voter(peer.id));
+                    for peer in others {
+                        report_non_voter(peer.id);
+                    }
                 } else {
                     let has_vote =
                         |id: &&u64| peers.iter().all(|peer| peer.id != **id || peer.is_voter);

@@ -44,7 +44,7 @@ impl NodeHandle {
                     Ok(Some(None)) => break,
                     Ok(None) => return Err(Unknown::Unsupported),
                     Err(error) => {
-                        tracing::debug!(%error, "could not ask the leader for the redundancy")
+                        tracing::debug!(%error, "could not ask the leader for the redundancy");
                     }
                 }
             }

@@ -44,7 +44,7 @@ const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
 pub enum Error {
     #[error("{damage}; {reason}")]
     Refused { damage: String, reason: Refusal },
-    #[error("cannot join the cluster: {0}")]
+    #[error("this host stays out of the cluster, since {0}")]
     CannotJoin(Refusal),
     #[error("cannot join the cluster: {0}")]
     Denied(#[from] retcd_peer::joining::Denial),

@@ -62,7 +62,7 @@ impl<'a> Search<'a> {
         let (url, kind) = (peer_urls[0].clone(), arbiter::kind(config));
         let leftover = leftover_file(config).map(|path| format!("it still has {}", path.display()));
         let sign_of_cluster =
-            leftover.or(config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
+            leftover.or_else(|| config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
         let process = retcd_tokens::random_letters();
         let host = WaitingHost::new(Applicant { url, kind, process, sign_of_cluster });
         let answers = access.answer_as(Some(&host), config).map_err(Error::Listen)?;

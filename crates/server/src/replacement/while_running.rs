@@ -32,7 +32,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
             Ok(()) => {}
             Err(reason) => {
                 *services.waiting.lock() =
-                    Some(format!("this member cannot be replaced yet: {reason}"))
+                    Some(format!("this member cannot be replaced yet: {reason}"));
             }
         }
         if let Some(to) = node.transferee(&node.raft_status()) {
@@ -93,8 +93,8 @@ pub(crate) async fn finish(services: Arc<Services>) {
             if let Task::AskLeader(chosen) = task {
                 let request = PlaceRequest { newcomer: own, chosen, wanted: None };
                 task = plan.placed(ask_leader(&services, request).await);
-                is_overdue =
-                    node.now() > *patience.get_or_insert(node.now() + 4 * config.election_timeout);
+                is_overdue = node.now()
+                    > *patience.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
             }
             set_waiting(is_overdue.then_some(WAITING_FOR_PLACE));
             match task {

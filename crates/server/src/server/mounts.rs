@@ -79,7 +79,7 @@ fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolve =
         |known: &Path| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?));
-    path.ancestors().find_map(resolve).unwrap_or(path.clone())
+    path.ancestors().find_map(resolve).unwrap_or_else(|| path.clone())
 }
 
 #[cfg(test)]

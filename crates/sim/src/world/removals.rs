@@ -63,7 +63,7 @@ impl World {
                 .members
                 .get(&id)
                 .map(|member| &member.disk.durable)
-                .or(lost.map(|(_, log)| log));
+                .or_else(|| lost.map(|(_, log)| log));
             log.map(crate::disk::Log::last_index)
         };
         for voter in &redundancy.voters {

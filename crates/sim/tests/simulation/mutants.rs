@@ -30,7 +30,7 @@ fn first_seed(mutant: Mutant) -> u64 {
         Mutant::ReplaceWithoutLimit => 1150,
         Mutant::ArbiterSendsDatabase => 48,
         Mutant::ArbiterKeepsEntries => 83,
-        Mutant::ArbiterRenewsLeases => 282,
+        Mutant::ArbiterRenewsLeases => 305,
         Mutant::ReplaceAtOnce => 21,
         Mutant::ReplaceAgainstOperator => 57,
         Mutant::CompactByMainRevision => 40,

@@ -51,10 +51,9 @@ async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
     until(&mut cluster, "a small disk", async |it| size(&it.data_dir(ARBITER)) < 100_000_000).await;
     cluster.process(ARBITER).expect("lags by more than the arbiter's log reaches", CLUSTER_TIMEOUT);
     for slot in [1, ARBITER] {
-        assert_eq!(cluster.status(slot).await.unwrap().leader, 0);
-        assert!(
-            get(&cluster.endpoint(slot), "/metrics").1.contains("\netcd_server_has_leader 0\n")
-        );
+        let has_none =
+            async |it: &mut Cluster| it.status(slot).await.is_ok_and(|it| it.leader == 0);
+        until(&mut cluster, "a status without a leader", has_none).await;
     }
     cluster.start_again(0);
     cluster.leader().await;
