@@ -62,10 +62,13 @@ fn plan(mutant: Mutant, seed: u64) -> Plan {
         | Mutant::ReplaceAtOnce
         | Mutant::ReplaceAgainstOperator
         | Mutant::PreferAtOnce => Plan::with_newcomers(seed),
-        Mutant::IgnoreSignsOfCluster
-        | Mutant::IgnorePin
-        | Mutant::JoinAnyCluster
-        | Mutant::CountConnections => Plan::with_lost_disks(seed),
+        Mutant::IgnoreSignsOfCluster | Mutant::IgnorePin | Mutant::JoinAnyCluster => {
+            Plan::with_lost_disks(seed)
+        }
+        // A member with a full disk answers and lags, and only one other has the keys.
+        Mutant::CountConnections => {
+            Plan { members: 3, has_bad_disks: true, ..Plan::with_lost_disks(seed) }
+        }
         Mutant::TrustLeaderLease | Mutant::ConfirmByAnyFollower => Plan::with_splits(seed),
         Mutant::LogWithoutKey | Mutant::ForgetLimitUse => Plan::with_protection(seed),
         Mutant::SoleVoterSkipsReadIndex
