@@ -21,6 +21,7 @@ mod load;
 mod member_thread;
 mod node;
 mod port_backend;
+mod reminder;
 mod replacement;
 pub mod server;
 mod services;

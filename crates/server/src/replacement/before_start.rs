@@ -1,7 +1,5 @@
 //! The steps of a replacement before the member starts.
 
-use std::time::Instant;
-
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
@@ -21,10 +19,10 @@ use retcd_storage::wal;
 
 use super::search::Search;
 use super::{
-    BETWEEN_WARNINGS, Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id,
-    save, urls_of,
+    Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id, save, urls_of,
 };
 use crate::bootstrap::PeerAccess;
+use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
 /// Goes on with a plan of an earlier start, or makes one: because of `damage`, or to join.
@@ -50,7 +48,7 @@ pub(crate) fn prepare(
         keys: access.keys,
         damage,
         others: Vec::new(),
-        warned: None,
+        warning: Reminder::default(),
         proposals: 0,
         looks: 0,
     };
@@ -77,7 +75,7 @@ struct Replacement<'a> {
     damage: Option<String>,
     /// The URLs of each other member.
     others: Vec<Vec<Url>>,
-    warned: Option<Instant>,
+    warning: Reminder,
     proposals: usize,
     looks: usize,
 }
@@ -305,7 +303,6 @@ impl Replacement<'_> {
 
     /// Waits for the others, and says so now and then.
     async fn wait(&mut self, reason: Option<Reason>) {
-        let is_due = self.warned.is_none_or(|warned| warned.elapsed() > BETWEEN_WARNINGS);
         let reason = reason.or_else(|| (self.proposals > 3).then_some(Reason::NoMajority));
         if let Some(reason) = reason {
             let message = if self.damage.is_some() {
@@ -318,8 +315,7 @@ impl Replacement<'_> {
             let refusal =
                 if is_cluster_up { RpcError::NotSupportedForLearner } else { RpcError::NoLeader };
             self.ports.set_reason(&format!("{message}: {reason}"), refusal);
-            if is_due {
-                self.warned = Some(Instant::now());
+            if self.warning.is_due() {
                 let urls: Vec<_> = self.others.iter().flatten().map(Url::to_string).collect();
                 tracing::warn!(%reason, peer_urls = urls.join(","), "{message}");
             }

@@ -37,7 +37,6 @@ use crate::damage;
 
 /// Between two steps, each of which waits for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
 
 /// Why a member is not replaced, or cannot join.
 #[derive(Debug, thiserror::Error)]

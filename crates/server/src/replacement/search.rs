@@ -14,9 +14,10 @@ use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
 use super::leftovers::leftover_file;
-use super::{BETWEEN_WARNINGS, Error, PAUSE, new_id, urls_of};
+use super::{Error, PAUSE, new_id, urls_of};
 use crate::arbiter;
 use crate::bootstrap::PeerAccess;
+use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
 /// Hosts without `--name` all have this one.
@@ -89,7 +90,7 @@ impl<'a> Search<'a> {
     pub(super) async fn plan(&self) -> Result<Option<Plan>, Error> {
         // Members dial a missing peer ten times per second, so each one that runs has called by then.
         let listened = self.began + self.config.peer_timeout();
-        let (mut next_warning, mut denied) = (listened + PAUSE, None);
+        let (mut warning, mut denied) = (Reminder::first_at(listened + PAUSE), None);
         loop {
             let has_listened = Instant::now() >= listened;
             let (answers, callers) =
@@ -129,8 +130,7 @@ impl<'a> Search<'a> {
             let answers: Vec<_> = all().map(|(url, answer)| format!("{url}: {answer}")).collect();
             let answers = answers.join("; ");
             self.ports.set_reason(&format!("{reason} ({answers})"), RpcError::NoLeader);
-            if Instant::now() >= next_warning {
-                next_warning = Instant::now() + BETWEEN_WARNINGS;
+            if warning.is_due() {
                 tracing::warn!(answers, "{reason}");
             }
             tokio::time::sleep(PAUSE).await;

@@ -1,7 +1,7 @@
 //! The member's files at a start: locked, read, and replaced if they are damaged.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::walpb;
 use retcd_config::Config;
@@ -13,6 +13,7 @@ use retcd_storage::data_dir::{self, DataDir, Layout};
 
 use super::Error;
 use crate::bootstrap::{self, Boot, PeerAccess};
+use crate::reminder::Reminder;
 use crate::replacement::{self, Prepared};
 use crate::{damage, storage_thread};
 
@@ -22,17 +23,15 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 /// Locks the data dir. `waits`: as long as another process has it, since a member that this one replaces may still be ending.
 pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
     const PAUSE: Duration = Duration::from_millis(100);
-    const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
-    let mut warned: Option<Instant> = None;
+    let mut warning = Reminder::default();
     loop {
         match DataDir::open(layout.clone()) {
             Err(data_dir::Error::Locked { path }) if waits => {
-                if warned.is_none_or(|warned| warned.elapsed() > BETWEEN_WARNINGS) {
+                if warning.is_due() {
                     tracing::warn!(
                         path = %path.display(),
                         "the data dir is locked by another process, waiting for its end"
                     );
-                    warned = Some(Instant::now());
                 }
                 std::thread::sleep(PAUSE);
             }

@@ -4,23 +4,23 @@
 //! table does not.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_storage::data_dir::Layout;
 
 use crate::host::GivenUp;
+use crate::reminder::Reminder;
 use crate::replacement::has_files;
 use crate::waiting_ports::WaitingPorts;
 
 const MOUNT_UNITS: &str = "/etc/systemd/system";
 const POLL: Duration = Duration::from_millis(500);
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
 
 /// Waits while the member's files may be on a disk that is not mounted.
 pub(super) async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(), GivenUp> {
-    let mut next_warning = Instant::now();
+    let mut warning = Reminder::default();
     while let Some(mount_point) = missing_mount(config) {
         let reason = format!(
             "waiting until {} is mounted, since the member's files may be there; if that disk is gone for good, remove it from \
@@ -28,8 +28,7 @@ pub(super) async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(),
             mount_point.display()
         );
         ports.set_reason(&reason, RpcError::NoLeader);
-        if Instant::now() >= next_warning {
-            next_warning = Instant::now() + BETWEEN_WARNINGS;
+        if warning.is_due() {
             tracing::warn!("{reason}");
         }
         tokio::time::sleep(POLL).await;

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use super::Services;
-
-const BETWEEN_WARNINGS: Duration = Duration::from_secs(10);
+use crate::reminder::Reminder;
 
 pub(super) fn current(services: &Services) -> Vec<String> {
     let node = &services.node;
@@ -45,12 +43,11 @@ pub(super) fn current(services: &Services) -> Vec<String> {
 /// Logs each condition that lasts for an election timeout, and repeats it while it lasts. Runs until it is dropped.
 pub(crate) async fn log(services: Arc<Services>) {
     let (mut seen, mut logged) = (BTreeSet::new(), BTreeSet::new());
-    let mut repeat_at = Instant::now();
+    let mut repetition = Reminder::default();
     loop {
         tokio::time::sleep(services.config.election_timeout).await;
         let now: BTreeSet<String> = current(&services).into_iter().collect();
-        if Instant::now() >= repeat_at {
-            repeat_at = Instant::now() + BETWEEN_WARNINGS;
+        if repetition.is_due() {
             logged.clear();
         }
         logged.retain(|condition| now.contains(condition));
