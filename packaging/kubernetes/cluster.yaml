@@ -68,6 +68,8 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          envFrom:
+            - configMapRef: {name: etcd-pin}
           env:
             - name: ETCD_NAME
               valueFrom:
@@ -80,7 +82,7 @@ spec:
             - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls=http://$(ETCD_NAME).etcd:2379
             - --initial-advertise-peer-urls=http://$(ETCD_NAME).etcd:2380
-            # These three found the cluster. Further replicas join it, and a pod that has lost its volume takes its former place.
+            # These three bootstrap the cluster. Further replicas join it, and a pod that has lost its volume takes its former place.
             - --join=http://etcd-0.etcd:2380,http://etcd-1.etcd:2380,http://etcd-2.etcd:2380
           ports:
             - {name: client, containerPort: 2379}
@@ -109,3 +111,60 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 8Gi}
+---
+# The Job below adds ETCD_CLUSTER_ID here after the first start. From then on, pods with empty volumes wait for their cluster and never
+# bootstrap another one. To start over with an empty cluster, run `kubectl delete -f` with this file, and delete the volume claims.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: etcd-pin
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: etcd-pin
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: etcd-pin
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [etcd], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [etcd-pin], verbs: [get, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: etcd-pin
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: etcd-pin}
+subjects:
+  - {kind: ServiceAccount, name: etcd-pin}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: etcd-pin
+spec:
+  backoffLimit: 100
+  template:
+    spec:
+      serviceAccountName: etcd-pin
+      restartPolicy: OnFailure
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        - name: wait
+          # Any image whose entry point is kubectl will do.
+          image: &kubectl rancher/kubectl:v1.35.0
+          args: [rollout, status, statefulset/etcd]
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      containers:
+        - name: pin
+          image: *kubectl
+          args: [patch, configmap/etcd-pin, '--patch={"data": {"ETCD_CLUSTER_ID": "any"}}']
+          securityContext: *restricted
