@@ -7,6 +7,7 @@ mod memory;
 
 pub use memory::MemoryBackend;
 
+use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -21,22 +22,18 @@ pub type Encoded = Arc<[u8]>;
 #[error("backend: {message}")]
 pub struct Failure {
     pub message: String,
-    #[source]
-    pub source: Option<Box<dyn std::error::Error + Send + Sync>>,
     /// What is on the disk is not what was written. Another copy of it would help.
     pub is_damage: bool,
 }
 
 impl Failure {
     pub fn new(message: impl Into<String>) -> Self {
-        Failure { message: message.into(), source: None, is_damage: false }
+        Failure { message: message.into(), is_damage: false }
     }
 
-    pub fn because(
-        message: impl Into<String>,
-        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-    ) -> Self {
-        Failure { message: message.into(), source: Some(source.into()), is_damage: false }
+    /// The cause is part of the message, so that every log line and error that shows the failure names it.
+    pub fn because(context: impl Display, cause: impl Display) -> Self {
+        Failure::new(format!("{context}: {cause}"))
     }
 
     #[must_use]

@@ -31,12 +31,7 @@ impl NodeHandle {
         // Who comes later may have failed only because of the first, and waits here.
         shared.failed.get_or_init(|| {
             shared.storage.abandon();
-            let mut reason = failure.to_string();
-            let mut source = std::error::Error::source(failure);
-            while let Some(cause) = source {
-                reason = format!("{reason}: {cause}");
-                source = cause.source();
-            }
+            let reason = failure.to_string();
             let is_noted = failure.is_damage && self.damage().leave_note(&reason);
             let failed = Failed { reason, is_noted };
             shared.lifeline.supervisor.failed(&failed);

@@ -21,7 +21,7 @@ pub(crate) enum Error {
     #[error("cannot export the database: {0}")]
     Write(#[from] retcd_bbolt::Error),
 
-    #[error("what was received cannot be used: {0}")]
+    #[error("cannot convert the database: {0}")]
     Conversion(#[from] retcd_conversion::Error),
 
     #[error("the received database breaks off: {0}")]

@@ -162,7 +162,8 @@ impl Error {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let is_damage = error.is_damage();
-        Failure::because("database file", error).with_damage(is_damage)
+        // The failure adds this prefix again.
+        let text = error.to_string();
+        Failure::new(text.trim_start_matches("backend: ")).with_damage(error.is_damage())
     }
 }
