@@ -98,6 +98,9 @@ struct FocusFlags {
     /// Choices that no setup has
     #[arg(long, value_name = "CHOICES", value_delimiter = ',')]
     without: Vec<Choice>,
+    /// Faults and operations that are not drawn, such as recover,set-limit
+    #[arg(long, value_name = "STEPS", value_delimiter = ',')]
+    without_steps: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -180,6 +183,7 @@ impl FocusFlags {
         let focus = Focus {
             with: self.with.into_iter().collect(),
             without: self.without.into_iter().collect(),
+            without_steps: self.without_steps,
         };
         focus.check().map(|()| focus)
     }

@@ -8,7 +8,7 @@ use retcd_testkit::{binary, skip, skip_without};
 use tempfile::TempDir;
 
 /// Their stories are short, write little, and meet no known failure. Choose others when the generator changes.
-const SEEDS: &[u64] = &[76, 791, 1271];
+const SEEDS: &[u64] = &[382, 826, 920];
 
 /// Runs the tester on the programs in a directory. Returns its exit code and its output.
 fn tester(programs: &Path, output: &Path, args: &[&str]) -> (Option<i32>, String) {

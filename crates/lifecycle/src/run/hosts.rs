@@ -79,6 +79,7 @@ impl Run {
         }
         let seeds: Vec<_> = seeds.iter().map(|it| self.hosts[*it].addresses.peer_url()).collect();
         let mut command = self.settings.member_command(&self.hosts[slot], &seeds.join(","));
+        command.args(self.pin_of(slot).map(|id| format!("--cluster-id={id:x}")));
         let flags: Vec<_> = command.get_args().map(|flag| flag.to_string_lossy()).collect();
         let host = &self.hosts[slot];
         self.log(format_args!(
@@ -97,6 +98,13 @@ impl Run {
         let running = Running::new(process, self.new_monitor(slot), self.steps_begun, &log);
         self.hosts[slot].running = Some(running);
         self.update_links();
+    }
+
+    /// The cluster that a host is pinned to when it starts.
+    pub(super) fn pin_of(&self, slot: usize) -> Option<u64> {
+        let is_pinned =
+            self.settings.has(Choice::Pinned) && self.hosts[slot].program == Program::Current;
+        self.cluster_id.borrow().filter(|_| is_pinned)
     }
 
     fn new_monitor(&self, slot: usize) -> Monitor {

@@ -41,6 +41,8 @@ words! {
         /// `--replace-after` is an hour, longer than any run.
         ReplaceAfter = "replace-after",
         FrequentSnapshots = "frequent-snapshots",
+        /// Hosts that start after the cluster was made get its ID as `--cluster-id`.
+        Pinned = "pinned",
 
         BeganOnEtcd35 = "began-on-etcd-3.5",
         BeganOnEtcd37 = "began-on-etcd-3.7",

@@ -31,6 +31,7 @@ const CHANCES: &[(Choice, u8)] = &[
     (Choice::SlowLinks, 15),
     (Choice::ReplaceAfter, 35),
     (Choice::FrequentSnapshots, 50),
+    (Choice::Pinned, 35),
     (Choice::V2Keys, 20),
     (Choice::PromotedLearner, 20),
     (Choice::RemovedMember, 10),
@@ -47,11 +48,13 @@ const MEGABYTES_MAX: u32 = 160;
 /// More than any cluster has.
 const ALL_MEMBERS: u32 = 9;
 
-/// What all stories of a run have in their setup, and what none has.
+/// What all stories of a run have, and what none has.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Focus {
     pub(crate) with: Choices,
     pub(crate) without: Choices,
+    /// The names of steps that are not drawn. A story still has its first write, and the steps that end an origin or a fault.
+    pub(crate) without_steps: Vec<String>,
 }
 
 impl Focus {
@@ -59,6 +62,10 @@ impl Focus {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         if let Some(choice) = self.with.union(&self.without).find(|choice| !choice.is_of_setup()) {
             anyhow::bail!("{choice} is the effect of a step, not of the setup");
+        }
+        if let Some(name) = self.without_steps.iter().find(|it| !Step::NAMES.contains(&it.as_str()))
+        {
+            anyhow::bail!("{name} is not a step; the steps are {}", Step::NAMES.join(", "));
         }
         let mut rng = Rng::from_seed(0);
         let is_possible = (0..1000).any(|_| self.try_setup(&mut rng).is_some());
@@ -95,8 +102,8 @@ pub(crate) fn generate(seed: u64, focus: &Focus) -> Story {
             break setup;
         }
     };
-    let mut generator = Generator { rng, setup, steps: Vec::new(), megabytes: 0 };
-    generator.tell();
+    let mut generator = Generator::new(rng, setup);
+    generator.tell(&focus.without_steps);
     Story { seed, setup: generator.setup, steps: generator.steps }
 }
 
@@ -117,8 +124,16 @@ struct Generator {
 }
 
 impl Generator {
-    fn tell(&mut self) {
-        let (faults, operations) = (self.faults(), self.operations());
+    fn new(rng: Rng, setup: Choices) -> Self {
+        Generator { rng, setup, steps: Vec::new(), megabytes: 0 }
+    }
+
+    fn tell(&mut self, without_steps: &[String]) {
+        let [faults, operations] = [self.faults(), self.operations()].map(|mut draws| {
+            let mut trial = Generator::new(Rng::from_seed(0), self.setup.clone());
+            draws.retain(|draw| !without_steps.contains(&draw(&mut trial).name().to_owned()));
+            draws
+        });
         let (faults, operations) = (self.subset(&faults, 3), self.subset(&operations, 5));
         // etcd would take the machine from the other stories.
         let megabytes = if origin(&self.setup).is_etcd() { 1 } else { self.megabytes() };
@@ -249,12 +264,14 @@ impl Generator {
     }
 
     fn subset(&mut self, draws: &[Draw], count: usize) -> Vec<Draw> {
-        (0..count).map(|_| self.pick(draws)).collect()
+        (0..count.min(draws.len())).map(|_| self.pick(draws)).collect()
     }
 
     fn push_one_of(&mut self, draws: &[Draw]) {
-        let draw = self.pick(draws);
-        self.push(draw);
+        if !draws.is_empty() {
+            let draw = self.pick(draws);
+            self.push(draw);
+        }
     }
 
     fn push(&mut self, draw: Draw) {
@@ -328,16 +345,20 @@ mod tests {
         let focus = Focus {
             with: [Choice::KeyCommand, Choice::TwoAndArbiter].into(),
             without: [Choice::Auth].into(),
+            without_steps: vec!["recover".to_owned(), "lag".to_owned()],
         };
         focus.check().unwrap();
         for story in stories(&focus) {
             assert!(story.setup.is_superset(&focus.with) && !story.setup.contains(&Choice::Auth));
+            assert!(story.steps.iter().all(|step| !["recover", "lag"].contains(&step.name())));
         }
     }
 
     #[test]
     fn an_impossible_focus_is_refused() {
         let with = [Choice::BeganOnEtcd35, Choice::Join].into();
-        assert!(Focus { with, without: Choices::new() }.check().is_err());
+        assert!(Focus { with, ..Focus::default() }.check().is_err());
+        let without_steps = vec!["recovery".to_owned()];
+        assert!(Focus { without_steps, ..Focus::default() }.check().is_err());
     }
 }

@@ -1,4 +1,4 @@
-# A member from `member add` ends if the first member that it asks has not applied the addition yet. Which one it asks depends on the ports.
+# A member from `member add` starts although another member has not applied the addition yet.
 setup 2-and-arbiter truncated-log
 lag host=0 megabytes=45
 return host=0 how=narrow

@@ -10,7 +10,7 @@ use super::DWELL;
 use crate::run::Run;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::stop::{Outcome, Stop, require};
-use crate::story::{Choice, Comeback, File, Kind, Moment, Outage, Pick, Picks};
+use crate::story::{Choice, Comeback, File, Kind, Moment, Outage, Pick, Picks, Program};
 
 impl Run {
     pub(super) async fn fail(&mut self, host: Pick, by: Outage) -> Outcome {
@@ -67,8 +67,7 @@ impl Run {
         {
             let is_other = |host: &Host| is_damaged(host) || host.is_working();
             if self.is_sufficient(&self.slots(is_other)) && !is_damaged(&self.hosts[slot]) {
-                self.await_write(slot, "the return of a member stops a cluster that served")
-                    .await?;
+                self.await_write("the return of a member stops a cluster that served").await?;
             }
         }
         Ok(())
@@ -105,13 +104,14 @@ impl Run {
             self.hosts[slot].state = State::Failed;
         }
         self.dwell(DWELL).await?;
-        // Without a sign of the cluster, empty hosts rightly bootstrap a new one.
-        if holders.iter().any(|slot| self.hosts[*slot].is_working()) {
-            for slot in lost {
-                let host = &self.hosts[slot];
-                if host.is_retcd() && matches!(host.bootstrap, Bootstrap::Join { .. }) {
-                    self.join(slot, true).await?;
-                }
+        holders.retain(|slot| self.hosts[*slot].is_working());
+        for slot in lost {
+            let host = &self.hosts[slot];
+            // Without a sign of the cluster, empty hosts rightly bootstrap a new one. The last release takes only an answer as a sign.
+            let is_sign = |it: &usize| host.program == Program::Current || self.hosts[*it].is_seed;
+            let has_sign = self.pin_of(slot).is_some() || holders.iter().any(is_sign);
+            if has_sign && host.is_retcd() && matches!(host.bootstrap, Bootstrap::Join { .. }) {
+                self.join(slot, true).await?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use retcd_client::{Consistency, Member, Put};
 
 use crate::run::host::{Bootstrap, Host, State};
-use crate::run::stop::{Answer, NOT_SERVED, Outcome, Stop, finding, require, unmet, violated};
+use crate::run::stop::{Answer, NOT_SERVED, Outcome, Stop, finding, require, unmet};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Admission, Choice, Kind, Pick, Program};
 
@@ -251,25 +251,27 @@ impl Run {
         if self.has_host(|host| host.damage.is_acute() || host.state == State::Failed) {
             return Ok(());
         }
-        let Some(&slot) = self.working_voters().first() else {
-            return Err(violated(SUMMARY, "no voter has the keys"));
-        };
-        self.await_write(slot, SUMMARY).await
+        self.await_write(SUMMARY).await
     }
 
-    /// Waits until a host acknowledges a write, or during the CORRUPT alarm a read.
-    pub(super) async fn await_write(&mut self, slot: usize, summary: &str) -> Outcome {
-        self.until(PATIENCE, async |run| {
-            let host = &run.hosts[slot];
-            match host.client.put(Put::new("probe", "")).await {
-                Err(error) if !host.observation().serves => Err(unmet(
-                    summary,
-                    format_args!("{}: {error}; its last warning: {}", host.name, host.complaint()),
-                )),
-                _ => Ok(()),
+    /// Waits until a voter acknowledges a write, or during the CORRUPT alarm a read.
+    pub(super) async fn await_write(&mut self, summary: &str) -> Outcome {
+        let served = self.until(PATIENCE, async |run| {
+            let mut errors = Vec::new();
+            for slot in run.slots(|host| host.kind == Kind::Voter && host.state == State::Up) {
+                let host = &run.hosts[slot];
+                match host.client.put(Put::new("probe", "")).await {
+                    Err(error) if !host.observation().serves => errors.push(format!(
+                        "{}: {error}; its last warning: {}",
+                        host.name,
+                        host.complaint()
+                    )),
+                    _ => return Ok(slot),
+                }
             }
-        })
-        .await?;
+            Err(unmet(summary, format_args!("the running voters with keys say {errors:?}")))
+        });
+        let slot = served.await?;
         self.hosts[slot].missed_bytes = 0;
         Ok(())
     }
