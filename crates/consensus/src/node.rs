@@ -497,6 +497,7 @@ impl Node {
             term: raft.term,
             vote: raft.vote,
             commit: raft.raft_log.committed,
+            is_commit_of_term: raft.commit_to_current_term(),
             applied: raft.raft_log.applied,
             first_index: self.first_index(),
             last_index: self.last_index(),

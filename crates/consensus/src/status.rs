@@ -45,6 +45,8 @@ pub struct Status {
     /// The candidate that this member voted for in `term`; 0 for none.
     pub vote: u64,
     pub commit: u64,
+    /// Whether the entry at `commit` is of this term. Until then an earlier leader may have committed more.
+    pub is_commit_of_term: bool,
     pub applied: u64,
     /// The first entry in memory; peers that need older ones get a snapshot.
     pub first_index: u64,

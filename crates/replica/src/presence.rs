@@ -130,11 +130,13 @@ impl Presence {
         (self.term, self.observed) = (status.term, now);
         self.queued.retain(|_, (asked, _)| now < *asked + QUEUED_TIMEOUTS * self.election_timeout);
         self.voters_changed.get_or_insert(now);
+        // A new leader has all committed entries, but does not know yet which ones they are.
+        let commit = if status.is_commit_of_term { status.commit } else { status.last_index };
         for progress in &status.progress {
             let new = Peer {
                 known_since: now,
                 heard: None,
-                mark: (status.commit, now),
+                mark: (commit, now),
                 steady_since: None,
                 current_at: None,
                 position: 0,
@@ -144,11 +146,11 @@ impl Presence {
             if progress.recently_active {
                 peer.heard = Some(now);
             }
-            // A leader applies what a quorum has written, so its own disk may be behind.
-            let written = if progress.id == status.id { status.commit } else { progress.matched };
+            // The leader's own disk may be behind, too.
+            let written = progress.matched;
             if written >= peer.mark.0 {
-                peer.current_at = Some(if written >= status.commit { now } else { peer.mark.1 });
-                peer.mark = (status.commit, now);
+                peer.current_at = Some(if written >= commit { now } else { peer.mark.1 });
+                peer.mark = (commit, now);
             }
             (peer.position, peer.report) = (written.max(progress.report.commit), progress.report);
             let is_steady = progress.priority > 0

@@ -438,7 +438,7 @@ fn read_all(path: &Path) -> Result<Vec<Entries>, String> {
             ControlFlow::Continue(())
         };
         let scanned = backend.scan(bucket, b"", &mut visit);
-        scanned.map(|()| found).map_err(|error| error.source.unwrap().to_string())
+        scanned.map(|()| found).map_err(|error| error.to_string())
     };
     Bucket::ALL.into_iter().map(read).collect()
 }
