@@ -48,6 +48,8 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// After a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// After only damaged files have come. The leader would offer them again at once.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The latest offer.
 pub(crate) struct Fetch {
@@ -109,8 +111,10 @@ fn join(
 enum Failed {
     /// It may be reached again.
     Connection(String),
-    /// It has no database that fits, or a damaged one.
+    /// It has no database that fits.
     Source(String),
+    /// The whole file has come, and its checksums are wrong.
+    Damaged(String),
     /// Another source would not help.
     Local(io::Error),
 }
@@ -150,13 +154,20 @@ impl Task {
         let mut sources: VecDeque<_> = offer.sources.iter().filter_map(usable).collect();
         // Failures are logged once after each piece that has come.
         let mut reported = None;
+        let (mut was_refused, mut pause) = (false, Duration::ZERO);
         while let Some((source, urls)) = sources.pop_front() {
             let url = urls.pick();
             let source_member_id = format!("{source:x}");
-            match self.fetch_from(source, &url, &offer.message).await {
+            let fetched = self.fetch_from(source, &url, &offer.message).await;
+            match fetched {
+                Err(Failed::Source(_)) => was_refused = true,
+                Err(Failed::Damaged(_)) => pause = DAMAGE_PAUSE,
+                Ok(_) | Err(Failed::Connection(_) | Failed::Local(_)) => {}
+            }
+            match fetched {
                 Ok(fetched) => return Ok(Some(fetched)),
                 Err(Failed::Local(error)) => return Err(error),
-                Err(Failed::Source(error)) => {
+                Err(Failed::Source(error) | Failed::Damaged(error)) => {
                     tracing::warn!(
                         source_member_id,
                         error,
@@ -183,13 +194,15 @@ impl Task {
                         .is_ok_and(|progress| progress.source == source);
                     if has_begun && waited < SOURCE_PATIENCE {
                         sources.push_front((source, urls));
-                    } else {
+                    } else if has_begun || !was_refused {
+                        // After a refusal the leader's export is the surer way than a member that has never answered.
                         sources.push_back((source, urls));
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
         }
+        tokio::time::sleep(pause).await;
         Ok(None)
     }
 
@@ -247,7 +260,7 @@ impl Task {
             (_, Ok(())) => Ok((message, bytes)),
             (Err(failed), Err(_)) => Err(failed),
             (Ok(()), Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                Err(Failed::Source(error.to_string()))
+                Err(Failed::Damaged(error.to_string()))
             }
             (Ok(()), Err(error)) => Err(Failed::Local(error)),
         }

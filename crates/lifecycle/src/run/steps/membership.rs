@@ -140,6 +140,10 @@ impl Run {
     /// Waits until hosts serve, or have ended for an accepted reason.
     pub(super) async fn await_serving(&mut self, slots: &[usize]) -> Outcome {
         self.until(PATIENCE, async |run| {
+            // The only source of the data may find damage while it sends its database.
+            let is_damaged = |host: &Host| host.damage.is_acute() && host.has_vote();
+            let has_source = !run.has_host(is_damaged) || !run.working_voters().is_empty();
+            require(has_source, "a voter with intact files")?;
             let hosts = slots.iter().map(|slot| &run.hosts[*slot]);
             let mut waiting = hosts
                 .filter(|it| it.running.is_some() && (it.is_pending() || !it.observation().serves));
