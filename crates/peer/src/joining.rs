@@ -67,6 +67,11 @@ impl WaitingHost {
         self.0.lock().applicant.clone()
     }
 
+    /// Adds a sign of an existing cluster, unless there is one.
+    pub fn note_sign(&self, sign: String) {
+        self.0.lock().applicant.sign_of_cluster.get_or_insert(sign);
+    }
+
     /// The peer URLs of the members that have called, as they state them.
     pub fn caller_urls(&self) -> BTreeSet<String> {
         self.0.lock().caller_urls.clone()

@@ -99,7 +99,7 @@ pub enum Error {
     )]
     Pinned,
     #[error(
-        "--cluster-id is {pinned:x}, but this member belongs to cluster {found:x}; a restored or recovered cluster has a new ID"
+        "--cluster-id is {pinned:x} (decimal {pinned}), but this member belongs to cluster {found:x} (decimal {found}); a restored or recovered cluster has a new ID"
     )]
     NotPinnedCluster { pinned: u64, found: u64 },
     #[error("error validating peerURLs {urls}: {reason}")]

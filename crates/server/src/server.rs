@@ -159,7 +159,7 @@ impl Member {
         // It locks the store, which the background runtime must not.
         let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
         tasks.spawn_on(measure_load, &threads.handles()[0]);
-        tasks.spawn(self.until_stop(replacement::finish(self.services.clone())));
+        tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
         let encryption = &self.services.encryption;
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));

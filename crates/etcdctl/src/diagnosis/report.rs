@@ -97,7 +97,10 @@ impl Survey {
             if !needed.is_empty() {
                 notes.push(format!("The cluster cannot go on without: {}.", needed.join(", ")));
             }
-        } else if voters.answering < voters.all && voters.answering >= voters.needed() {
+        } else if voters.answering < voters.all
+            && voters.answering >= voters.needed()
+            && self.knows_leader()
+        {
             notes.push(match voters.answering - voters.needed() {
                 0 => format!("{voters}: one more loss stops writes."),
                 spare => format!("{voters}: the cluster can lose {spare} more."),

@@ -65,8 +65,8 @@ pub enum Obstacle {
     )]
     NoMember,
     #[error(
-        "waiting for a member of the cluster that these hosts belonged to; to bootstrap an empty cluster instead, stop its \
-         members, empty the data and log directories, and restart the hosts without --cluster-id"
+        "waiting for a member of the cluster that these hosts belonged to; if it was recovered on other hosts, add one of them \
+         to --join; to bootstrap an empty cluster instead, stop its members, empty the data and log directories, and restart the hosts without --cluster-id"
     )]
     ClusterExists,
     #[error("waiting for a member of the cluster of --cluster-id; this host never bootstraps one")]

@@ -12,6 +12,7 @@
 //!
 //! Which cluster it joins is decided [before](super::identity).
 
+use retcd_api::raftpb::ConfChange;
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::cluster::{Kind, Member, Place};
 
@@ -136,6 +137,16 @@ impl Plan {
     fn in_place_of(&self, old: u64) -> Task {
         Task::Save(Box::new(Plan { old, ..self.clone() }))
     }
+}
+
+/// The removal of a learner that an earlier process on this host has asked for. Its proposal may arrive after the member `own` has
+/// joined, and nobody would ever start it.
+pub fn stray_learner(own: u64, members: &[Member]) -> Option<ConfChange> {
+    let own = members.iter().find(|member| member.id == own)?;
+    let is_here = |url: &String| own.peer_urls.iter().any(|it| it.eq_ignore_ascii_case(url));
+    let unstarted = |it: &&Member| it.id != own.id && it.is_learner && !it.is_started();
+    let stray = members.iter().filter(unstarted).find(|it| it.peer_urls.iter().any(is_here))?;
+    Some(removal(stray.id))
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::cluster::{Kind, Member};
 use serde::{Deserialize, Serialize};
 
+pub use joining::stray_learner;
+
 /// How far a replacement is. What a stage says is durable before the next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -137,7 +139,7 @@ pub enum Reason {
     NoAnswer,
     #[error("there is no majority of other members")]
     NoMajority,
-    #[error("another learner is being added; promote or remove it")]
+    #[error("another learner is being added; if it stays a learner, promote or remove it")]
     OtherLearner,
 }
 

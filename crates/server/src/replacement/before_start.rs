@@ -99,6 +99,7 @@ impl Replacement<'_> {
             }
             let Some(plan) = saved.take() else { return Ok(Prepared::Founder) };
             if let Prepared::Joined(joined) = self.run(plan, is_saved).await? {
+                super::leftovers::remove_note(self.config);
                 tracing::info!(
                     new_member_id = %format!("{:x}", joined.ids.member),
                     "the cluster has added this member; it gets all data from the others"

@@ -5,12 +5,32 @@ use std::path::{Path, PathBuf};
 use retcd_config::Config;
 use retcd_storage::data_dir::Layout;
 
+use crate::damage;
+
+/// Written when a host without data has found its cluster, so that it does not bootstrap another one after a restart.
+const FOUND_CLUSTER: &str = "found-cluster";
+
+pub(super) fn note_cluster(config: &Config, cluster: u64) {
+    let path = config.data_dir.join(FOUND_CLUSTER);
+    if !path.exists()
+        && let Err(error) = damage::write_durably(&path, format!("{cluster:x}\n").as_bytes())
+    {
+        tracing::warn!(%error, "cannot record that this host has found a cluster");
+    }
+}
+
+/// The plan and the member's files are the sign from now on. A note that stays does no harm.
+pub(super) fn remove_note(config: &Config) {
+    drop(std::fs::remove_file(config.data_dir.join(FOUND_CLUSTER)));
+}
+
 /// A file that an earlier member has left on this host. Other files, such as certificates, may be in a new data directory.
 pub(super) fn leftover_file(config: &Config) -> Option<PathBuf> {
     let dir = &config.data_dir;
     let members = [Layout::new(dir, None), Layout::of_arbiter(dir)].map(|it| it.member_dir());
     let damaged = members.iter().map(|member| member.with_extension("damaged"));
-    let notes = [super::path(&Layout::new(dir, None)), super::history::path(dir)];
+    let notes =
+        [super::path(&Layout::new(dir, None)), super::history::path(dir), dir.join(FOUND_CLUSTER)];
     let mut places = damaged.chain(members.clone()).chain(notes).chain(config.wal_dir.clone());
     places.find_map(|place| first_file(&place))
 }

@@ -2,7 +2,7 @@
 //! from the others.
 //!
 //! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
-//! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`finish`](while_running::finish)).
+//! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`settle`](while_running::settle)).
 //!
 //! Changes of members are proposed to Raft through the others' peer ports, so they may be members of etcd. `replacement.json` in the
 //! data directory has the plan until the member has caught up; after a crash at any step the next start goes on with it.
@@ -30,7 +30,7 @@ pub(crate) use before_start::prepare;
 pub(crate) use history::History;
 pub(crate) use leftovers::has_files;
 pub(crate) use search::as_founder;
-pub(crate) use while_running::{finish, until_replaceable};
+pub(crate) use while_running::{settle, until_replaceable};
 
 use crate::bootstrap::Joined;
 use crate::damage;

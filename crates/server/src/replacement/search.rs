@@ -13,7 +13,7 @@ use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waitin
 use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
-use super::leftovers::leftover_file;
+use super::leftovers::{leftover_file, note_cluster};
 use super::{Error, PAUSE, new_id, urls_of};
 use crate::arbiter;
 use crate::bootstrap::PeerAccess;
@@ -22,6 +22,7 @@ use crate::waiting_ports::WaitingPorts;
 
 /// Hosts without `--name` all have this one.
 const DEFAULT_NAME: &str = "default";
+const WAITING_FOR_ADMISSION: &str = "waiting for the cluster to admit this host";
 
 /// The configuration of a member that founds a cluster alone. Its id is new, so that no member of an earlier cluster at the same
 /// addresses takes it for its own.
@@ -67,6 +68,7 @@ impl<'a> Search<'a> {
         let process = retcd_tokens::random_letters();
         let host = WaitingHost::new(Applicant { url, kind, process, sign_of_cluster });
         let answers = access.answer_as(Some(&host), config).map_err(Error::Listen)?;
+        ports.set_reason("waiting for the addresses of --join to answer", RpcError::NoLeader);
         let began = Instant::now();
         Ok(Search {
             config,
@@ -102,13 +104,18 @@ impl<'a> Search<'a> {
             let own = waiting(&self.host.applicant());
             let reason = match identity::decide(&own, self.pin(), &given, &calling) {
                 Decision::Join(cluster) => {
+                    note_cluster(self.config, cluster);
+                    self.host.note_sign(format!("it has found cluster {cluster:x} before"));
                     let lists = all().filter_map(|(url, answer)| Some((url, answer.list()?)));
                     let lists = lists.filter(|(_, list)| list.cluster_id == cluster);
                     let longest = lists.max_by_key(|(_, list)| list.members.len());
                     let (url, found) =
                         longest.expect("the decision is for a cluster that has answered");
                     match self.apply(url, found).await {
-                        Ok(Some(plan)) => return Ok(Some(plan)),
+                        Ok(Some(plan)) => {
+                            self.ports.set_reason(WAITING_FOR_ADMISSION, RpcError::NoLeader);
+                            return Ok(Some(plan));
+                        }
                         Ok(None) => {}
                         // Members forget which programs the others run after one has received a database, until all publish again.
                         Err(Error::Denied(Denial::OtherProgram(_)))
@@ -116,7 +123,7 @@ impl<'a> Search<'a> {
                                 < self.config.request_timeout() => {}
                         Err(error) => return Err(error),
                     }
-                    "waiting for the cluster to admit this host".to_owned()
+                    WAITING_FOR_ADMISSION.to_owned()
                 }
                 Decision::Bootstrap if has_listened => {
                     tracing::warn!(

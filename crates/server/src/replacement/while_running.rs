@@ -70,9 +70,31 @@ async fn ask_leader(services: &Services, request: PlaceRequest) -> Place {
     ask_place(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
 }
 
-/// Carries out the rest of the plan, if there is one: makes the new member a voter in the place of the old one, once it has caught up.
-pub(crate) async fn finish(services: Arc<Services>) {
+/// Finishes a plan, and then keeps this member the only one of its host. Runs until it is dropped.
+pub(crate) async fn settle(services: Arc<Services>) {
+    finish(&services).await;
     let Services { node, reader, config, .. } = &*services;
+    let stray = || replacement::stray_learner(node.member_id(), &reader.members());
+    loop {
+        tokio::time::sleep(config.election_timeout).await;
+        if stray().is_some()
+            && node.read_barrier().await.is_ok()
+            && let Some(removal) = stray()
+        {
+            let member_id = format!("{:x}", removal.node_id);
+            if node.propose_change(removal).await.is_ok() {
+                tracing::info!(
+                    member_id,
+                    "removed a learner with this member's peer URL that has never started"
+                );
+            }
+        }
+    }
+}
+
+/// Carries out the rest of the plan, if there is one: makes the new member a voter in the place of the old one, once it has caught up.
+async fn finish(services: &Services) {
+    let Services { node, reader, config, .. } = services;
     let layout = Layout::new(&config.data_dir, None);
     let Some(mut plan) = load(&layout) else { return };
     let own = node.member_id();
@@ -92,7 +114,7 @@ pub(crate) async fn finish(services: Arc<Services>) {
             let mut is_overdue = false;
             if let Task::AskLeader(chosen) = task {
                 let request = PlaceRequest { newcomer: own, chosen, wanted: None };
-                task = plan.placed(ask_leader(&services, request).await);
+                task = plan.placed(ask_leader(services, request).await);
                 is_overdue = node.now()
                     > *patience.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
             }

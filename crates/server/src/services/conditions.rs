@@ -18,7 +18,8 @@ pub(super) fn current(services: &Services) -> Vec<String> {
     conditions.extend(services.waiting.lock().clone());
     if node.leader().is_some() && node.serving_leader().is_none() {
         conditions.push(
-            "the arbiter hands its entries to a member with keys; nothing is served until that has caught up".to_owned(),
+            "the arbiter leads, so nothing is served until a member with keys has all entries; if the arbiter's log does not reach \
+             far enough, the member with the newest data has to return".to_owned(),
         );
     } else if node.is_catching_up() {
         conditions.push(

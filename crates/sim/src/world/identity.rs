@@ -66,7 +66,7 @@ impl World {
         // Without any sign of their cluster, empty hosts rightly bootstrap one. So they are started only when a member runs.
         let is_unaware = machines.range(named).all(|(_, it)| it.member.is_none() && !it.was_called);
         if is_unaware && pin == Pin::None {
-            return !has_only_named && !answers.is_empty();
+            return (!has_only_named || is_calm) && !answers.is_empty();
         }
         let mut given: Vec<Answer> = machines
             .range(named)
@@ -116,11 +116,13 @@ impl World {
         {
             return;
         }
-        let voters = self.newest_members().iter().filter(|member| !member.is_learner).count();
+        let newest = self.environment.checkers.agreement.newest_configuration();
+        let voters = newest.map(|newest| newest.voters.clone()).unwrap_or_default();
         let lost = keys.iter().filter_map(|key| Some((*key, self.lose_disk(*key)?)));
         let members: Vec<_> = lost.collect();
         self.environment.newcomers.simultaneous_losses += 1;
-        if 2 * members.len() >= voters {
+        let lost_voters = members.iter().filter(|(_, member)| voters.contains(&member.id)).count();
+        if 2 * lost_voters >= voters.len() {
             let ends_at = self.environment.now + 100 + self.environment.rng.below(500);
             self.machines.outage = Some(Outage { members, ends_at });
         }

@@ -19,7 +19,7 @@ use super::removals::Removals;
 use super::replacements::LEARNERS_MAX;
 use crate::Plan;
 use crate::disk::{Log, durable_state};
-use crate::environment::{Environment, STEPS_PER_TICK, clock};
+use crate::environment::{ELECTION_STEPS, Environment, STEPS_PER_TICK, clock};
 use crate::member::{Flags, Member, Process};
 use crate::workload::Members;
 
@@ -145,6 +145,7 @@ impl World {
             self.note_voters();
         }
         for key in self.machines.all.keys().copied().collect::<Vec<_>>() {
+            self.remove_stray_learner(key);
             if !self.machines.all[&key].is_joining() || !self.environment.rng.one_in(8) {
                 continue;
             }
@@ -349,6 +350,18 @@ impl World {
                 self.environment.newcomers.joined += 1;
                 self.environment.newcomers.places_taken += usize::from(machine.displaced.is_some());
             }
+        }
+    }
+
+    fn remove_stray_learner(&mut self, key: u64) {
+        let (machine, now) = (&self.machines.all[&key], self.environment.now);
+        let is_due = now.is_multiple_of(ELECTION_STEPS) && !machine.is_joining();
+        let member = machine.member.filter(|_| is_due).and_then(|id| self.members.get_mut(&id));
+        let awake = member.filter(|member| member.paused_until(now).is_none());
+        if let Some(process) = awake.and_then(|member| member.process.as_mut())
+            && let Some(removal) = replacement::stray_learner(process.id, &process.reader.members())
+        {
+            process.propose_change(FIRST_CALL, removal, now);
         }
     }
 

@@ -130,6 +130,14 @@ fn lost_disks_and_removals_leave_one_cluster_with_all_data() {
     assert!(seeds < 100 || sum.simultaneous_losses > seeds && sum.removals > seeds / 50, "{sum:?}");
 }
 
+/// A proposal of a wiped host arrives late (4084). A leader's own disk lags (6885). A new leader's commit index is old (8870, 9445).
+#[test]
+fn seeds_with_rare_faults_of_membership_pass() {
+    for seed in [4084, 6885, 8870, 9445] {
+        check(Plan::with_lost_disks(seed));
+    }
+}
+
 /// The same variables choose the seeds.
 #[test]
 fn leaders_that_are_cut_off_answer_nothing_stale() {

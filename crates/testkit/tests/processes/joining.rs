@@ -68,6 +68,38 @@ async fn empty_hosts_return_to_the_members_that_call_them() {
 }
 
 #[tokio::test]
+async fn empty_hosts_remember_their_cluster_after_a_restart() {
+    let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
+    let last = cluster.join(MemberPlan::new());
+    cluster.joined(last).await;
+    for slot in [0, 1] {
+        cluster.destroy(slot);
+    }
+    for slot in [0, 1] {
+        cluster.start_again(slot);
+    }
+    cluster.process(0).expect("waits until the others can add it", CLUSTER_TIMEOUT);
+    for slot in [last, 0, 1] {
+        cluster.kill(slot);
+    }
+    for slot in [0, 1] {
+        cluster.start_again(slot);
+    }
+    for slot in [0, 1] {
+        cluster.process(slot).expect("the cluster that these hosts belonged to", CLUSTER_TIMEOUT);
+    }
+}
+
+#[tokio::test]
+async fn a_member_removes_a_learner_that_was_added_for_its_host_too_late() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let url = format!("--peer-urls={}", cluster.peer_url(0).to_uppercase());
+    etcdctl_of(&cluster, 0).expect(&["member", "add", "late", "--learner", &url]);
+    cluster.process(0).expect("removed a learner with this member's peer URL", CLUSTER_TIMEOUT);
+    assert_eq!(cluster.members(0).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn a_leftover_file_on_one_host_keeps_all_from_bootstrapping() {
     let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
     for slot in [0, 1] {
