@@ -348,7 +348,12 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
         world.check_availability();
     }
     // Long enough for every lease to expire.
+    let term = world.highest_term();
     world.run(1200);
+    // A handover to the preferred leader extends all leases.
+    if plan.has_newcomers && world.highest_term() != term {
+        world.run(1200);
+    }
     for _ in 0..100 {
         if !world.are_watchers_done() {
             world.run(20);

@@ -461,6 +461,11 @@ impl World {
         }
     }
 
+    pub(crate) fn highest_term(&self) -> Option<u64> {
+        let processes = self.members.values().filter_map(|member| member.process.as_ref());
+        processes.map(|process| process.replica.term()).max()
+    }
+
     pub(crate) fn check_logs(&mut self) {
         let logs: Vec<(u64, &Log)> =
             self.members.iter().map(|(id, member)| (*id, &member.disk.durable)).collect();

@@ -167,6 +167,16 @@ mod tests {
     }
 
     #[test]
+    fn only_an_unstarted_learner_of_the_same_host_is_stray() {
+        let learner = |name, host| Member { is_learner: true, ..member(2, name, host) };
+        let stray = |other| stray_learner(1, &[member(1, "a", "a"), other]);
+        assert_eq!(stray(learner("", "A")), Some(removal(2)));
+        for other in [learner("", "b"), learner("a", "A"), member(2, "", "A")] {
+            assert_eq!(stray(other), None);
+        }
+    }
+
+    #[test]
     fn a_name_belongs_to_one_host() {
         let members = [member(1, "a", "a"), member(2, "x", "b"), member(3, "x", "c")];
         assert_eq!(first_step("a", &members, 2), Step::Refuse(Refusal::NameInUse(1), None));

@@ -37,7 +37,7 @@ pub(super) struct Machines {
     /// By the number in their peer URLs.
     pub(super) all: BTreeMap<u64, Machine>,
     created: u64,
-    /// By member: when its disk was lost, and the log on it.
+    /// By member: when its disk was lost or its last message arrived, whichever was later, and the log on that disk.
     pub(super) lost: BTreeMap<u64, (u64, Log)>,
     pub(super) outage: Option<Outage>,
     /// Members that were planned during an outage, and never run.
@@ -115,6 +115,7 @@ impl Machines {
 
     /// A message reaches a member.
     pub(super) fn note(&mut self, message: &Message, to: &Process, environment: &mut Environment) {
+        self.lost.entry(message.from).and_modify(|(at, _)| *at = environment.now);
         if retcd_consensus::is_relayed(message) {
             environment.newcomers.entries_relayed += message.entries.len();
         }

@@ -91,15 +91,6 @@ async fn empty_hosts_remember_their_cluster_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_member_removes_a_learner_that_was_added_for_its_host_too_late() {
-    let mut cluster = Cluster::start(Plan::new(1)).await;
-    let url = format!("--peer-urls={}", cluster.peer_url(0).to_uppercase());
-    etcdctl_of(&cluster, 0).expect(&["member", "add", "late", "--learner", &url]);
-    cluster.process(0).expect("removed a learner with this member's peer URL", CLUSTER_TIMEOUT);
-    assert_eq!(cluster.members(0).await.unwrap().len(), 1);
-}
-
-#[tokio::test]
 async fn a_leftover_file_on_one_host_keeps_all_from_bootstrapping() {
     let mut cluster = Cluster::start(Plan::new(2).with_join()).await;
     for slot in [0, 1] {
