@@ -48,7 +48,7 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// After a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// After only damaged files have come. The leader would offer them again at once.
+/// The pause after a fetch has failed on a damaged file, which the leader would offer again at once.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The latest offer.
@@ -192,10 +192,10 @@ impl Task {
                         .borrow()
                         .as_ref()
                         .is_ok_and(|progress| progress.source == source);
+                    // Once a source has refused, one that has never answered is not retried: the leader exports instead.
                     if has_begun && waited < SOURCE_PATIENCE {
                         sources.push_front((source, urls));
                     } else if has_begun || !was_refused {
-                        // After a refusal the leader's export is the surer way than a member that has never answered.
                         sources.push_back((source, urls));
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;

@@ -139,8 +139,8 @@ impl Plan {
     }
 }
 
-/// The removal of a learner that an earlier process on this host has asked for. Its proposal may arrive after the member `own` has
-/// joined, and nobody would ever start it.
+/// Returns the removal of an unstarted learner with the peer URL of member `own`. An earlier process on this host proposed that
+/// learner, and the proposal arrived after `own` had joined.
 pub fn stray_learner(own: u64, members: &[Member]) -> Option<ConfChange> {
     let own = members.iter().find(|member| member.id == own)?;
     let is_here = |url: &String| own.peer_urls.iter().any(|it| it.eq_ignore_ascii_case(url));

@@ -19,7 +19,7 @@ pub(super) fn note_cluster(config: &Config, cluster: u64) {
     }
 }
 
-/// The plan and the member's files are the sign from now on. A note that stays does no harm.
+/// To be called once the host has joined: its plan and files then prove that the cluster exists. A failure is harmless.
 pub(super) fn remove_note(config: &Config) {
     drop(std::fs::remove_file(config.data_dir.join(FOUND_CLUSTER)));
 }
