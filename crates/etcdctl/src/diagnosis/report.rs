@@ -91,13 +91,10 @@ impl Survey {
                 "If they are gone for good, `etcdutl recover` makes a new cluster of what is left."
                     .to_owned(),
             ]);
-        } else if !unfit.is_empty() {
-            let needed = self.started_voters().filter(|(_, state)| state.is_needed);
-            let needed: Vec<_> = needed.map(|(member, _)| name(member)).collect();
-            if !needed.is_empty() {
-                notes.push(format!("The cluster cannot go on without: {}.", needed.join(", ")));
-            }
-        } else if voters.answering < voters.all
+            return notes;
+        }
+        if unfit.is_empty()
+            && voters.answering < voters.all
             && voters.answering >= voters.needed()
             && self.knows_leader()
         {
@@ -105,6 +102,11 @@ impl Survey {
                 0 => format!("{voters}: one more loss stops writes."),
                 spare => format!("{voters}: the cluster can lose {spare} more."),
             });
+        }
+        let needed = self.started_voters().filter(|(_, state)| state.is_needed);
+        let needed: Vec<_> = needed.map(|(member, _)| name(member)).collect();
+        if !needed.is_empty() && self.unfit_voters().next().is_some() {
+            notes.push(format!("The cluster cannot go on without: {}.", needed.join(", ")));
         }
         notes
     }

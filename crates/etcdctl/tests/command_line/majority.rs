@@ -123,8 +123,9 @@ async fn one_endpoint_shows_the_whole_cluster() {
     // The arbiter has no endpoint, but the cluster cannot lose another voter without it.
     cluster.kill(2);
     let missing = format!("{} (ID {:x}) is missing: ", cluster.name(2), cluster.id(2));
+    let notes = [&missing, "one more loss stops writes", "The cluster cannot go on without: "];
     Printed::until(&tool, "endpoint health --cluster", |Printed { code, stderr, .. }| {
-        *code == 1 && stderr.contains(&missing) && stderr.contains("one more loss stops writes")
+        *code == 1 && notes.iter().all(|note| stderr.contains(note))
     });
 }
 
