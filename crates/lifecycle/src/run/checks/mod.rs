@@ -37,6 +37,11 @@ pub(super) struct Expected {
     /// The bytes of bulk writes since the last check, and in all.
     pub(super) written_bytes: u64,
     pub(super) total_bytes: u64,
+    /// The ids of the members whose size the last check has measured.
+    measured: BTreeSet<u64>,
+    /// The largest database before space was freed. A member that was absent reaches that size when it replays the log, since a
+    /// defragmentation is no entry.
+    pub(super) full_database_bytes: u64,
     /// Whether a member ran etcd at the last check.
     had_etcd: bool,
     /// The ids of all members with their learner flags, and a log index from which on they hold.

@@ -40,6 +40,9 @@ impl Run {
             }
             let copy = host.running.as_ref().map_or(0, |it| it.monitor.take_largest_copy());
             let name = host.name.clone();
+            let was_absent = !self.expected.measured.contains(&host.id);
+            let source =
+                if was_absent { source.max(self.expected.full_database_bytes) } else { source };
             let detail = |size: u64| {
                 format!("{} MB at {name}, from {} MB", size / MEGABYTE, source / MEGABYTE)
             };
@@ -53,6 +56,7 @@ impl Run {
                 ));
             }
         }
+        self.expected.measured = members.iter().map(|slot| self.hosts[*slot].id).collect();
         self.hosts
             .iter_mut()
             .filter(|host| !host.is_member())

@@ -90,6 +90,11 @@ impl Run {
         self.etcdctl(&["del", "--prefix", PREFIX]).await?.expect()?;
         self.compact().await?;
         let members = self.slots(|host| host.is_working() && host.serves_keys());
+        for &slot in &members {
+            let size = self.hosts[slot].client.status().await.or_unmet("status")?.db_size;
+            let full = &mut self.expected.full_database_bytes;
+            *full = size.unsigned_abs().max(*full);
+        }
         self.etcdctl_at(&members, &["defrag", "--command-timeout=60s"]).await?.expect()?;
         self.disarm().await
     }
