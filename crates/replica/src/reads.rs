@@ -209,6 +209,11 @@ impl<R: Copy + Ord> Rounds<R> {
         finished
     }
 
+    fn has_callers(&self) -> bool {
+        let state = self.state.lock();
+        !(state.requests.is_empty() && state.unapplied.is_empty())
+    }
+
     /// At least the index that a caller was answered for.
     pub(crate) fn highest_index(&self) -> u64 {
         self.highest.load(Ordering::Acquire)
@@ -240,6 +245,11 @@ impl<R: Copy + Ord> Replica<R> {
     /// Forgets the reads whose callers have given up; `given_up` is sorted. Without a leader they would wait for ever.
     pub fn forget_reads(&self, given_up: &[R]) {
         self.rounds.forget(given_up);
+    }
+
+    /// Whether a read waits for its index, or for the entries up to it.
+    pub fn has_waiting_reads(&self) -> bool {
+        self.rounds.has_callers()
     }
 
     fn begin_read_round(&self, environment: &mut impl Environment<ReplyTo = R>) {
@@ -366,11 +376,14 @@ mod tests {
         let rounds = Rounds::default();
         rounds.join('a', Need::State);
         rounds.begin(1, Duration::ZERO);
+        assert!(rounds.has_callers());
         answer(&rounds, 1, 7);
+        assert!(rounds.has_callers());
         assert!(rounds.join('b', Need::Index));
         assert!(rounds.begin(2, Duration::ZERO));
         assert_eq!(answer(&rounds, 2, 8), Some(vec!['b']));
         assert_eq!((rounds.highest_index(), rounds.finish(|| 7)), (8, vec!['a']));
+        assert!(!rounds.has_callers());
     }
 
     #[test]

@@ -161,6 +161,7 @@ impl Member {
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
+        tasks.spawn(self.until_stop(conditions::time_reads(self.services.clone())));
         let encryption = &self.services.encryption;
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
         tasks.spawn(self.until_stop(encryption::move_log_on(self.services.clone())));

@@ -21,6 +21,11 @@ impl NodeHandle {
         pending.await.map(drop)
     }
 
+    /// See [`Replica::has_waiting_reads`](retcd_replica::Replica::has_waiting_reads).
+    pub(crate) fn has_waiting_reads(&self) -> bool {
+        self.shared.replica.has_waiting_reads()
+    }
+
     pub(super) fn new_read(&self) -> (Pending, ReplyTo) {
         let deadline = millis(self.now() + self.shared.limits.request_timeout);
         Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)

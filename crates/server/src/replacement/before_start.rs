@@ -57,6 +57,10 @@ pub(crate) fn prepare(
         if joins {
             return replacement.join(&Search::begin(config, access, &ports)?).await;
         }
+        if plan.is_some() || replacement.damage.is_some() {
+            // Each step waits out the timeout of a member that does not answer.
+            ports.set_reason("asking the other members to replace this one", RpcError::NoLeader);
+        }
         let (plan, is_saved) = match plan {
             Some(plan) => (plan, true),
             None if replacement.damage.is_some() => (replacement.begin().await?, false),

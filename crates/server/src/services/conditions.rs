@@ -3,9 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::Services;
 use crate::reminder::Reminder;
+
+/// A linearizable read that takes longer is a condition.
+const SLOW_READ: Duration = Duration::from_secs(2);
 
 pub(super) fn current(services: &Services) -> Vec<String> {
     let node = &services.node;
@@ -26,6 +31,12 @@ pub(super) fn current(services: &Services) -> Vec<String> {
             "this member lags behind the leader; linearizable reads wait until it has caught up"
                 .to_owned(),
         );
+    } else if node.leader().is_some() && services.has_slow_reads.load(Ordering::Relaxed) {
+        conditions.push(format!(
+            "linearizable reads take longer than {} s; the leader's responses or entries reach this member late, or it applies them \
+             slowly",
+            SLOW_READ.as_secs()
+        ));
     }
     if let Some(redundancy) = node.own_redundancy() {
         if redundancy.lacks_second_copy() {
@@ -39,6 +50,23 @@ pub(super) fn current(services: &Services) -> Vec<String> {
         }
     }
     conditions
+}
+
+/// Times a read of its own while other reads wait, and afterwards until one is fast again. The reads of clients do not tell, since
+/// clients choose their own deadlines. An idle member sends nothing. Runs until it is dropped.
+pub(crate) async fn time_reads(services: Arc<Services>) {
+    let node = &services.node;
+    let mut is_slow = false;
+    loop {
+        tokio::time::sleep(SLOW_READ / 4).await;
+        // Another condition explains the reads of a member without a leader, and ends when it has one.
+        let leader = node.serving_leader();
+        is_slow = leader.is_some()
+            && (is_slow || node.has_waiting_reads())
+            && tokio::time::timeout(SLOW_READ, node.read_barrier()).await.is_err()
+            && node.serving_leader() == leader;
+        services.has_slow_reads.store(is_slow, Ordering::Relaxed);
+    }
 }
 
 /// Logs each condition that lasts for an election timeout, and repeats it while it lasts. Runs until it is dropped.

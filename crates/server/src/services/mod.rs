@@ -31,6 +31,7 @@ pub(crate) mod watch;
 mod watch_counts;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_state_machine::Reader;
@@ -65,6 +66,8 @@ pub(crate) struct Services {
     pub(crate) access_log: Option<AccessLog>,
     /// What this member waits for before it has joined, or before it can be replaced.
     pub(crate) waiting: parking_lot::Mutex<Option<String>>,
+    /// Set by [`conditions::time_reads`].
+    has_slow_reads: AtomicBool,
     password_hasher: PasswordHasher,
     health: Health,
     large_answers: LargeAnswers,
@@ -100,6 +103,7 @@ impl Services {
             encryption,
             access_log,
             waiting: parking_lot::Mutex::default(),
+            has_slow_reads: AtomicBool::new(false),
             password_hasher,
             health: Health::default(),
             large_answers,

@@ -1,4 +1,4 @@
-# A member has a leader, but its linearizable reads time out, and its status has no error. It depends on timing.
+# Members have a leader, but their linearizable reads time out, and a damaged member waits for a paused one. Their status says so.
 seed 3118671116
 setup 5-members join mtls unequal-quotas frequent-snapshots pinned promoted-learner truncated-log
 write values=mixed megabytes=8
