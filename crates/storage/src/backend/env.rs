@@ -107,6 +107,16 @@ impl Env {
         Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, Some(format))
     }
 
+    /// As [`open`](Self::open), but writes nothing, not even a lock file.
+    pub(super) fn open_read_only(
+        path: &Path,
+        options: &Options,
+        format: Format,
+    ) -> Result<Self, Error> {
+        let env = open(path, options.map_bytes, EnvFlags::READ_ONLY | EnvFlags::NO_LOCK)?;
+        Env::new(env, path, options, Some(format))
+    }
+
     /// `format`: that of an existing file.
     fn new(
         env: heed::Env<WithoutTls>,
@@ -116,7 +126,10 @@ impl Env {
     ) -> Result<Self, Error> {
         let failed = |source| error(if format.is_some() { "open" } else { "create" }, path, source);
         let first_key = format.is_none().then(|| options.keys.current());
-        let (file, buckets) = create_databases(&env, first_key).map_err(failed)?;
+        let is_read_only = env.get_flags().map_err(failed)? & EnvFlags::READ_ONLY.bits() != 0;
+        let databases =
+            if is_read_only { open_databases(&env) } else { create_databases(&env, first_key) };
+        let (file, buckets) = databases.map_err(failed)?;
         let txn = env.read_txn().map_err(failed)?;
         let may_compress = file.get(&txn, MAY_COMPRESS_KEY).map_err(failed)?.is_some();
         let key_ids = file.get(&txn, KEY_IDS_KEY).map_err(failed)?;
@@ -370,7 +383,9 @@ impl Env {
 
 /// Opens a file with a map of `map_bytes`, or of as much address space as there is.
 fn open(path: &Path, map_bytes: usize, flags: EnvFlags) -> Result<heed::Env<WithoutTls>, Error> {
-    allocate_lock_file(path)?;
+    if !flags.contains(EnvFlags::NO_LOCK) {
+        allocate_lock_file(path)?;
+    }
     // With a limit (`ulimit -v`) the rest of the process needs a part, too, and so does a copy of the file.
     let quarter = sys::address_space_limit().map(|bytes| bytes / 4 / (1 << 20) * (1 << 20));
     let quarter = quarter.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
@@ -412,8 +427,9 @@ fn open_mapped(
 ) -> heed::Result<heed::Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options.map_size(map_bytes).max_readers(READERS_MAX).max_dbs(DATABASES_MAX);
-    // SAFETY: one flag says that the path is the file itself. The other one of those that are passed here gives up the
-    // file in case of a crash, never the memory: it is for files that are not used before they are synced.
+    // SAFETY: `NO_SUB_DIR` says that the path is the file itself. `NO_SYNC` gives up the file in case of a crash, never the
+    // memory: it is for files that are not used before they are synced. `NO_LOCK` comes only with `READ_ONLY`, and the data dir's
+    // lock keeps writers away.
     unsafe { options.flags(EnvFlags::NO_SUB_DIR | flags) };
     // SAFETY: the map is read only, and the file under it is written by LMDB alone: the data dir's lock keeps other
     // processes away, and within this one heed refuses to open a path twice. A file whose name is given to another is
@@ -483,6 +499,24 @@ fn create_databases(
                 Some(opener.create_database::<Bytes, Bytes>(txn, Some(bucket.name()))?);
         }
         heed::Result::Ok(CommitOrAbort::<_, ()>::Commit((file, buckets)))
+    })?;
+    let (file, buckets) = databases.unwrap_commit();
+    Ok((file, buckets.into_iter().flatten().collect()))
+}
+
+fn open_databases(
+    env: &heed::Env<WithoutTls>,
+) -> heed::Result<(BucketDatabase, Vec<BucketDatabase>)> {
+    let databases = env.open_databases_and_commit(env.read_txn()?, |opener, txn| {
+        let open = |name| {
+            let database = opener.open_database::<Bytes, Bytes>(txn, Some(name))?;
+            database.ok_or(heed::Error::Mdb(MdbError::Corrupted))
+        };
+        let mut buckets = [None; Bucket::ALL.len()];
+        for bucket in Bucket::ALL {
+            buckets[bucket as usize] = Some(open(bucket.name())?);
+        }
+        heed::Result::Ok(CommitOrAbort::<_, ()>::Commit((open(FILE_DATABASE)?, buckets)))
     })?;
     let (file, buckets) = databases.unwrap_commit();
     Ok((file, buckets.into_iter().flatten().collect()))

@@ -97,6 +97,15 @@ impl LmdbBackend {
         Ok(LmdbBackend::new(path, options, env, size))
     }
 
+    /// Opens an existing file that no process writes, also on a read-only disk. Changes no file; commits fail.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_read_only(path: &Path, options: Options) -> Result<Self, Error> {
+        let (env, size) = open_with(Env::open_read_only, path, &options)?;
+        Ok(LmdbBackend::new(path, options, env, size))
+    }
+
     /// Reads all of a file and compares its checksums, also those of large values, which [`open`](Self::open) leaves out. A
     /// missing file and one of etcd's have none.
     ///
@@ -482,9 +491,17 @@ fn require_keys(path: &Path, keys: &Keys, ids: &[KeyId]) -> Result<(), Error> {
 }
 
 fn open_and_measure(path: &Path, options: &Options) -> Result<(Env, Size), Error> {
+    open_with(Env::open, path, options)
+}
+
+fn open_with(
+    open: fn(&Path, &Options, Format) -> Result<Env, Error>,
+    path: &Path,
+    options: &Options,
+) -> Result<(Env, Size), Error> {
     let needs = check::check(path, false)?;
     require_keys(path, &options.keys, &needs.key_ids)?;
-    let env = Env::open(path, &with_room(path, options), needs.format)?;
+    let env = open(path, &with_room(path, options), needs.format)?;
     let size = env.size().map_err(|source| database_error("measure", path, source))?;
     Ok((env, size))
 }

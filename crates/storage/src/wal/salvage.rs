@@ -23,7 +23,7 @@ const LENGTH_FIELD: usize = 8;
 /// Entries without a gap; at least one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fragment {
-    /// Term and index in front of the first entry, where the log names them.
+    /// Term and index in front of the first entry, where the log names them. `(0, 0)` proves that the cluster began without data.
     pub before: Option<(u64, u64)>,
     pub entries: Vec<Entry>,
 }
@@ -57,18 +57,14 @@ pub struct Salvaged {
 /// Reads a log, damaged or not, without changing or locking it. Data of entries before `from` is left out.
 ///
 /// # Errors
-/// There is no log; its directory cannot be read; a key is missing.
+/// There is no log; a file cannot be read; a key is missing.
 pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64, keys: &Keys) -> Result<Salvaged, Error> {
     let names = segment::list(fs, dir)?;
     encrypted::check_keys(fs, dir, keys)?;
     let mut salvage = Salvage { from, keys: keys.clone(), ..Salvage::default() };
     salvage.salvaged.damage = first_damage(fs, dir, keys).err();
     for name in names {
-        let path = name.path(dir);
-        match read_file(fs, &path) {
-            Ok(bytes) => salvage.segment(&bytes),
-            Err(_) => salvage.end_fragment(),
-        }
+        salvage.segment(&read_file(fs, &name.path(dir))?);
     }
     salvage.end_fragment();
     Ok(salvage.salvaged)
@@ -157,7 +153,9 @@ impl Salvage {
                 let snapshot = walpb::Snapshot::decode(data).ok()?;
                 let is_known =
                     self.entries.last().is_some_and(|entry| entry.index >= snapshot.index);
-                if !is_known {
+                // A restore writes the first entries, and then a snapshot of them: its data is in no entry.
+                let is_restore = snapshot.index > 0 && self.has_only_first_entries();
+                if !is_known || is_restore {
                     self.end_fragment();
                     self.before = Some((snapshot.term, snapshot.index));
                 }
@@ -187,7 +185,16 @@ impl Salvage {
         self.entries.push(entry);
     }
 
+    /// Whether the fragment ends with the entries that add the first members. Those of the first leader have a later term.
+    fn has_only_first_entries(&self) -> bool {
+        self.entries.last().is_some_and(|entry| entry.term == 1)
+    }
+
     fn end_fragment(&mut self) {
+        if self.before == Some((0, 0)) && self.has_only_first_entries() {
+            // The record of a restore may be the next one.
+            self.before = None;
+        }
         let (before, entries) = (self.before.take(), std::mem::take(&mut self.entries));
         if !entries.is_empty() {
             self.salvaged.fragments.push(Fragment { before, entries });

@@ -588,6 +588,32 @@ fn what_is_salvaged_was_written_whatever_bit_flips() {
 }
 
 #[test]
+fn the_log_of_a_restored_cluster_never_passes_for_that_of_an_empty_one() {
+    for is_restored in [false, true] {
+        let fs = SimFs::new(1);
+        let mut wal = create(&fs, 65_536);
+        append(&mut wal, Some(&HardState { term: 1, vote: 0, commit: 2 }), &entries(1..3, 1));
+        if is_restored {
+            wal.save_snapshot(&snapshot(2, 1)).unwrap();
+        }
+        append(&mut wal, Some(&HardState { term: 2, vote: 1, commit: 4 }), &entries(3..5, 2));
+        wal.flush(true).unwrap();
+        drop(wal);
+        let begins_empty = || {
+            let salvaged = salvage(&fs, Path::new(DIR), 0, &Keys::default()).unwrap();
+            salvaged.fragments.iter().any(|fragment| fragment.behind(0, 0).is_some())
+        };
+        assert_eq!(begins_empty(), !is_restored);
+        let path = path_of(&segments(&fs)[0]);
+        for bit in (0..8 * used_bytes(&fs, &path)).filter(|_| is_restored) {
+            assert!(fs.flip(&path, bit / 8, 1 << (bit % 8)));
+            assert!(!begins_empty(), "{bit}");
+            assert!(fs.flip(&path, bit / 8, 1 << (bit % 8)));
+        }
+    }
+}
+
+#[test]
 fn the_next_segment_is_prepared_by_a_thread() {
     let dir = tempfile::tempdir().unwrap();
     let options =
