@@ -13,11 +13,11 @@ use retcd_api::raftpb::{ConfChange, Entry, EntryType};
 use retcd_api::retcdpb::StoredLimits;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::auth::{Action, Caller, required_action};
+use crate::auth::{Action, Caller, EmptyRanges, required_action};
 use crate::backend::{Change, Failure};
 use crate::check::{charge, txn_keys};
 use crate::cluster::Cluster;
-use crate::entry::{decode_parts, decode_v2};
+use crate::entry::decode_parts;
 use crate::flush::meta_change;
 use crate::lease::{GrantError, Lessor};
 use crate::limits::{LimitTable, capacity};
@@ -33,6 +33,7 @@ use crate::schema::{Bucket, meta};
 use crate::stamps::Author;
 use crate::store::Shared;
 use crate::store_lock::ApplyGuard;
+use crate::v2;
 
 /// The inner result is the deterministic response, the outer error a local failure.
 type Outcome = Result<Result<Response, Rejection>, Failure>;
@@ -122,11 +123,9 @@ impl<'l> Applier<'_, 'l> {
             if let Some(parts) = decode_parts(entry.data.clone()) {
                 request = parts;
             } else {
-                // etcd 3.5 publishes members and the cluster version through its v2 store.
-                let request = decode_v2(&entry.data)
+                let request = v2::Request::decode(&entry.data)
                     .ok_or_else(|| Failure::because(format!("log entry {}", entry.index), error))?;
-                let changes = self.cluster().apply_v2(&request);
-                applied.outcome = Ok(self.queue_changes(changes));
+                self.v2_request(request, entry.index)?;
                 return Ok(Some(applied));
             }
         }
@@ -171,6 +170,21 @@ impl<'l> Applier<'_, 'l> {
             Err(rejection) => Err(rejection),
         };
         Ok(Some(applied))
+    }
+
+    fn v2_request(&mut self, request: v2::Request, index: u64) -> Result<(), Failure> {
+        match request {
+            v2::Request::Metadata { path, value } => {
+                let changes = self.cluster().apply_v2(&path, &value);
+                self.queue_changes(changes);
+                Ok(())
+            }
+            v2::Request::Write { path } => Err(Failure::new(format!(
+                "log entry {index} writes {path:?}, so the cluster has keys of the v2 API. {}",
+                v2::ADVICE
+            ))),
+            v2::Request::Other => Ok(()),
+        }
     }
 
     /// The keys that a request visits.
@@ -253,7 +267,9 @@ impl<'l> Applier<'_, 'l> {
             return Ok(());
         };
         let caller = Caller::from(request.header.as_ref());
-        self.store.auth.check(caller, action, &self.shared.lessor.lock())
+        let is_as_etcd = action.has_empty_range() && self.store.cluster.rules_level() == 0;
+        let empty_ranges = if is_as_etcd { EmptyRanges::AsEtcd } else { EmptyRanges::AsFirstKey };
+        self.store.auth.check(caller, action, &self.shared.lessor.lock(), empty_ranges)
     }
 
     fn request(

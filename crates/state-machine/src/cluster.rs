@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use retcd_api::etcdserverpb as pb;
 use retcd_api::membershippb;
-use retcd_api::raftpb::{ConfChange, ConfChangeType};
+use retcd_api::raftpb::{ConfChange, ConfChangeType, ConfState};
 use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
 
@@ -197,6 +196,8 @@ pub(crate) struct Cluster {
     members: BTreeMap<u64, Member>,
     /// Ids of removed members, which can never be used again.
     removed: BTreeSet<u64>,
+    /// Ids that had a record when the database was opened, but were not in Raft's configuration.
+    strays: BTreeSet<u64>,
     version: Option<String>,
     downgrade: Downgrade,
     levels: Levels,
@@ -206,6 +207,35 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(levels: Levels, backup: Backup) -> Self {
         Cluster { levels, backup, ..Cluster::default() }
+    }
+
+    pub(crate) fn of(
+        members: impl Iterator<Item = Member>,
+        removed: impl IntoIterator<Item = u64>,
+    ) -> Self {
+        let members = members.map(|member| (member.id, member)).collect();
+        Cluster { members, removed: removed.into_iter().collect(), ..Cluster::default() }
+    }
+
+    /// Corrects the learner flags that [etcd has left wrong](crate::member_history); returns the changes to store.
+    ///
+    /// A record that is not in the configuration stays until an entry removes it, since it counts for the rules level.
+    pub(crate) fn follow(&mut self, conf_state: &ConfState) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for (&id, member) in &mut self.members {
+            let is_learner = conf_state.learners.contains(&id);
+            if !is_learner && !conf_state.voters.contains(&id) {
+                self.strays.insert(id);
+            } else if member.is_learner != is_learner {
+                member.is_learner = is_learner;
+                changes.push(member_change(Bucket::Members, id, Some(member.to_json())));
+            }
+        }
+        changes
+    }
+
+    pub(crate) fn strays(&self) -> impl Iterator<Item = u64> {
+        self.strays.iter().copied().filter(|id| self.members.contains_key(id))
     }
 
     /// Loads one stored entry of the buckets `members`, `members_removed` and `cluster`.
@@ -412,17 +442,13 @@ impl Cluster {
 
     /// Applies a write of etcd 3.5 to its v2 store: a member's name and client URLs, or the cluster version. Other
     /// paths are ignored.
-    pub(crate) fn apply_v2(&mut self, request: &pb::Request) -> Vec<Change> {
-        if request.method != "PUT" {
-            return Vec::new();
+    pub(crate) fn apply_v2(&mut self, path: &str, value: &str) -> Vec<Change> {
+        if path == V2_VERSION {
+            return self.set_version(value);
         }
-        if request.path == V2_VERSION {
-            return self.set_version(&request.val);
-        }
-        let id =
-            request.path.strip_prefix(V2_MEMBERS).and_then(|path| path.strip_suffix("/attributes"));
+        let id = path.strip_prefix(V2_MEMBERS).and_then(|path| path.strip_suffix("/attributes"));
         let id = id.and_then(|id| u64::from_str_radix(id, 16).ok());
-        let attributes = serde_json::from_str::<V2Attributes>(&request.val);
+        let attributes = serde_json::from_str::<V2Attributes>(value);
         let (Some(member_id), Ok(attributes)) = (id, attributes) else { return Vec::new() };
         let member_attributes =
             membershippb::Attributes { name: attributes.name, client_urls: attributes.client_urls };
@@ -615,32 +641,34 @@ mod tests {
     #[test]
     fn members_of_etcd_3_5_publish_themselves_through_the_v2_store() {
         let mut cluster = cluster(&[member(0x1a, "http://a:1")]);
-        let put = |path: &str, val: &str| pb::Request {
-            id: 1,
-            method: "PUT".into(),
-            path: path.into(),
-            val: val.into(),
-        };
-        cluster.apply_v2(&put(
-            "/0/members/1a/attributes",
-            r#"{"name":"n","clientURLs":["http://a:2"]}"#,
-        ));
+        cluster.apply_v2("/0/members/1a/attributes", r#"{"name":"n","clientURLs":["http://a:2"]}"#);
         let known = cluster.member(0x1a).unwrap();
         assert_eq!(
             (known.name.as_str(), known.client_urls.as_slice()),
             ("n", &["http://a:2".to_owned()][..])
         );
-        cluster.apply_v2(&put("/0/version", "3.5.0"));
+        cluster.apply_v2("/0/version", "3.5.0");
         assert_eq!(cluster.version(), Some("3.5.0"));
-        let nothing = [
-            put("/0/members/1a/attributes", "no JSON"),
-            put("/0/members/zz/attributes", "{}"),
-            put("/1/anything", "v"),
-            pb::Request { method: "SYNC".into(), ..pb::Request::default() },
-        ];
-        for request in nothing {
-            assert!(cluster.apply_v2(&request).is_empty(), "{request:?}");
+        for (path, value) in
+            [("/0/members/1a/attributes", "no JSON"), ("/0/members/zz/attributes", "{}")]
+        {
+            assert!(cluster.apply_v2(path, value).is_empty(), "{path}");
         }
+    }
+
+    #[test]
+    fn learner_flags_follow_the_raft_configuration() {
+        let stale = Member { is_learner: true, ..member(2, "http://b:1") };
+        let members =
+            [member(1, "http://a:1"), stale, member(3, "http://c:1"), member(4, "http://d:1")];
+        let mut cluster = cluster(&members);
+        let conf_state = ConfState { voters: vec![1, 2], learners: vec![3], ..Default::default() };
+        assert_eq!(cluster.follow(&conf_state).len(), 2);
+        let learners = cluster.members().filter(|it| it.is_learner).map(|it| it.id);
+        assert_eq!(learners.collect::<Vec<_>>(), [3]);
+        assert_eq!(cluster.strays().collect::<Vec<_>>(), [4]);
+        cluster.apply(&change(ConfChangeType::ConfChangeRemoveNode, 4, Vec::new())).unwrap();
+        assert_eq!(cluster.strays().count(), 0);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use retcd_api::etcdserverpb::request_op::Request;
 /// The deepest nesting of transactions. etcd counts every nested one as an operation, of which it allows 128.
 const TXN_LEVELS_MAX: usize = 256;
 
-/// Decodes the request of an entry; `None` for one that etcd 3.5 has written to its v2 store.
+/// Decodes the request of an entry; `None` for one of the [v2 API](crate::v2).
 ///
 /// # Errors
 /// The entry is damaged.
@@ -23,23 +23,10 @@ pub fn decode_request(data: &Bytes) -> Result<Option<pb::InternalRaftRequest>, D
         Ok(request) => Ok(Some(request)),
         Err(error) => match decode_parts(data.clone()) {
             Some(request) => Ok(Some(request)),
-            None if decode_v2(data).is_some() => Ok(None),
+            None if crate::v2::Request::decode(data).is_some() => Ok(None),
             None => Err(error),
         },
     }
-}
-
-/// A request of the v2 store. Members of 3.5 publish their attributes and the cluster version in this way; `None` for
-/// anything else, which no log should have.
-pub(crate) fn decode_v2(data: &Bytes) -> Option<pb::Request> {
-    let request = pb::Request::decode(data.clone()).ok()?;
-    let is_about_member = request.path.contains("/members/");
-    let is_known = if is_about_member {
-        request.path.ends_with("/attributes")
-    } else {
-        request.path.ends_with("/version")
-    };
-    (request.method == "PUT" && is_known).then_some(request)
 }
 
 /// Decodes a request part by part; `None` if it is malformed.
@@ -150,22 +137,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_the_v2_store_only_members_and_versions_are_known() {
-        let decode = |method: &str, path: &str| {
-            let (method, path) = (method.to_owned(), path.to_owned());
+    fn an_entry_of_the_v2_api_is_no_request_and_no_damage() {
+        let decode = |method: &str| {
+            let (method, path) = (method.to_owned(), "/0/version".to_owned());
             let request = pb::Request { id: 7, method, path, ..Default::default() };
             decode_request(&request.encode_to_vec().into())
         };
-        assert_eq!(decode("PUT", "/0/members/8e9e05c52164694d/attributes"), Ok(None));
-        assert_eq!(decode("PUT", "/0/version"), Ok(None));
-        for (method, path) in [
-            ("PUT", "/1/key"),
-            ("DELETE", "/0/version"),
-            ("PUT", "/0/members/8e9e05c52164694d/version"),
-            ("PUT", "/0/attributes"),
-        ] {
-            assert!(decode(method, path).is_err(), "{method} {path}");
-        }
+        assert_eq!((decode("PUT"), decode("DELETE")), (Ok(None), Ok(None)));
+        assert!(decode("PATCH").is_err());
     }
 
     /// A message with one field, which has this content.

@@ -28,6 +28,7 @@
 //! | `auth` | users, roles, permissions, tokens |
 //! | `lease`, `watch` | leases and their expiry; watchers and the delivery of events |
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
+//! | `member_history`, `v2` | the members according to a log of etcd; entries of the v2 API |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
 //! | `backup` | what the cluster remembers of its continuous backup |
 //! | `store`, `store_lock`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
@@ -54,6 +55,7 @@ mod flush;
 pub mod lease;
 pub mod limits;
 pub mod machine;
+pub mod member_history;
 pub mod mvcc;
 mod open;
 pub mod reader;
@@ -64,6 +66,7 @@ pub mod schema;
 pub mod stamps;
 mod store;
 mod store_lock;
+pub mod v2;
 pub mod watch;
 
 pub use durable::DurableState;

@@ -56,23 +56,27 @@ pub(crate) fn open(
     let applied_index = number(&*backend, meta::CONSISTENT_INDEX)?;
     let counted = if is_on(Mutant::ForgetLimitUse) { &Index::default() } else { &index };
     let limits = LimitTable::new(&LimitTable::read(&*backend)?, &LimitTable::default(), counted);
+    let conf_state = backend.get(Bucket::Meta, meta::CONF_STATE)?;
+    let conf_state = conf_state.map(|json| parse_conf_state(&json)).transpose()?;
+    let mut cluster = stored_cluster(&*backend, applied_index)?;
+    let mut pending = Pending::new(applied_index);
+    if let Some(conf_state) = conf_state.as_ref().filter(|it| !it.voters.is_empty()) {
+        cluster.follow(conf_state).into_iter().for_each(|change| pending.push(change));
+    }
     Ok(Store {
         limits: Arc::new(limits),
         stamps: stamps::Unflushed::default(),
         index,
         tail: Tail::new(revision),
-        pending: Pending::new(applied_index),
+        pending,
         revision,
         newest: revision,
         compacted,
         compactions,
         applied_index,
         applied_term: number(&*backend, meta::TERM)?,
-        conf_state: backend
-            .get(Bucket::Meta, meta::CONF_STATE)?
-            .map(|json| parse_conf_state(&json))
-            .transpose()?,
-        cluster: stored_cluster(&*backend, applied_index)?.into(),
+        conf_state,
+        cluster: cluster.into(),
         alarms: stored_alarms(&*backend)?.into(),
         auth: stored_auth(&*backend)?.into(),
         cached_bytes: 0,

@@ -508,6 +508,18 @@ impl Reader {
         self.metadata().cluster.rules_level()
     }
 
+    /// The members that the database lists although they are not in Raft's configuration.
+    pub fn stray_members(&self) -> Vec<u64> {
+        self.metadata().cluster.strays().collect()
+    }
+
+    /// Whether a member has run that is not known to be retcd.
+    pub fn may_have_etcd_members(&self) -> bool {
+        let metadata = self.metadata();
+        let cluster = &metadata.cluster;
+        cluster.members().any(|it| it.is_published() && cluster.levels().of(it.id).is_none())
+    }
+
     /// A member that has run and is not known to understand observers and arbiters.
     pub fn member_without_kinds(&self) -> Option<Member> {
         self.metadata().cluster.member_without_kinds().cloned()
@@ -564,7 +576,7 @@ impl Reader {
     /// Checks whether a caller may do that now. `None` is an unauthenticated caller.
     pub fn permit(&self, caller: Option<&Identity>, action: Action<'_>) -> Result<(), Rejection> {
         let lessor = self.shared.lessor.lock();
-        self.metadata().auth.check(caller.into(), action, &lessor)
+        self.metadata().auth.check(caller.into(), action, &lessor, crate::auth::EmptyRanges::AsEtcd)
     }
 
     /// The identity under which the member itself changes data.

@@ -6,7 +6,7 @@
 //! | level | rules |
 //! |---|---|
 //! | 0 | those of etcd 3.7 |
-//! | 1 | a granted permission replaces each one of the role with the same keys; the cluster version falls only in a downgrade; a store without keys has the same hash before and after a compaction |
+//! | 1 | a granted permission replaces each one of the role with the same keys; the cluster version falls only in a downgrade; a store without keys has the same hash before and after a compaction; an entry's range without keys needs the permission of its first key |
 //! | 2 | the same; there may be observers and arbiters |
 //! | 3 | the same; a write that exceeds the keys or bytes of a [limit](crate::limits) is refused |
 //!

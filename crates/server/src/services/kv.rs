@@ -47,6 +47,11 @@ async fn propose(
     message: &[u8],
 ) -> Result<Pending, RpcError> {
     let caller = guard::authenticate(services, metadata).await?;
+    if caller.is_some() && action.has_empty_range() {
+        // The log gets no entry that etcd would judge otherwise, since a member may be on its way back to etcd.
+        let verdict = services.reader.permit(caller.as_ref(), action);
+        verdict.map_err(|rejection| RpcError::from(&rejection))?;
+    }
     let demand =
         Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
     limits::admit(services, demand).await?;

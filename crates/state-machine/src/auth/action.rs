@@ -43,6 +43,33 @@ pub enum Action<'a> {
     Administer,
 }
 
+impl Action<'_> {
+    /// Whether a write names a range whose end is not after its key.
+    pub fn has_empty_range(&self) -> bool {
+        let is_empty = |key: &[u8], end: &[u8]| KeyRange::new(key, end).is_empty();
+        let in_operation = |op: &pb::RequestOp| match &op.request {
+            Some(Request::RequestRange(range)) => is_empty(&range.key, &range.range_end),
+            Some(Request::RequestDeleteRange(it)) => Action::DeleteRange(it).has_empty_range(),
+            Some(Request::RequestTxn(nested)) => Action::Txn(nested).has_empty_range(),
+            Some(Request::RequestPut(_)) | None => false,
+        };
+        if let Action::DeleteRange(delete) = self {
+            return is_empty(&delete.key, &delete.range_end);
+        }
+        let Action::Txn(txn) = self else { return false };
+        txn.compare.iter().any(|compare| is_empty(&compare.key, &compare.range_end))
+            || txn.success.iter().chain(&txn.failure).any(in_operation)
+    }
+}
+
+/// How a range whose end is not after its key is checked.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum EmptyRanges {
+    AsEtcd,
+    /// For entries from [rules level](crate::rules) 1 on. Members of earlier releases apply them in this way.
+    AsFirstKey,
+}
+
 /// The user of a request. Without authentication the name is empty and the revision 0, as in the header of an entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Caller<'a> {
@@ -75,11 +102,12 @@ impl Auth {
         caller: Caller<'_>,
         action: Action<'_>,
         lessor: &Lessor,
+        empty_ranges: EmptyRanges,
     ) -> Result<(), Rejection> {
         if !self.is_enabled() {
             return Ok(());
         }
-        let check = Check { auth: self, caller, lessor };
+        let check = Check { auth: self, caller, lessor, empty_ranges };
         match action {
             Action::Read { key, range_end } => {
                 check.keys(Access::Read, KeyRange::new(key, range_end))
@@ -107,6 +135,7 @@ struct Check<'a> {
     auth: &'a Auth,
     caller: Caller<'a>,
     lessor: &'a Lessor,
+    empty_ranges: EmptyRanges,
 }
 
 impl Check<'_> {
@@ -124,7 +153,11 @@ impl Check<'_> {
 
     fn keys(&self, access: Access, range: KeyRange<'_>) -> Result<(), Rejection> {
         let user = self.user()?;
-        if user.is_admin() || user.permissions.cover(access, range) {
+        let is_covered = || match self.empty_ranges {
+            EmptyRanges::AsEtcd => user.permissions.cover_as_etcd(access, range),
+            EmptyRanges::AsFirstKey => user.permissions.cover(access, range),
+        };
+        if user.is_admin() || is_covered() {
             return Ok(());
         }
         Err(Rejection::PermissionDenied)

@@ -21,11 +21,13 @@
 //! |---|---|
 //! | `user`, `role` | changes of users and roles |
 //! | `permission` | the key ranges that a user may read and write |
+//! | `empty_ranges` | etcd's verdict on a range without keys |
 //! | `action` | the permission check of a request |
 //! | `requests` | log entries about authentication |
 //! | `token` | simple tokens and their users |
 
 mod action;
+mod empty_ranges;
 mod permission;
 mod requests;
 mod role;
@@ -37,8 +39,8 @@ use std::sync::Arc;
 
 use retcd_api::authpb;
 
-pub(crate) use self::action::Caller;
 pub use self::action::{Action, Identity};
+pub(crate) use self::action::{Caller, EmptyRanges};
 pub(crate) use self::requests::{changes_permissions, required_action};
 pub(crate) use self::token::Tokens;
 use crate::auth::permission::Permissions;

@@ -8,6 +8,7 @@
 
 use retcd_api::authpb::{self, permission::Type};
 
+use super::empty_ranges::Tree;
 use crate::mvcc::{End, KeyRange};
 
 /// The merged key permissions of one user.
@@ -15,6 +16,8 @@ use crate::mvcc::{End, KeyRange};
 pub(crate) struct Permissions {
     read: Ranges,
     write: Ranges,
+    /// By [`Access`].
+    trees: [Tree; 2],
 }
 
 /// Kind of access to keys.
@@ -40,7 +43,18 @@ impl Permissions {
                 Err(_) => {}
             }
         }
-        Permissions { read: Ranges::merge(read), write: Ranges::merge(write) }
+        let trees = [Tree::of(&read), Tree::of(&write)];
+        Permissions { read: Ranges::merge(read), write: Ranges::merge(write), trees }
+    }
+
+    /// As [`cover`](Self::cover), but with etcd's verdict on an empty range, which is stricter.
+    pub(crate) fn cover_as_etcd(&self, access: Access, range: KeyRange<'_>) -> bool {
+        match range.end {
+            End::Before(end) if range.is_empty() => {
+                self.trees[access as usize].permits(range.start, end)
+            }
+            End::Before(_) | End::Single | End::Open => self.cover(access, range),
+        }
     }
 
     /// Whether every key of the range is covered. An empty range is checked as its first key.
@@ -53,10 +67,10 @@ impl Permissions {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Range {
-    start: Box<[u8]>,
+pub(super) struct Range {
+    pub(super) start: Box<[u8]>,
     /// The first key after it; `None` for no end.
-    end: Option<Box<[u8]>>,
+    pub(super) end: Option<Box<[u8]>>,
 }
 
 impl Range {
@@ -74,7 +88,7 @@ impl Range {
         Some(Range { start: key.into(), end })
     }
 
-    fn contains(&self, key: &[u8]) -> bool {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
         &*self.start <= key && self.end.as_deref().is_none_or(|end| key < end)
     }
 }
