@@ -14,13 +14,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use retcd_api::raftpb::ConfState;
-use retcd_state_machine::schema::{self, Bucket, meta};
+use retcd_api::raftpb::Entry;
+use retcd_api::walpb;
 use retcd_storage::backend::{Loader, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 
 use crate::check::Found;
-use crate::{BboltFile, Error, Version, buckets};
+use crate::{BboltFile, Error, History, Version, convert};
 
 /// Steps of the migration. Tests simulate a crash after each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,22 +36,24 @@ pub(crate) enum Step {
 ///
 /// Memory does not grow with the database; the disk needs space for a second one.
 ///
-/// `logged`: Raft's configuration as of an entry, by the member's log; `None` if the log does not tell.
+/// `snapshot` is the newest one that the log confirms, the default for none, and `entries` are those after it.
 ///
 /// # Errors
-/// The file is damaged, or of a version of etcd that is too old or too new; I/O. The file is not changed then.
+/// The file is damaged, or of a newer version of etcd; I/O. The file is not changed then.
 pub fn adopt(
     layout: &Layout,
     options: &Options,
-    logged: &dyn Fn(u64) -> Option<ConfState>,
+    snapshot: &walpb::Snapshot,
+    entries: &[Entry],
 ) -> Result<Option<PathBuf>, Error> {
-    adopt_in_steps(layout, options, logged, &mut |_| Ok(()))
+    adopt_in_steps(layout, options, snapshot, entries, &mut |_| Ok(()))
 }
 
 pub(crate) fn adopt_in_steps(
     layout: &Layout,
     options: &Options,
-    logged: &dyn Fn(u64) -> Option<ConfState>,
+    snapshot: &walpb::Snapshot,
+    entries: &[Entry],
     reached: &mut dyn FnMut(Step) -> Result<(), Error>,
 ) -> Result<Option<PathBuf>, Error> {
     let path = layout.backend_path();
@@ -62,15 +64,9 @@ pub(crate) fn adopt_in_steps(
     let new = with_suffix(&path, ".tmp.convert");
     let mut loader = Loader::create(&new, options)?;
     reached(Step::Started)?;
-    let found = buckets::load(&BboltFile::open(&path)?, &mut loader)?;
+    let history = History::read(layout, &options.keys, snapshot, entries)?;
+    let found = convert(&BboltFile::open(&path)?, &history, &mut loader)?;
     check(&path, &found)?;
-    let logged = logged(found.index);
-    if let Some(conf_state) = &logged {
-        warn_of_former_members(&found, conf_state);
-    }
-    if let Some(conf_state) = logged.or_else(|| stored_conf_state(&found)) {
-        loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&conf_state))?;
-    }
     loader.finish()?;
     reached(Step::Converted)?;
     let kept = keep(&path)?;
@@ -90,47 +86,11 @@ pub(crate) fn adopt_in_steps(
 }
 
 fn check(path: &Path, found: &Found) -> Result<(), Error> {
-    if found.index > 0 && !found.has_term {
-        return Err(Error::TooOld { path: path.to_path_buf() });
-    }
     let Some(text) = &found.storage_version else { return Ok(()) };
     if text.parse::<Version>().is_ok_and(|version| version <= Version::NEWEST) {
         return Ok(());
     }
     Err(Error::TooNew { path: path.to_path_buf(), version: text.clone(), known: Version::NEWEST })
-}
-
-/// Restores and forced new clusters of older releases of etcd have left members in the database that Raft does not know.
-/// Nobody must wait for their votes. They stay in the list, which is the same at all members.
-fn warn_of_former_members(found: &Found, conf_state: &ConfState) {
-    let is_known = |id: &u64| conf_state.voters.contains(id) || conf_state.learners.contains(id);
-    for (id, _) in found.members.iter().filter(|(id, _)| !is_known(id)) {
-        tracing::warn!(
-            "the database lists member {id:x}, which is not part of the cluster; remove it with \
-             `etcdctl member remove {id:x}`"
-        );
-    }
-}
-
-/// Raft's configuration as of the database, if the log does not tell.
-///
-/// The ids are those of the stored members: the stored configuration may be that of the cluster before a restore, or
-/// missing. A member is a voter if either of the two says so: releases of etcd up to 3.5.24 did not store promotions in
-/// the members.
-fn stored_conf_state(found: &Found) -> Option<ConfState> {
-    if found.members.is_empty() {
-        return found.conf_state.clone();
-    }
-    let mut conf_state = ConfState::default();
-    for (id, is_learner) in &found.members {
-        let is_voter = |stored: &ConfState| stored.voters.contains(id);
-        if *is_learner && !found.conf_state.as_ref().is_some_and(is_voter) {
-            conf_state.learners.push(*id);
-        } else {
-            conf_state.voters.push(*id);
-        }
-    }
-    Some(conf_state)
 }
 
 /// Creates a hard link to etcd's file: `db.bbolt`, with a number if an older file has that name.

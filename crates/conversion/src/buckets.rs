@@ -93,23 +93,44 @@ fn put<S: Sink>(
 /// # Errors
 /// An entry that the state machine could not read; damage; I/O.
 pub fn load(source: &dyn Backend, loader: &mut Loader) -> Result<Found, Error> {
-    load_some(source, loader, &|_| true)
+    load_some(source, loader, &|_, _| true)
 }
 
-/// As [`load()`], but without some buckets.
+/// As [`load()`], but without some entries.
 pub(crate) fn load_some(
     source: &dyn Backend,
     loader: &mut Loader,
-    is_wanted: &dyn Fn(Bucket) -> bool,
+    is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
+) -> Result<Found, Error> {
+    check_and_visit(
+        source,
+        is_wanted,
+        &mut |bucket, key, value| Ok(loader.put(bucket, key, value)?),
+    )
+}
+
+/// Reads and checks every entry.
+pub(crate) fn verify(source: &dyn Backend) -> Result<(), Error> {
+    check_and_visit(source, &|_, _| true, &mut |_, _, _| Ok(())).map(drop)
+}
+
+type Visit<'a> = &'a mut dyn FnMut(Bucket, &[u8], &[u8]) -> Result<(), Error>;
+
+fn check_and_visit(
+    source: &dyn Backend,
+    is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
+    visit: Visit<'_>,
 ) -> Result<Found, Error> {
     let mut checker = Checker::default();
-    for bucket in Bucket::ALL.into_iter().filter(|bucket| is_wanted(*bucket)) {
+    for bucket in Bucket::ALL {
         let mut outcome = Ok(());
         source.scan(bucket, &[], &mut |key, value| {
-            outcome = checker
-                .entry(bucket, key, value)
-                .map_err(|reason| Error::Entry { bucket: bucket.name(), reason })
-                .and_then(|()| Ok(loader.put(bucket, key, value)?));
+            if is_wanted(bucket, key) {
+                outcome = checker
+                    .entry(bucket, key, value)
+                    .map_err(|reason| Error::Entry { bucket: bucket.name(), reason })
+                    .and_then(|()| visit(bucket, key, value));
+            }
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         outcome?;

@@ -27,8 +27,6 @@ pub struct Found {
     pub conf_state: Option<ConfState>,
     /// Text such as `3.7.0`; written by etcd 3.6 and later.
     pub storage_version: Option<String>,
-    /// Ids of members, and whether each is a learner.
-    pub members: Vec<(u64, bool)>,
     /// The newest revision.
     pub revision: Revision,
 }
@@ -65,9 +63,7 @@ impl Checker {
             }
             Bucket::Auth if key == auth::REVISION => valid(value.len() == 8, "is no auth revision"),
             Bucket::Members => {
-                let member: Member = serde_json::from_slice(value).map_err(|_| "is no member")?;
-                self.found.members.push((member.id, member.is_learner));
-                Ok(())
+                valid(serde_json::from_slice::<Member>(value).is_ok(), "is no member")
             }
             Bucket::MembersRemoved => valid(is_hex(key), "is no member id"),
             Bucket::Cluster if key == cluster::DOWNGRADE => {

@@ -41,10 +41,40 @@ pub enum Error {
     LogEntry { index: u64, source: prost::DecodeError },
 
     #[error(
-        "{} was written by etcd before 3.5: start etcd 3.5 on this data dir first",
+        "{} was written by etcd before 3.5 and cannot be joined with a log: start retcd on this data dir with --force-new-cluster",
         path.display()
     )]
     TooOld { path: PathBuf },
+
+    #[error(
+        "the cluster has keys of the v2 API, such as {path:?}. {}",
+        retcd_state_machine::v2::ADVICE
+    )]
+    V2Keys { path: String },
+
+    #[error(
+        "log entry {index} sets a password in the way of etcd 3.4, and is not in the database yet: start etcd 3.4, put any key, and \
+         stop it with SIGTERM"
+    )]
+    PlainPassword { index: u64 },
+
+    #[error(
+        "the cluster limits keys or bytes, and etcd would apply the writes that such a limit refuses: start this member, remove these \
+         limits with `etcdctl limit remove`, stop it with SIGTERM, and export again"
+    )]
+    Limits,
+
+    #[error("{} is missing, or its header is damaged", path.display())]
+    NoDatabase { path: PathBuf },
+
+    #[error("{} has neither a database nor a log", dir.display())]
+    NoDataDir { dir: PathBuf },
+
+    #[error(
+        "{} belongs to cluster {other:x}, but an earlier directory to cluster {first:x}: name those of one cluster only",
+        dir.display()
+    )]
+    OtherCluster { dir: PathBuf, first: u64, other: u64 },
 
     #[error(
         "{} has storage version {version}, this program knows those up to {known}",
@@ -85,6 +115,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether a file was read, and does not have what was written to it.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Error::Damaged(_) | Error::Entry { .. } => true,
+            Error::Backend(error) => error.is_damage(),
+            Error::Failure(failure) => failure.is_damage,
+            _ => false,
+        }
+    }
+
     pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Error::Io { operation, path, source }
@@ -96,10 +136,7 @@ impl From<Error> for Failure {
         match error {
             Error::Failure(failure) => failure,
             Error::Backend(error) => error.into(),
-            error => {
-                let is_damage = matches!(error, Error::Damaged(_) | Error::Entry { .. });
-                Failure::new(error.to_string()).with_damage(is_damage)
-            }
+            error => Failure::new(error.to_string()).with_damage(error.is_damage()),
         }
     }
 }

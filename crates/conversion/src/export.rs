@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use prost::Message;
 use retcd_api::raftpb::{self, ConfChange, Entry, EntryType, HardState};
+use retcd_api::retcdpb::StoredLimits;
 use retcd_api::walpb;
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::DurableState;
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Downgrade, Member};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, cluster, meta};
 use retcd_storage::backend::{LmdbBackend, Options, Pinned};
@@ -34,19 +35,20 @@ use crate::{Error, Membership, Version, durable_state};
 /// plain files.
 ///
 /// # Errors
-/// Nothing to export; an arbiter or an observer in the cluster; damage; I/O. What was written is removed then.
+/// Nothing to export; an arbiter, an observer or a limit of keys or bytes in the cluster; damage; I/O. What was written is removed then.
 pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Result<(), Error> {
     let path = from.layout().backend_path();
     if is_bbolt(&path)? {
         return Err(Error::NothingToExport { path });
     }
-    let backend = LmdbBackend::open(&path, Options::with_keys(keys))?;
+    let backend = LmdbBackend::open_read_only(&path, Options::with_keys(keys))?;
     let state = backend.pin()?;
     let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
     let log = Log::read(&from.layout().wal_dir(), durable.index, keys)?;
     log.check(&from.layout().wal_dir(), target)?;
     let membership = Membership::read(&state)?;
     check_kinds(membership.members(), &log.entries)?;
+    check_limits(&state, membership.members(), &log.entries)?;
 
     or_remove(to, || {
         let fs: Arc<dyn Fs> = Arc::new(RealFs);
@@ -70,6 +72,31 @@ fn check_kinds(members: &[Member], entries: &[Entry]) -> Result<(), Error> {
         Some(member) => Err(Error::UnsupportedMember { id: member.id, kind: member.kind.name() }),
         None => Ok(()),
     }
+}
+
+/// Refuses limits of keys or bytes if etcd would apply an entry under them: one of this log, or a later one of the other members.
+/// Such a limit refuses an entry only when that is applied. No limit is exported.
+fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result<(), Error> {
+    let requests = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
+    let requests: Vec<_> = requests.filter_map(|it| decode_request(&it.data).ok()?).collect();
+    let logged = requests.iter().filter_map(|it| Some(it.limits_set.as_ref()?.limits.to_vec()));
+    let versions = state.get(Bucket::Meta, meta::LIMITS)?.into_iter().chain(logged);
+    let versions = versions.filter_map(|bytes| StoredLimits::decode(bytes.as_slice()).ok());
+    let limits: Vec<_> = versions.flat_map(|stored| stored.limits).collect();
+    let mut allowed = limits.iter().filter_map(|limit| limit.allowed);
+    let has_capacity = allowed.any(|allowed| allowed.keys > 0 || allowed.bytes > 0);
+    let has_later_writes =
+        members.len() > 1 || requests.iter().any(|it| it.put.is_some() || it.txn.is_some());
+    // A downgrade takes the cluster to etcd's rules.
+    let downgrade = state.get(Bucket::Cluster, cluster::DOWNGRADE)?.unwrap_or_default();
+    let is_downgraded = serde_json::from_slice(&downgrade).is_ok_and(|it: Downgrade| it.is_enabled);
+    if has_capacity && has_later_writes && !is_downgraded {
+        return Err(Error::Limits);
+    }
+    if !limits.is_empty() {
+        tracing::warn!("the limits are not exported, since etcd has none");
+    }
+    Ok(())
 }
 
 /// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the

@@ -8,7 +8,7 @@
 //! | etcd's data dir | ours, in place | [`adopt()`] |
 //! | our data dir | a new one for etcd | [`export()`] |
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
-//! | a snapshot from a member | a database of ours | [`load()`] |
+//! | a snapshot from a member | a database of ours | [`convert()`] |
 //! | a database of ours | a snapshot for a member or a client | [`write()`] |
 //! | a database file of either format | a read-only backend | [`open_stored`] |
 //! | etcd's database file | the same without free pages | [`rewrite()`] |
@@ -19,6 +19,7 @@ mod buckets;
 mod check;
 mod error;
 mod export;
+mod from_etcd;
 mod membership;
 mod meta;
 mod recover;
@@ -28,6 +29,7 @@ mod rewrite;
 mod stored_file;
 #[cfg(test)]
 mod tests;
+mod v2_store;
 mod version;
 
 pub use adopt::adopt;
@@ -35,9 +37,10 @@ pub use buckets::{Recipient, load, write};
 pub use check::Found;
 pub use error::Error;
 pub use export::export;
+pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
 pub use membership::Membership;
 pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};
-pub use recover::{Database, Recovered, Remains, Way, furthest, recover};
+pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};
 pub use replay::Replay;
 pub use restore::{NewCluster, restore};
 pub use rewrite::{MetaChange, Rewritten, rewrite};

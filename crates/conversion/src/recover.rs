@@ -3,6 +3,8 @@
 //! Committed entries are the same everywhere, and logs that agree in one entry agree in all before it. So the database of one member and
 //! the logs of others can be joined. Entries that no log knows to be committed are taken, too: a lost member may have acknowledged
 //! them to a client.
+//!
+//! A chain of entries begins at an intact database, or at entry 1 of a cluster that began without data. A restored cluster did not.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -15,13 +17,13 @@ use retcd_api::raftpb::Entry;
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_state_machine::cluster::Member;
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
-use retcd_storage::wal::{Fragment, Salvaged, salvage};
+use retcd_storage::wal::{self, Fragment, Salvaged, salvage};
 
-use crate::{Error, Replay, open_stored};
+use crate::{Error, Replay, buckets, open_stored};
 
 /// Term and index of an entry: the later one has more.
 type Position = (u64, u64);
@@ -29,7 +31,9 @@ type Position = (u64, u64);
 /// What a data directory still has.
 pub struct Remains {
     pub database: Result<Database, Error>,
-    pub log: Result<Salvaged, retcd_storage::wal::Error>,
+    pub log: Result<Salvaged, wal::Error>,
+    /// The last entry of a database that is damaged, if it still tells.
+    damaged_end: Option<Position>,
 }
 
 pub struct Database {
@@ -38,23 +42,48 @@ pub struct Database {
     pub position: Position,
 }
 
+/// Reads the data directories of one cluster, which the caller has locked, and verifies all of their databases.
+///
+/// # Errors
+/// A file that exists but cannot be read; a directory without a member's files, or of another cluster. Damaged and missing files
+/// are part of the result.
+pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> {
+    let mut databases = Vec::new();
+    for layout in layouts {
+        databases.push(Database::read_verified(layout, keys)?);
+    }
+    // No chain needs the data of earlier entries.
+    let intact = databases.iter().filter_map(|(database, _)| database.as_ref().ok());
+    let from = intact.map(|database| database.position.1).min().unwrap_or(0);
+    let mut all: Vec<Remains> = Vec::new();
+    for (layout, (database, damaged_end)) in layouts.iter().zip(databases) {
+        let dir = layout.data_dir().to_path_buf();
+        let log = match salvage(&RealFs, &layout.wal_dir(), from, keys) {
+            Err(wal::Error::NotFound { .. }) if !layout.backend_path().exists() => {
+                return Err(Error::NoDataDir { dir });
+            }
+            Err(error @ wal::Error::NotFound { .. }) => Err(error),
+            log => Ok(log?),
+        };
+        let remains = Remains { database, log, damaged_end };
+        let cluster = |remains: &Remains| Some(remains.ids()?.cluster_id);
+        match all.iter().find_map(cluster).zip(cluster(&remains)) {
+            Some((first, other)) if first != other => {
+                return Err(Error::OtherCluster { dir, first, other });
+            }
+            _ => all.push(remains),
+        }
+    }
+    Ok(all)
+}
+
 impl Remains {
-    /// Reads a data directory, which the caller has locked.
+    /// Reads what it can of a data directory, which the caller has locked.
     pub fn read(layout: &Layout, keys: &Keys) -> Self {
         let database = Database::read(&layout.backend_path(), keys);
         let from = database.as_ref().map_or(0, |database| database.position.1);
-        Remains { database, log: salvage(&RealFs, &layout.wal_dir(), from, keys) }
-    }
-
-    /// Reads the log of an arbiter, as far as it can extend the database of one of `members`. Its own database has no keys, and is
-    /// never used.
-    pub fn of_arbiter(layout: &Layout, members: &[Remains], keys: &Keys) -> Self {
-        let databases = members.iter().filter_map(|member| member.database.as_ref().ok());
-        let from = databases.map(|database| database.position.1).min().unwrap_or(0);
-        Remains {
-            database: Err(Error::Arbiter),
-            log: salvage(&RealFs, &layout.wal_dir(), from, keys),
-        }
+        let log = salvage(&RealFs, &layout.wal_dir(), from, keys);
+        Remains { database, log, damaged_end: None }
     }
 
     /// The member whose directory it is, if its log says so.
@@ -74,6 +103,13 @@ impl Remains {
         fragments.iter().filter_map(|fragment| fragment.entries.last()).map(position).max()
     }
 
+    /// The index of the last entry that this directory knows of, if that lies beyond `end`.
+    fn beyond(&self, end: Position) -> Option<u64> {
+        let commit = self.log.as_ref().ok().map(|log| log.hard_state.commit);
+        let ends = self.log_end().into_iter().chain(self.damaged_end).filter(|it| *it > end);
+        ends.map(|(_, index)| index).chain(commit.filter(|commit| *commit > end.1)).max()
+    }
+
     fn is_log_whole(&self) -> bool {
         self.log.as_ref().is_ok_and(|log| log.damage.is_none())
     }
@@ -82,11 +118,32 @@ impl Remains {
 impl Database {
     fn read(path: &Path, keys: &Keys) -> Result<Self, Error> {
         let backend = open_stored(path, keys)?;
-        let empty = || Error::Empty { path: path.to_path_buf() };
-        let backend = backend.ok_or_else(empty)?;
-        let state = DurableState::read(|key| backend.get(Bucket::Meta, key))?;
-        let state = state.ok_or_else(empty)?;
-        Ok(Database { backend, position: (state.term, state.index) })
+        let path = path.to_path_buf();
+        let Some(backend) = backend else { return Err(Error::NoDatabase { path }) };
+        if let Some(state) = DurableState::read(|key| backend.get(Bucket::Meta, key))? {
+            return Ok(Database { backend, position: (state.term, state.index) });
+        }
+        let index = backend.get(Bucket::Meta, meta::CONSISTENT_INDEX)?.unwrap_or_default();
+        let has_entries = index.iter().any(|byte| *byte != 0);
+        Err(if has_entries { Error::TooOld { path } } else { Error::Empty { path } })
+    }
+
+    /// The inner error says why the directory has no database to build on. The position is that of a damaged one.
+    fn read_verified(
+        layout: &Layout,
+        keys: &Keys,
+    ) -> Result<(Result<Self, Error>, Option<Position>), Error> {
+        if *layout == Layout::of_arbiter(layout.data_dir()) {
+            return Ok((Err(Error::Arbiter), None));
+        }
+        let database = Database::read(&layout.backend_path(), keys);
+        let end = database.as_ref().ok().map(|database| database.position);
+        match database.and_then(|database| buckets::verify(&*database.backend).map(|()| database)) {
+            Ok(database) => Ok((Ok(database), None)),
+            Err(error @ (Error::NoDatabase { .. } | Error::Empty { .. })) => Ok((Err(error), None)),
+            Err(error) if error.is_damage() => Ok((Err(error), end)),
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -105,7 +162,14 @@ pub struct Way<'a> {
     pub end: Position,
 }
 
-/// The way to the furthest state; `None` without a database that can be read or a log from its first entry on.
+impl Way<'_> {
+    /// The last entry that some directory knows of, if a gap or damage keeps this way from reaching it.
+    pub fn unreached(&self, remains: &[Remains]) -> Option<u64> {
+        remains.iter().filter_map(|remains| remains.beyond(self.end)).max()
+    }
+}
+
+/// The way to the furthest state; `None` without an intact database or the log of a cluster that began without data.
 pub fn furthest(remains: &[Remains]) -> Option<Way<'_>> {
     let logs = remains.iter().filter_map(|remains| remains.log.as_ref().ok());
     let fragments: Vec<&Fragment> = logs.flat_map(|log| &log.fragments).collect();
@@ -163,6 +227,8 @@ pub struct Recovered {
     pub revision: i64,
     /// Voters whose logs are missing or damaged, if they could be a majority: what was acknowledged may be missing then.
     pub missing: Vec<Member>,
+    /// All members as of that state.
+    pub members: Vec<Member>,
 }
 
 /// Makes the database at the end of a way, at `path`.
@@ -181,15 +247,14 @@ pub fn recover(
     }
     let revision = replay.reader().revision();
     let backend = replay.finish()?;
-    let mut voters: Vec<Member> = Vec::new();
+    let mut members: Vec<Member> = Vec::new();
     backend.scan(Bucket::Members, &[], &mut |_, json| {
-        voters.extend(serde_json::from_slice(json).ok());
+        members.extend(serde_json::from_slice(json).ok());
         ControlFlow::Continue(())
     })?;
-    voters.retain(|member| !member.is_learner);
-    let is_reached = |remains: &&Remains| {
-        remains.is_log_whole() && remains.log_end().is_none_or(|end| end <= way.end)
-    };
+    let voters: Vec<Member> = members.iter().filter(|it| !it.is_learner).cloned().collect();
+    let is_reached =
+        |remains: &&Remains| remains.is_log_whole() && remains.beyond(way.end).is_none();
     let whole: BTreeSet<u64> =
         remains.iter().filter(is_reached).filter_map(Remains::member).collect();
     let majority = voters.len() / 2 + 1;
@@ -199,7 +264,7 @@ pub fn recover(
     if all - missing.len() >= majority {
         missing.clear();
     }
-    Ok(Recovered { backend, revision, missing })
+    Ok(Recovered { backend, revision, missing, members })
 }
 
 #[cfg(test)]

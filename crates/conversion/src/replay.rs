@@ -33,7 +33,7 @@ impl Replay {
         load(from, &mut loader)?;
         loader.finish()?;
         let backend = Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?);
-        let config = Config { quota_bytes: None, ..Config::default() };
+        let config = Config { quota_bytes: None, learners_max: usize::MAX, ..Config::default() };
         let machine = StateMachine::open(backend.clone(), config)?;
         let reader = machine.reader();
         Ok(Replay { machine, reader, backend, results: Vec::new() })
@@ -41,11 +41,6 @@ impl Replay {
 
     pub fn reader(&self) -> &Reader {
         &self.reader
-    }
-
-    /// The voters, as of the last entry.
-    pub fn voters(&self) -> Vec<u64> {
-        self.machine.conf_state().map(|state| state.voters).unwrap_or_default()
     }
 
     /// Applies the next entries.

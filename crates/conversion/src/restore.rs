@@ -66,7 +66,7 @@ fn fill(
     fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
 
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let is_kept = |bucket| !matches!(bucket, Bucket::Members | Bucket::MembersRemoved);
+    let is_kept = |bucket, _: &[u8]| !matches!(bucket, Bucket::Members | Bucket::MembersRemoved);
     let found = buckets::load_some(snapshot, &mut loader, &is_kept)?;
     if let Some(bump) = bump {
         bump_revision(&mut loader, &found, bump)?;

@@ -84,9 +84,7 @@ impl BboltFile {
     }
 }
 
-/// Opens a database file of either kind; `None` when it is neither.
-///
-/// A database of ours must not be in use, since incomplete copies beside it are removed.
+/// Opens a database file of either kind for reading; `None` when it is neither. No process may write it meanwhile.
 ///
 /// # Errors
 /// Damage; I/O.
@@ -97,7 +95,7 @@ pub fn open_stored(path: &Path, keys: &Keys) -> Result<Option<Arc<dyn Backend>>,
     if !is_lmdb(path)? {
         return Ok(None);
     }
-    Ok(Some(Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?)))
+    Ok(Some(Arc::new(LmdbBackend::open_read_only(path, Options::with_keys(keys))?)))
 }
 
 fn failure(fault: retcd_bbolt::Fault) -> Failure {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message;
 use retcd_api::mvccpb;
-use retcd_api::raftpb::{ConfState, Entry, HardState};
+use retcd_api::raftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
 use retcd_api::{etcdserverpb, walpb};
 use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::backend::{Backend, Batch, Change, MemoryBackend};
@@ -103,6 +103,10 @@ fn read(backend: &dyn Backend) -> Content {
     content
 }
 
+fn adopt_without_log(layout: &Layout) -> Result<Option<PathBuf>, Error> {
+    adopt(layout, &Options::default(), &walpb::Snapshot::default(), &[])
+}
+
 fn read_ours(path: &Path) -> Content {
     read(&LmdbBackend::open(path, Options::default()).unwrap())
 }
@@ -119,20 +123,17 @@ fn names(layout: &Layout) -> Vec<String> {
 fn a_database_of_etcd_is_converted_and_kept() {
     let file = bbolt_file(&content());
     let (_root, layout) = dir_with(&file);
-    let kept = adopt(&layout, &Options::default(), &|_| None).unwrap().unwrap();
+    let kept = adopt_without_log(&layout).unwrap().unwrap();
     assert_eq!(kept, layout.snap_dir().join("db.bbolt"));
     assert_eq!(std::fs::read(&kept).unwrap(), file);
     assert_eq!(names(&layout), ["db", "db.bbolt"]);
     assert_eq!(read_ours(&layout.backend_path()), content());
-    assert_eq!(adopt(&layout, &Options::default(), &|_| None).unwrap(), None, "once is enough");
+    assert_eq!(adopt_without_log(&layout).unwrap(), None, "once is enough");
 
     // The next time etcd's file comes back, the older one stays.
     std::fs::write(layout.snap_dir().join("back"), &file).unwrap();
     std::fs::rename(layout.snap_dir().join("back"), layout.backend_path()).unwrap();
-    assert_eq!(
-        adopt(&layout, &Options::default(), &|_| None).unwrap(),
-        Some(layout.snap_dir().join("db.bbolt.2"))
-    );
+    assert_eq!(adopt_without_log(&layout).unwrap(), Some(layout.snap_dir().join("db.bbolt.2")));
 }
 
 #[test]
@@ -140,9 +141,15 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
     let file = bbolt_file(&content());
     for last in [Step::Started, Step::Converted, Step::Kept, Step::Replaced] {
         let (_root, layout) = dir_with(&file);
-        let stopped = adopt_in_steps(&layout, &Options::default(), &|_| None, &mut |step| {
-            if step == last { Err(Error::Empty { path: "stopped".into() }) } else { Ok(()) }
-        });
+        let stopped = adopt_in_steps(
+            &layout,
+            &Options::default(),
+            &walpb::Snapshot::default(),
+            &[],
+            &mut |step| {
+                if step == last { Err(Error::Empty { path: "stopped".into() }) } else { Ok(()) }
+            },
+        );
         assert!(matches!(stopped, Err(Error::Empty { .. })), "{last:?}");
         if last == Step::Started {
             // A process that ends here leaves a part of its work.
@@ -150,7 +157,7 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
         }
         let is_of_etcd = is_bbolt(&layout.backend_path()).unwrap();
         assert_eq!(is_of_etcd, last != Step::Replaced, "{last:?}: the old state or the new one");
-        adopt(&layout, &Options::default(), &|_| None).unwrap();
+        adopt_without_log(&layout).unwrap();
         assert_eq!(read_ours(&layout.backend_path()), content(), "{last:?}");
         assert_eq!(std::fs::read(layout.snap_dir().join("db.bbolt")).unwrap(), file);
         let left: Vec<_> =
@@ -161,24 +168,15 @@ fn a_start_after_a_crash_at_any_step_completes_the_conversion() {
 
 #[test]
 fn a_database_that_cannot_be_converted_is_not_changed() {
-    let without = |key: &[u8]| {
-        let mut content = content();
-        content.get_mut(&Bucket::Meta).unwrap().remove(key);
-        content
-    };
     let mut newer = content();
     newer.get_mut(&Bucket::Meta).unwrap().insert(meta::STORAGE_VERSION.to_vec(), b"3.9.0".to_vec());
     let mut damaged = content();
     damaged.get_mut(&Bucket::Key).unwrap().insert(b"short".to_vec(), Vec::new());
-    let cases = [
-        (without(meta::TERM), "was written by etcd before 3.5"),
-        (newer, "has storage version 3.9.0"),
-        (damaged, "is under no revision"),
-    ];
+    let cases = [(newer, "has storage version 3.9.0"), (damaged, "is under no revision")];
     for (content, words) in cases {
         let file = bbolt_file(&content);
         let (_root, layout) = dir_with(&file);
-        let error = adopt(&layout, &Options::default(), &|_| None).unwrap_err().to_string();
+        let error = adopt_without_log(&layout).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
         assert_eq!(std::fs::read(layout.backend_path()).unwrap(), file);
         assert_eq!(names(&layout), ["db"]);
@@ -275,23 +273,85 @@ fn rafts_membership_is_that_of_the_stored_members() {
         meta.remove(meta::CONF_STATE);
         meta.extend(stored.map(|json| (meta::CONF_STATE.to_vec(), json.into())));
         let (_root, layout) = dir_with(&bbolt_file(&content));
-        adopt(&layout, &Options::default(), &|_| None).unwrap();
+        adopt_without_log(&layout).unwrap();
         let found = &read_ours(&layout.backend_path())[&Bucket::Meta][meta::CONF_STATE];
         assert_eq!(String::from_utf8_lossy(found), expected, "{stored:?}");
     }
 }
 
+fn member(id: u64, is_learner: bool) -> Member {
+    Member { id, is_learner, peer_urls: vec![format!("http://{id:x}:1")], ..Member::default() }
+}
+
+/// Converts a database at [`INDEX`] whose log has these changes from entry 1 on, and empty entries of term 3 up to that index.
+fn adopt_with_changes(content: &Content, changes: &[(ConfChangeType, Member, bool)]) -> Content {
+    let entry = |index: u64| {
+        let mut entry = Entry { index, term: 3, ..Entry::default() };
+        if let Some((kind, member, is_promotion)) = changes.get(usize::try_from(index).unwrap() - 1)
+        {
+            let context = member.to_addition_context(*is_promotion).into();
+            let change = ConfChange { r#type: (*kind).into(), node_id: member.id, context, id: 0 };
+            entry.set_type(EntryType::EntryConfChange);
+            entry.data = change.encode_to_vec().into();
+        }
+        entry
+    };
+    let entries: Vec<Entry> = (1..=INDEX.max(changes.len() as u64)).map(entry).collect();
+    let (_root, layout) = dir_with(&bbolt_file(content));
+    adopt(&layout, &Options::default(), &walpb::Snapshot::default(), &entries).unwrap();
+    read_ours(&layout.backend_path())
+}
+
 #[test]
-fn members_that_only_the_database_lists_have_no_vote() {
-    let former = Member { id: 0xcd, ..Member::default() };
+fn members_are_those_of_the_log_without_the_changes_that_were_refused() {
+    use ConfChangeType::{ConfChangeAddLearnerNode as AddLearner, ConfChangeAddNode as Add};
     let mut content = content();
-    content.get_mut(&Bucket::Members).unwrap().insert(b"cd".to_vec(), former.to_json());
-    let (_root, layout) = dir_with(&bbolt_file(&content));
-    let logged = ConfState { voters: vec![0xab], ..ConfState::default() };
-    adopt(&layout, &Options::default(), &|_| Some(logged.clone())).unwrap();
-    let converted = read_ours(&layout.backend_path());
-    assert_eq!(converted[&Bucket::Meta][meta::CONF_STATE], schema::conf_state_json(&logged));
-    assert_eq!(converted[&Bucket::Members], content[&Bucket::Members]);
+    let members = content.get_mut(&Bucket::Members).unwrap();
+    // Left by a restore, and never promoted in the database.
+    members.insert(b"ee".to_vec(), member(0xee, false).to_json());
+    members.insert(b"b".to_vec(), member(0xb, true).to_json());
+    let same_url = Member { id: 0xd, ..member(ID, false) };
+    let changes = [
+        (Add, member(ID, false), false),
+        (AddLearner, member(0xb, true), false),
+        (AddLearner, member(0xc, true), false),
+        (Add, same_url, false),
+        (Add, member(0xb, false), true),
+    ];
+    let converted = adopt_with_changes(&content, &changes);
+    let conf_state = ConfState { voters: vec![0xb, ID], ..ConfState::default() };
+    assert_eq!(converted[&Bucket::Meta][meta::CONF_STATE], schema::conf_state_json(&conf_state));
+    let records: Vec<_> = converted[&Bucket::Members].values().cloned().collect();
+    assert_eq!(records, [member(ID, false).to_json(), member(0xb, false).to_json()]);
+}
+
+#[test]
+fn a_database_of_etcd_3_4_gets_the_term_and_the_members_of_its_index() {
+    use ConfChangeType::{ConfChangeAddNode as Add, ConfChangeRemoveNode as Remove};
+    let mut content = content();
+    content.get_mut(&Bucket::Meta).unwrap().retain(|key, _| key == meta::CONSISTENT_INDEX);
+    // Entry 8 has removed this member, and has not moved the index.
+    content.get_mut(&Bucket::MembersRemoved).unwrap().insert(b"b".to_vec(), b"removed".to_vec());
+    let mut changes = vec![(Add, member(ID, false), false); 6];
+    changes.extend([(Add, member(0xb, false), false), (Remove, member(0xb, false), false)]);
+    let converted = adopt_with_changes(&content, &changes);
+    assert_eq!(converted[&Bucket::Meta][meta::TERM], 3_u64.to_be_bytes());
+    assert_eq!(
+        (converted[&Bucket::Members].len(), converted[&Bucket::MembersRemoved].len()),
+        (2, 0)
+    );
+}
+
+#[test]
+fn limits_that_have_passed_through_etcd_do_not_come_back() {
+    for (rules_index, is_kept) in [(INDEX, true), (INDEX - 1, false)] {
+        let mut content = content();
+        let meta = content.get_mut(&Bucket::Meta).unwrap();
+        meta.insert(meta::RULES_INDEX.to_vec(), rules_index.to_be_bytes().to_vec());
+        meta.insert(meta::LIMITS.to_vec(), b"\x08\x01".to_vec());
+        let converted = adopt_with_changes(&content, &[]);
+        assert_eq!(converted[&Bucket::Meta].contains_key(meta::LIMITS), is_kept);
+    }
 }
 
 #[test]
@@ -321,7 +381,7 @@ fn a_bbolt_file_is_a_backend() {
 /// A data dir of ours at [`INDEX`], whose log goes on to index 10: committed to 9.
 fn our_dir() -> (TempDir, Layout) {
     let (root, layout) = dir_with(&bbolt_file(&content()));
-    adopt(&layout, &Options::default(), &|_| None).unwrap();
+    adopt_without_log(&layout).unwrap();
     let metadata = etcdserverpb::Metadata { node_id: ID, cluster_id: 5 }.encode_to_vec();
     let options = wal::Options::default();
     let mut wal = Wal::create(Arc::new(RealFs), &layout.wal_dir(), &metadata, options).unwrap();
@@ -367,7 +427,7 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     assert_eq!(entries, [(8, 2), (9, 3), (10, 3)]);
 
     // And back.
-    adopt(&to, &Options::default(), &|_| None).unwrap();
+    adopt_without_log(&to).unwrap();
     assert_eq!(read_ours(&to.backend_path()), content());
 }
 
@@ -391,7 +451,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
 
     // A cluster that was downgraded has these versions already.
     let downgraded = Layout::new(root.path().join("3.6"), None);
-    adopt(&downgraded, &Options::default(), &|_| None).unwrap();
+    adopt_without_log(&downgraded).unwrap();
     let from = DataDir::open(downgraded).unwrap();
     assert_eq!(versions_in(&from, "again", Version::OWN), of_3_6);
 }

@@ -21,6 +21,8 @@ use retcd_storage::encryption::Keys;
 /// The time between two attempts to take a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+const TIMEOUT: &str = "timeout";
+
 pub(crate) fn path_of(argument: &[u8]) -> PathBuf {
     PathBuf::from(OsStr::from_bytes(argument))
 }
@@ -63,7 +65,7 @@ impl LockedDatabase {
 /// Locks a database file: the file itself if it is etcd's, its data directory if it is ours.
 pub(crate) fn lock(path: &Path, invocation: &Invocation) -> Result<Lock, Failure> {
     if is_bbolt(path).map_err(|error| Failure::error(&error))? {
-        return lock_file(path, invocation, File::try_lock_shared);
+        return lock_file(path, invocation, TIMEOUT, File::try_lock_shared);
     }
     match data_dir_of(path) {
         Some(dir) => Ok(Lock::Dir { _dir: lock_dir(&Layout::new(dir, None), invocation)? }),
@@ -73,16 +75,17 @@ pub(crate) fn lock(path: &Path, invocation: &Invocation) -> Result<Lock, Failure
 
 /// Locks etcd's own database file as etcd does, to write it.
 pub(crate) fn lock_to_write(path: &Path, invocation: &Invocation) -> Result<Lock, Failure> {
-    lock_file(path, invocation, File::try_lock)
+    lock_file(path, invocation, TIMEOUT, File::try_lock)
 }
 
 fn lock_file(
     path: &Path,
     invocation: &Invocation,
+    on_timeout: &str,
     attempt: impl Fn(&File) -> Result<(), TryLockError>,
 ) -> Result<Lock, Failure> {
     let file = File::open(path).map_err(|error| Failure::error(&error))?;
-    wait_for_lock(invocation, || match attempt(&file) {
+    wait_for_lock(invocation, on_timeout, || match attempt(&file) {
         Ok(()) => Ok(Some(())),
         Err(TryLockError::WouldBlock) => Ok(None),
         Err(TryLockError::Error(error)) => Err(Failure::error(&error)),
@@ -99,16 +102,35 @@ fn data_dir_of(path: &Path) -> Option<PathBuf> {
 
 /// Locks an existing data directory.
 pub(crate) fn lock_dir(layout: &Layout, invocation: &Invocation) -> Result<DataDir, Failure> {
-    wait_for_lock(invocation, || match DataDir::open_existing(layout.clone()) {
+    wait_for_lock(invocation, TIMEOUT, || try_lock_dir(layout))
+}
+
+/// Locks the data directory of a member of either program. Unlike etcd's own commands, it says what has timed out.
+pub(crate) fn lock_member(
+    layout: &Layout,
+    invocation: &Invocation,
+) -> Result<(DataDir, Option<Lock>), Failure> {
+    let dir = layout.data_dir().display();
+    let timeout = format!("{TIMEOUT}: {dir} is in use; stop its member, and name it only once");
+    let locked = wait_for_lock(invocation, &timeout, || try_lock_dir(layout))?;
+    let path = layout.backend_path();
+    let is_etcds = is_bbolt(&path).map_err(|error| Failure::error(&error))?;
+    let file = is_etcds.then(|| lock_file(&path, invocation, &timeout, File::try_lock_shared));
+    Ok((locked, file.transpose()?))
+}
+
+fn try_lock_dir(layout: &Layout) -> Result<Option<DataDir>, Failure> {
+    match DataDir::open_existing(layout.clone()) {
         Ok(dir) => Ok(Some(dir)),
         Err(data_dir::Error::Locked { .. }) => Ok(None),
         Err(error @ data_dir::Error::Io { .. }) => Err(Failure::error(&error)),
-    })
+    }
 }
 
 /// Repeats `attempt` until it returns a lock, for at most `--timeout`; 0 means forever.
 fn wait_for_lock<T>(
     invocation: &Invocation,
+    on_timeout: &str,
     mut attempt: impl FnMut() -> Result<Option<T>, Failure>,
 ) -> Result<T, Failure> {
     let timeout = invocation.flags.duration("timeout");
@@ -118,7 +140,7 @@ fn wait_for_lock<T>(
             return Ok(lock);
         }
         if !timeout.is_zero() && start.elapsed() >= timeout {
-            return Err(Failure::error(&"timeout"));
+            return Err(Failure::error(&on_timeout));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

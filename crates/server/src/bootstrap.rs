@@ -42,7 +42,7 @@ use tokio::task::JoinSet;
 
 use crate::host::{Files, GivenUp, Lifeline};
 use crate::storage_thread::applied_index;
-use crate::{arbiter, discovery};
+use crate::{arbiter, discovery, etcd_members};
 
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -102,6 +102,13 @@ pub enum Error {
         "--cluster-id is {pinned:x} (decimal {pinned}), but this member belongs to cluster {found:x} (decimal {found}); a restored or recovered cluster has a new ID"
     )]
     NotPinnedCluster { pinned: u64, found: u64 },
+    #[error(transparent)]
+    Conversion(#[from] retcd_conversion::Error),
+    #[error(
+        "the member at {url} runs etcd {version}, which cannot apply retcd's entries. Stop all members before you start retcd on their \
+         data directories, upgrade them to etcd 3.5 first, or migrate with `etcdctl snapshot save` and `etcdutl snapshot restore`"
+    )]
+    OldMember { url: String, version: String },
     #[error("error validating peerURLs {urls}: {reason}")]
     OtherCluster { urls: String, reason: String },
 }
@@ -332,6 +339,7 @@ fn join(
 ) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
     check_pin(config, ids.cluster)?;
+    peer_access.block_on(etcd_members::refuse_old(&members, config, peer_access.dialer))?;
     Ok(Start::empty(ids, create_log(config, fs, dir, ids, peer_access)?, members))
 }
 
@@ -361,6 +369,10 @@ fn restart(
     joined: Option<Joined>,
 ) -> Result<Start, Error> {
     let dir = &*layout.wal_dir();
+    let old_members = retcd_conversion::check_data_dir(layout, peer_access.keys)?;
+    if !config.force_new_cluster {
+        peer_access.block_on(etcd_members::refuse_old(&old_members, config, peer_access.dialer))?;
+    }
     let applied = applied_index(layout, peer_access.keys);
     // The other members are removed by their entries, so all are needed for that.
     let forgotten = if config.force_new_cluster { 0 } else { applied };

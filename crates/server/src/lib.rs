@@ -16,6 +16,7 @@ mod database_files;
 mod discovery;
 mod disk_room;
 mod encryption;
+mod etcd_members;
 pub mod host;
 mod load;
 mod member_thread;

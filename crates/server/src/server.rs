@@ -47,7 +47,7 @@ use crate::node::peers::NodeInbox;
 use crate::services::peer_requests::PeerService;
 use crate::services::{Services, conditions, inspection, limits};
 use crate::storage_thread::Importer;
-use crate::{arbiter, damage, encryption, member_thread, replacement};
+use crate::{arbiter, damage, encryption, etcd_members, member_thread, replacement};
 
 /// How long the member waits for a leader before it serves without one. It still becomes ready later.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -296,7 +296,10 @@ impl Member {
             inbox: Arc::new(NodeInbox { node: self.services.node.clone() }),
             requests: Arc::new(PeerService { services: self.services.clone() }),
             snapshot_source: Arc::new(self.services.node.exporter()),
-            snapshot_receiver: Arc::new(self.importer.clone()),
+            snapshot_receiver: Arc::new(etcd_members::CheckedReceiver {
+                importer: self.importer.clone(),
+                node: self.services.node.clone(),
+            }),
             database_files: Some(Arc::new(MemberFiles::new(
                 self.services.node.clone(),
                 self.services.reader.clone(),

@@ -75,7 +75,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })?;
     drop(growth);
     let Restored { backend, revision, time_ms, newest_revision } = restored;
-    let made = make(invocation, &to, &*backend, revision, newest_revision, &disk_keys)?;
+    let made = make(invocation, &to, &*backend, revision, newest_revision, None, &disk_keys)?;
     drop((backend, work));
     log::info(
         "restored a backup",

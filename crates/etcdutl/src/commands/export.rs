@@ -9,7 +9,7 @@ use retcd_storage::encryption::KeyId;
 
 use super::migrate::parse_version;
 use super::restore::is_missing_or_empty;
-use crate::file::{lock_dir, require_exists};
+use crate::file::{lock_member, require_exists};
 use crate::growth::Growth;
 use crate::{keys, log};
 
@@ -40,7 +40,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::error(&message));
     }
     let keys = keys::read(invocation)?;
-    let from = lock_dir(&from, invocation)?;
+    let (from, _lock) = lock_member(&from, invocation)?;
     let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
     let growth = Growth::of("export", &to.snap_dir(), size);

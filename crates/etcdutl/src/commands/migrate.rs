@@ -9,6 +9,7 @@ use retcd_go_format::number::parse_int;
 use retcd_state_machine::backend::{Backend, Batch, Change};
 use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
+use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
@@ -37,8 +38,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let is_etcds = is_bbolt(&path).map_err(|error| Failure::error(&error))?;
     let _lock = is_etcds.then(|| lock_to_write(&path, invocation)).transpose()?;
     let keys = keys::read(invocation)?;
-    let backend = open_stored(&path, &keys).map_err(|error| Failure::error(&error))?;
-    let backend = &*backend.ok_or_else(|| Failure::error(&"invalid database"))?;
+    let stored = open_stored(&path, &keys).map_err(|error| Failure::error(&error))?;
+    let stored = stored.ok_or_else(|| Failure::error(&"invalid database"))?;
+    let backend = &*stored;
     let current = stored_version(backend)?;
     if current == target {
         let version = current.to_string();
@@ -65,7 +67,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let change = Change { bucket: Bucket::Meta, key: meta::STORAGE_VERSION.to_vec(), value };
     let batch = Batch { changes: vec![change], ..Batch::default() };
-    backend.commit(&batch).map_err(|error| Failure::error(&error))
+    drop(stored);
+    let backend = LmdbBackend::open(&path, Options::with_keys(&keys));
+    backend
+        .map_err(|error| Failure::error(&error))?
+        .commit(&batch)
+        .map_err(|error| Failure::error(&error))
 }
 
 /// Reads `X.Y`.

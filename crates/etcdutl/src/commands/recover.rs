@@ -3,21 +3,25 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use retcd_command_line::{Action, Command, EXTRA, Failure, Invocation, write_out};
-use retcd_conversion::{Recovered, Remains, Way, furthest, recover};
-use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, write_out};
+use retcd_conversion::{Recovered, Remains, Way, furthest, read_all, recover};
+use retcd_state_machine::cluster::{Kind, Member};
+use retcd_storage::data_dir::Layout;
 
 use super::restore::{
     BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, layout, make,
 };
-use crate::file::{WorkDir, lock_dir, path_of, require_exists};
+use crate::file::{WorkDir, lock_member, path_of, require_exists};
 use crate::growth::Growth;
 use crate::{keys, log};
+
+const ACCEPT_LOSS: Flag =
+    Flag::bool("accept-data-loss", "go on although entries are known to be lost");
 
 pub(super) const COMMAND: Command = Command {
     operands: "<old data directory>[:<its log directory>]... --data-dir {output dir} [options]",
     short: "Makes a new cluster from what is left of one that has lost its majority",
-    flags: &[DATA_DIR, WAL_DIR, INITIAL_CLUSTER, TOKEN, PEER_URLS, NAME, BUMP],
+    flags: &[DATA_DIR, WAL_DIR, INITIAL_CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, ACCEPT_LOSS],
     takes_files: true,
     ..Command::new("recover", EXTRA, Action::Run(run))
 };
@@ -28,24 +32,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let to = layout(invocation)?;
     let keys = keys::read(invocation)?;
-    let mut layouts: Vec<_> = invocation.args.iter().map(|it| old_layout(&path_of(it))).collect();
-    // How much of an arbiter's log is needed depends on the databases of the others.
-    layouts.sort_by_key(is_arbiter);
-    let (mut names, mut remains) = (Vec::new(), Vec::new());
-    let mut locks: Vec<DataDir> = Vec::new();
+    let layouts: Vec<_> = invocation.args.iter().map(|it| old_layout(&path_of(it))).collect();
+    let mut locks = Vec::new();
     for from in &layouts {
         require_exists(from.data_dir())?;
-        locks.push(lock_dir(from, invocation)?);
+        locks.push(lock_member(from, invocation)?);
         // What lacks only its key must not count as lost.
         keys::check(from, &keys)?;
-        names.push(from.data_dir().display().to_string());
-        remains.push(if is_arbiter(from) {
-            Remains::of_arbiter(from, &remains, &keys)
-        } else {
-            Remains::read(from, &keys)
-        });
     }
-    drop(locks);
+    let names: Vec<_> = layouts.iter().map(|from| from.data_dir().display().to_string()).collect();
+    let remains = read_all(&layouts, &keys).map_err(|error| Failure::error(&error))?;
     let mut report = String::new();
     for (name, remains) in names.iter().zip(&remains) {
         report += &describe(name, remains);
@@ -53,24 +49,37 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     write_out(report.as_bytes())?;
     let Some(way) = furthest(&remains) else {
         return Err(Failure::error(
-            &"these directories have neither a database that can be read nor a whole log: restore a backup",
+            &"these directories have no intact database, and no log has all writes: each was truncated or damaged, or begins after a \
+              restore. Add another member's directory, or restore a backup",
         ));
     };
+    let lost = way.unreached(&remains).map(|last| {
+        let end = way.end.1;
+        format!("the writes after entry {end}, at least up to entry {last}, are lost in a gap or in damaged files")
+    });
+    if let Some(lost) = lost.as_ref().filter(|_| !invocation.flags.bool(ACCEPT_LOSS.name)) {
+        let flag = ACCEPT_LOSS.name;
+        return Err(Failure::error(&format!(
+            "{lost}. Add another member's directory, restore a backup, or go on without them with --{flag}"
+        )));
+    }
     let work = WorkDir::make(to.data_dir())?;
     let growth = Growth::of("recover", work.path(), 0);
     let recovered = recover(&way, &remains, &work.path().join("db"), &keys);
     let recovered = recovered.map_err(|error| Failure::error(&error))?;
     drop(growth);
     let from = way.from.map(|from| names[from].as_str());
-    write_out(conclude(from, &way, &recovered).as_bytes())?;
-    let Recovered { backend, revision, .. } = recovered;
-    let made = make(invocation, &to, &*backend, revision, revision, &keys)?;
+    write_out(conclude(from, &way, &recovered, lost).as_bytes())?;
+    let Recovered { backend, revision, members, .. } = recovered;
+    let former = former_member(&remains, &members);
+    let made = make(invocation, &to, &*backend, revision, revision, former, &keys)?;
     log::info(
         "recovered a cluster",
         &[
             ("data-dir", &to.data_dir().display().to_string()),
             ("revision", &revision.to_string()),
             ("new-revision", &made.revision.to_string()),
+            ("peer-urls", &made.peer_urls.join(",")),
         ],
     );
     Ok(())
@@ -89,8 +98,10 @@ fn old_layout(path: &Path) -> Layout {
     }
 }
 
-fn is_arbiter(layout: &Layout) -> bool {
-    *layout == Layout::of_arbiter(layout.data_dir())
+/// The first member with keys whose directory is given.
+fn former_member<'a>(remains: &[Remains], members: &'a [Member]) -> Option<&'a Member> {
+    let with_keys = |id| members.iter().find(|it| it.id == id && it.kind != Kind::Arbiter);
+    remains.iter().find_map(|remains| with_keys(remains.member()?))
 }
 
 fn describe(name: &str, remains: &Remains) -> String {
@@ -119,7 +130,12 @@ fn describe(name: &str, remains: &Remains) -> String {
     text
 }
 
-fn conclude(from: Option<&str>, way: &Way<'_>, recovered: &Recovered) -> String {
+fn conclude(
+    from: Option<&str>,
+    way: &Way<'_>,
+    recovered: &Recovered,
+    lost: Option<String>,
+) -> String {
     let (term, index) = way.end;
     let entries: usize = way.entries.iter().map(|entries| entries.len()).sum();
     let parts = match (from, entries) {
@@ -128,7 +144,9 @@ fn conclude(from: Option<&str>, way: &Way<'_>, recovered: &Recovered) -> String 
         (None, _) => format!("all {entries} entries of the logs"),
     };
     let mut text = format!("The furthest state is entry {index} of term {term}: {parts}.\n");
-    if recovered.missing.is_empty() {
+    if let Some(lost) = lost {
+        let _ = writeln!(text, "As accepted, {lost}.");
+    } else if recovered.missing.is_empty() {
         text += "Logs of a majority are whole, so nothing is missing that was acknowledged.\n";
     } else {
         text += "There is no whole log of these members. What they had acknowledged last may be missing:\n";

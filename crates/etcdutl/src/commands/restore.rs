@@ -7,7 +7,7 @@ use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
 use retcd_conversion::{NewCluster, restore};
 use retcd_net::{InitialCluster, UrlList};
 use retcd_state_machine::backend::Backend;
-use retcd_state_machine::cluster::{cluster_id, first_members};
+use retcd_state_machine::cluster::{Member, cluster_id, first_members};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
@@ -75,7 +75,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
     }
     let token = flags.text(TOKEN.name);
-    let new_cluster = new_cluster(invocation, token)?;
+    let new_cluster = new_cluster(invocation, token, None)?;
     let keys = keys::read(invocation)?;
     let to = layout(invocation)?;
     let path = path_of(file);
@@ -110,14 +110,26 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads the flags that describe the new cluster, with the checks of a member's first start.
-pub(super) fn new_cluster(invocation: &Invocation, token: &str) -> Result<NewCluster, Failure> {
+/// Reads the flags that describe the new cluster, with the checks of a member's first start. Without `--initial-cluster`, the cluster
+/// of a `former` member has only that one, with its peer URLs unless a flag names others.
+fn new_cluster(
+    invocation: &Invocation,
+    token: &str,
+    former: Option<&Member>,
+) -> Result<NewCluster, Failure> {
     let flags = &invocation.flags;
-    let advertised = UrlList::parse(flags.text("initial-advertise-peer-urls"))
-        .map_err(|error| Failure::error(&error))?;
-    let cluster = InitialCluster::parse(flags.text("initial-cluster"))
-        .map_err(|error| Failure::error(&error))?;
-    let name = flags.text("name");
+    let name = flags.text(NAME.name);
+    let former = former.filter(|_| !flags.is_changed(INITIAL_CLUSTER.name));
+    let urls = match former {
+        Some(former) if !flags.is_changed(PEER_URLS.name) => former.peer_urls.join(","),
+        _ => flags.text(PEER_URLS.name).to_owned(),
+    };
+    let members = match former {
+        Some(_) => urls.split(',').map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(","),
+        None => flags.text(INITIAL_CLUSTER.name).to_owned(),
+    };
+    let advertised = UrlList::parse(&urls).map_err(|error| Failure::error(&error))?;
+    let cluster = InitialCluster::parse(&members).map_err(|error| Failure::error(&error))?;
     cluster.check(name, &advertised).map_err(|error| Failure::error(&error))?;
     let named = cluster.members().map(|(name, urls)| (name, urls.to_strings()));
     let members = first_members(named, token);
@@ -130,20 +142,23 @@ pub(super) struct Made {
     /// At which clients go on.
     pub(super) revision: i64,
     pub(super) members: usize,
+    pub(super) peer_urls: Vec<String>,
 }
 
-/// Makes the data directory from a state at `revision`. `newest_revision`: the highest one that clients may have seen.
+/// Makes the data directory from a state at `revision`. `newest_revision`: the highest one that clients may have seen. `former`:
+/// see [`new_cluster`].
 pub(super) fn make(
     invocation: &Invocation,
     to: &Layout,
     state: &dyn Backend,
     revision: i64,
     newest_revision: i64,
+    former: Option<&Member>,
     keys: &Keys,
 ) -> Result<Made, Failure> {
     // Members that were made from different states must not find together.
     let token = format!("{}@{revision}", invocation.flags.text(TOKEN.name));
-    let new_cluster = new_cluster(invocation, &token)?;
+    let new_cluster = new_cluster(invocation, &token, former)?;
     let bump = match invocation.flags.uint(BUMP.name) {
         0 => None,
         bump => Some(bump.saturating_add_signed(newest_revision - revision)),
@@ -152,7 +167,9 @@ pub(super) fn make(
     let _growth = Growth::of("restore", &to.snap_dir(), size.in_use_bytes);
     restore(state, to, &new_cluster, bump, keys).map_err(|error| Failure::error(&error))?;
     let revision = revision.saturating_add_unsigned(bump.unwrap_or_default());
-    Ok(Made { revision, members: new_cluster.members.len() })
+    let own = new_cluster.members.iter().filter(|member| member.id == new_cluster.own);
+    let peer_urls = own.flat_map(|member| member.peer_urls.clone()).collect();
+    Ok(Made { revision, members: new_cluster.members.len(), peer_urls })
 }
 
 pub(super) fn layout(invocation: &Invocation) -> Result<Layout, Failure> {

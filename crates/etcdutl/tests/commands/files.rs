@@ -282,6 +282,48 @@ fn restore_can_bump_the_revision() {
 }
 
 #[test]
+fn recover_keeps_the_peer_url_and_changes_no_file() {
+    let (root, file) = snapshot();
+    let place =
+        ["--initial-cluster=default=http://a:1", "--initial-advertise-peer-urls=http://a:1"];
+    let (old, db) = restore_snapshot(&root, &file, &place);
+    let files = || {
+        let files = std::fs::read_dir(old.join("member/snap")).unwrap().flatten();
+        files.map(|file| (file.path(), std::fs::read(file.path()).unwrap())).collect::<Vec<_>>()
+    };
+    std::fs::write(format!("{db}.tmp.defragment.0"), b"left by a crash").unwrap();
+    let before = files();
+    let new = root.path().join("new").display().to_string();
+    let outcome = etcdutl(&["recover", old.to_str().unwrap(), "--data-dir", &new]);
+    assert!(outcome.stderr.contains(r#""peer-urls": "http://a:1""#), "{}", outcome.stderr);
+    assert!(files() == before);
+}
+
+#[test]
+fn recover_refuses_what_does_not_prove_a_state() {
+    let (root, file) = snapshot();
+    let (old, db) = restore_snapshot(&root, &file, &[]);
+    let other_root = TempDir::new().unwrap();
+    let (other, _) = restore_snapshot(&other_root, &file, &["--initial-cluster-token=other"]);
+    let new = root.path().join("new");
+    let refusal = |dirs: &[&Path]| {
+        let dirs = dirs.iter().map(|dir| dir.to_str().unwrap());
+        let args = ["recover", "--data-dir", new.to_str().unwrap()].into_iter().chain(dirs);
+        let outcome = etcdutl(&args.collect::<Vec<_>>());
+        assert!(outcome.code == 1 && !new.exists(), "{}", outcome.stdout);
+        outcome.stderr
+    };
+    assert!(refusal(&[&old, &other]).contains("name those of one cluster only"));
+    assert!(refusal(&[&old, other_root.path()]).contains("has neither a database nor a log"));
+    // The log begins at entry 1, but the restored keys are not in it.
+    std::fs::write(&db, [7; 8192]).unwrap();
+    assert!(refusal(&[&old]).contains("begins after a restore"));
+    std::fs::remove_file(&db).unwrap();
+    std::fs::create_dir(&db).unwrap();
+    assert!(refusal(&[&old]).contains("cannot read"));
+}
+
+#[test]
 fn recover_fills_an_empty_directory_or_leaves_none() {
     let (root, file) = snapshot();
     let (old, _) = restore_snapshot(&root, &file, &[]);

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use retcd_conversion::BboltFile;
+use retcd_conversion::{BboltFile, History};
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_peer::wire::own::Row;
 use retcd_peer::{BoxFuture, Chunks, Download, IncomingSnapshot, SnapshotReceiver, chunks};
@@ -111,15 +111,18 @@ impl Importer {
         let started = Instant::now();
         let _memory = self.memory.take(Use::Snapshots, IMPORT_BYTES);
         let IncomingSnapshot { message, bytes, chunks } = snapshot;
-        let metadata = message.snapshot.and_then(|snapshot| snapshot.metadata);
-        let metadata = metadata.filter(|metadata| metadata.index > 0).ok_or(Error::NoIndex)?;
+        let snapshot = message.snapshot.unwrap_or_default();
+        if snapshot.metadata.as_ref().is_none_or(|metadata| metadata.index == 0) {
+            return Err(Error::NoIndex);
+        }
         self.received.remove_parts(true)?;
         // As it is sent, and converted.
         self.received.check_room(bytes.unwrap_or_default().saturating_mul(2))?;
         // Never synced, and removed when this returns: only the converted database is kept.
         let temporary = self.received.temporary("snap.db");
         let file = save(&temporary, chunks, &self.received.options.keys)?;
-        let sync_took = self.received.convert(&BboltFile::of(file)?, &metadata)?;
+        let sync_took =
+            self.received.convert(&BboltFile::of(file)?, &History { snapshot, entries: &[] })?;
         self.note_saved(started, sync_took);
         Ok(())
     }

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use retcd_api::raftpb::{ConfState, SnapshotMetadata};
 use retcd_api::walpb;
 use retcd_consensus::InitialState;
-use retcd_conversion::BboltFile;
+use retcd_conversion::{BboltFile, History};
 use retcd_peer::Chunks;
 use retcd_peer::wire::own::Row;
 use retcd_replica::start::{Databases, open_database};
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::schema::{self, Bucket, meta};
+use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::data_dir::{Layout, is_lmdb};
 use retcd_storage::encryption::Keys;
@@ -49,7 +48,7 @@ pub(crate) fn recover(
     snapshot: &walpb::Snapshot,
     initial: &InitialState,
 ) -> Result<LmdbBackend, Failure> {
-    retcd_conversion::adopt(layout, &options, &|index| initial.logged_conf_state(index))?;
+    retcd_conversion::adopt(layout, &options, snapshot, &initial.entries)?;
     Ok(open_database(&Received::new(layout, options), snapshot)?)
 }
 
@@ -67,13 +66,13 @@ pub(crate) fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
 #[derive(Debug)]
 pub(super) struct Received {
     dir: PathBuf,
-    backend_path: PathBuf,
+    layout: Layout,
     pub(super) options: Options,
 }
 
 impl Received {
     pub(super) fn new(layout: &Layout, options: Options) -> Self {
-        Received { dir: layout.snap_dir(), backend_path: layout.backend_path(), options }
+        Received { dir: layout.snap_dir(), layout: layout.clone(), options }
     }
 
     /// Checks that there is room for so many bytes.
@@ -119,23 +118,14 @@ impl Received {
     pub(super) fn convert(
         &self,
         database: &BboltFile,
-        snapshot: &SnapshotMetadata,
+        history: &History<'_>,
     ) -> Result<Duration, Error> {
         let temporary = self.temporary("snap.lmdb");
         let mut loader = Loader::create(temporary.path(), &self.options)?;
-        let found = retcd_conversion::load(database, &mut loader)?;
+        let found = retcd_conversion::convert(database, history, &mut loader)?;
+        let snapshot = history.snapshot.metadata.clone().unwrap_or_default();
         if found.index < snapshot.index {
             return Err(Error::Old { found: found.index, announced: snapshot.index });
-        }
-        // Databases of etcd before 3.5 have no term.
-        if !found.has_term {
-            loader.put(Bucket::Meta, meta::TERM, &snapshot.term.to_be_bytes())?;
-        }
-        // Nor members; and after a restore, etcd's database still has the members of the old cluster.
-        let is_needed =
-            |_: &&ConfState| found.conf_state.is_none() || found.index == snapshot.index;
-        if let Some(conf_state) = snapshot.conf_state.as_ref().filter(is_needed) {
-            loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(conf_state))?;
         }
         let started = Instant::now();
         loader.finish()?;
@@ -158,7 +148,7 @@ impl Received {
 
     pub(super) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
         let path = self.converted_path(index);
-        Ok(LmdbBackend::open_as(&path, &self.backend_path, self.options.clone())?)
+        Ok(LmdbBackend::open_as(&path, &self.layout.backend_path(), self.options.clone())?)
     }
 
     /// Removes received databases of snapshots up to `index`.
@@ -183,7 +173,7 @@ impl Databases for Received {
     type Error = Error;
 
     fn open_own(&self) -> Result<(LmdbBackend, u64), Error> {
-        let own = LmdbBackend::open(&self.backend_path, self.options.clone())?;
+        let own = LmdbBackend::open(&self.layout.backend_path(), self.options.clone())?;
         let applied = retcd_conversion::applied_index(&own.pin()?)?;
         Ok((own, applied))
     }
@@ -202,8 +192,7 @@ impl Databases for Received {
         let bbolt_path = self.dir.join(format!("{index:016x}{BBOLT_SUFFIX}"));
         if !self.converted_path(index).exists() && bbolt_path.exists() {
             let file = BboltFile::open(&bbolt_path)?;
-            let walpb::Snapshot { index, term, conf_state } = snapshot.clone();
-            self.convert(&file, &SnapshotMetadata { conf_state, index, term })?;
+            self.convert(&file, &History::read(&self.layout, &self.options.keys, snapshot, &[])?)?;
         }
         if !self.converted_path(index).exists() {
             return Err(Error::Missing { applied, snapshot: index });

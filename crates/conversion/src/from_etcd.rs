@@ -1,0 +1,254 @@
+//! Conversion of a bbolt database that a member goes on with, and the checks before it.
+//!
+//! The members are taken from the Raft snapshot and the log, [not from the database](retcd_state_machine::member_history).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use retcd_api::raftpb::{self, ConfState, Entry, EntryType};
+use retcd_api::walpb;
+use retcd_state_machine::backend::Backend;
+use retcd_state_machine::cluster::Member;
+use retcd_state_machine::entry::decode_request;
+use retcd_state_machine::member_history::MemberHistory;
+use retcd_state_machine::schema::{self, Bucket, cluster, meta, parse_number};
+use retcd_state_machine::v2;
+use retcd_storage::backend::Loader;
+use retcd_storage::data_dir::{Layout, is_bbolt};
+use retcd_storage::encryption::Keys;
+use retcd_storage::fs::RealFs;
+use retcd_storage::snapshot::Snapshots;
+use retcd_storage::wal;
+
+use crate::buckets::{is_own, load_some};
+use crate::v2_store::V2Store;
+use crate::{BboltFile, Error, Found, Version};
+
+/// A Raft snapshot, the default for none, and the entries after it.
+#[derive(Debug, Clone, Default)]
+pub struct History<'a> {
+    pub snapshot: raftpb::Snapshot,
+    pub entries: &'a [Entry],
+}
+
+impl<'a> History<'a> {
+    /// Reads the `.snap` file of a snapshot that the log confirms.
+    ///
+    /// # Errors
+    /// I/O.
+    pub fn read(
+        layout: &Layout,
+        keys: &Keys,
+        record: &walpb::Snapshot,
+        entries: &'a [Entry],
+    ) -> Result<Self, Error> {
+        let file = snapshots(layout, keys).load_newest(std::slice::from_ref(record))?;
+        let walpb::Snapshot { index, term, conf_state } = record.clone();
+        let metadata = Some(raftpb::SnapshotMetadata { conf_state, index, term });
+        let snapshot = file.unwrap_or(raftpb::Snapshot { metadata, ..Default::default() });
+        Ok(History { snapshot, entries })
+    }
+
+    fn start(&self) -> raftpb::SnapshotMetadata {
+        self.snapshot.metadata.clone().unwrap_or_default()
+    }
+
+    /// The entries up to `index`, or `None` if this history does not include it.
+    fn until(&self, index: u64) -> Option<&'a [Entry]> {
+        self.entries.get(..usize::try_from(index.checked_sub(self.start().index)?).ok()?)
+    }
+
+    fn members_at(&self, index: u64, stored: &StoredMembers) -> Option<MemberHistory> {
+        let (start, entries) = (self.start(), self.until(index)?);
+        let conf_state = start.conf_state.unwrap_or_default();
+        if conf_state.voters.is_empty() && (start.index > 0 || self.entries.is_empty()) {
+            return None;
+        }
+        let store = V2Store::parse(&self.snapshot.data);
+        let record = |id| {
+            let stored = stored.members.get(&id);
+            // The v2 store has no kinds.
+            let kind = stored.map(|member| member.kind).unwrap_or_default();
+            store.member(id).map(|member| Member { kind, ..member }).or_else(|| stored.cloned())
+        };
+        let mut history = MemberHistory::new(&conf_state, record, store.removed());
+        for entry in entries {
+            history.apply(entry, |id| {
+                stored.members.contains_key(&id) || stored.removed.contains(&id)
+            });
+        }
+        Some(history)
+    }
+}
+
+fn snapshots(layout: &Layout, keys: &Keys) -> Snapshots {
+    Snapshots::new(Arc::new(RealFs), &layout.snap_dir()).with_keys(keys.clone())
+}
+
+/// The members that a database lists.
+#[derive(Default)]
+struct StoredMembers {
+    members: BTreeMap<u64, Member>,
+    removed: BTreeSet<u64>,
+}
+
+impl StoredMembers {
+    fn read(database: &dyn Backend) -> Result<Self, Error> {
+        let mut stored = StoredMembers::default();
+        let mut records = Vec::new();
+        database.scan(Bucket::Members, &[], &mut |_, json| {
+            records.push(serde_json::from_slice::<Member>(json));
+            ControlFlow::Continue(())
+        })?;
+        for record in records {
+            let damage = Error::Entry { bucket: Bucket::Members.name(), reason: "is no member" };
+            let member = record.map_err(|_| damage)?;
+            stored.members.insert(member.id, member);
+        }
+        database.scan(Bucket::MembersRemoved, &[], &mut |id, _| {
+            stored.removed.extend(u64::from_str_radix(&String::from_utf8_lossy(id), 16));
+            ControlFlow::Continue(())
+        })?;
+        Ok(stored)
+    }
+
+    /// Raft's configuration as of the database, if no history tells.
+    ///
+    /// The ids are those of the records, since the stored configuration may be that of the cluster before a restore. A member is a
+    /// voter if either of the two says so.
+    fn conf_state(&self, stored: Option<&ConfState>) -> Option<ConfState> {
+        if self.members.is_empty() {
+            return stored.cloned();
+        }
+        let is_voter = |id: &u64| {
+            !self.members[id].is_learner || stored.is_some_and(|it| it.voters.contains(id))
+        };
+        let (voters, learners) = self.members.keys().copied().partition(is_voter);
+        Some(ConfState { voters, learners, ..ConfState::default() })
+    }
+}
+
+/// Copies a bbolt database to a new one of ours, with the term, members and Raft configuration that `history` has for its last entry.
+///
+/// # Errors
+/// Damage; I/O.
+pub fn convert(
+    database: &BboltFile,
+    history: &History<'_>,
+    loader: &mut Loader,
+) -> Result<Found, Error> {
+    let number = |key| -> Result<_, Error> {
+        Ok(database.get(Bucket::Meta, key)?.and_then(|value| parse_number(&value).ok()))
+    };
+    let index = number(meta::CONSISTENT_INDEX)?.unwrap_or_default();
+    // etcd keeps the entries that it has received from retcd and does not know, but never updates them. retcd writes the applied index,
+    // or 0 while it does not know the rules levels.
+    let is_from_retcd = number(meta::RULES_INDEX)?.is_some_and(|it| it == index || it == 0);
+    let stored = StoredMembers::read(database)?;
+    let members = history.members_at(index, &stored);
+    // A database of etcd 3.4 may be ahead of its index. The later removals are applied again.
+    let is_replaced = |bucket, key: &[u8]| match (&members, bucket) {
+        (Some(_), Bucket::Members) => true,
+        (Some(_), Bucket::MembersRemoved) => is_changed_later(history, index, key),
+        _ => false,
+    };
+    let is_wanted =
+        |bucket, key: &[u8]| !is_replaced(bucket, key) && (is_from_retcd || !is_own(bucket, key));
+    let found = load_some(database, loader, &is_wanted)?;
+
+    if let Some(members) = &members {
+        let has_record = |member: &&Member| {
+            !member.peer_urls.is_empty() || stored.members.contains_key(&member.id)
+        };
+        for member in members.members().filter(has_record) {
+            loader.put(
+                Bucket::Members,
+                format!("{:x}", member.id).as_bytes(),
+                &member.to_json(),
+            )?;
+        }
+        for id in members.removed() {
+            loader.put(Bucket::MembersRemoved, format!("{id:x}").as_bytes(), b"removed")?;
+        }
+    }
+    let conf_state = members.map(|members| members.conf_state());
+    let conf_state = conf_state.or_else(|| stored.conf_state(found.conf_state.as_ref()));
+    match conf_state.or_else(|| history.start().conf_state) {
+        Some(conf_state) if !conf_state.voters.is_empty() => {
+            loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&conf_state))?;
+        }
+        _ => {}
+    }
+    if !found.has_term && index > 0 {
+        let last = history.until(index).and_then(<[Entry]>::last);
+        let term = last.map_or_else(|| history.start().term, |entry| entry.term);
+        loader.put(Bucket::Meta, meta::TERM, &term.to_be_bytes())?;
+    }
+    Ok(found)
+}
+
+/// Whether an entry after `index` changes the member whose id is `key` in hexadecimal digits.
+fn is_changed_later(history: &History<'_>, index: u64, key: &[u8]) -> bool {
+    let later = history.entries.iter().filter(|entry| entry.index > index);
+    let changes = later.filter(|entry| entry.r#type() == EntryType::EntryConfChange);
+    let mut changes = changes.filter_map(|it| prost::Message::decode(it.data.clone()).ok());
+    changes.any(|change: raftpb::ConfChange| format!("{:x}", change.node_id).as_bytes() == key)
+}
+
+/// Refuses a Raft snapshot with keys of the v2 API.
+///
+/// # Errors
+/// [`Error::V2Keys`].
+pub fn check_snapshot(snapshot: &raftpb::Snapshot) -> Result<(), Error> {
+    let store = V2Store::parse(&snapshot.data);
+    store.first_key().map_or(Ok(()), |path| Err(Error::V2Keys { path: path.to_owned() }))
+}
+
+/// Checks that a data directory of etcd has nothing that a conversion would lose, and changes no file. Damage is left to the start
+/// of the member, which reads the same files.
+///
+/// Returns the members if the cluster is older than 3.5. Such members must not run beside retcd.
+///
+/// # Errors
+/// [`Error::V2Keys`], [`Error::PlainPassword`].
+pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error> {
+    let read = || -> Result<_, Error> {
+        let database = BboltFile::open(&layout.backend_path())?;
+        let index = database.get(Bucket::Meta, meta::CONSISTENT_INDEX)?;
+        let index = index.map_or(Ok(0), |index| parse_number(&index))?;
+        let valid = wal::valid_snapshots(&RealFs, &layout.wal_dir(), 0)?;
+        let snapshot = snapshots(layout, keys).load_newest(&valid)?.unwrap_or_default();
+        let start = snapshot.metadata.clone().unwrap_or_default();
+        let from = walpb::Snapshot { index: start.index, term: start.term, conf_state: None };
+        let log = wal::read(&RealFs, &layout.wal_dir(), &from, keys)?;
+        Ok((database, index, snapshot, log.entries))
+    };
+    let found = is_bbolt(&layout.backend_path())?.then(read);
+    let Some(Ok((database, index, snapshot, entries))) = found else { return Ok(Vec::new()) };
+    check_snapshot(&snapshot)?;
+    for entry in entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal) {
+        if let Some(v2::Request::Write { path }) = v2::Request::decode(&entry.data) {
+            return Err(Error::V2Keys { path });
+        }
+        if entry.index > index && has_plain_password(entry) {
+            return Err(Error::PlainPassword { index: entry.index });
+        }
+    }
+    let version = database.get(Bucket::Cluster, cluster::VERSION)?.unwrap_or_default();
+    if String::from_utf8_lossy(&version).parse::<Version>().is_ok_and(|it| it >= Version::V3_5) {
+        return Ok(Vec::new());
+    }
+    let history = History { snapshot, entries: &entries };
+    let last = entries.last().map_or_else(|| history.start().index, |entry| entry.index);
+    let members = history.members_at(last, &StoredMembers::read(&database)?);
+    Ok(members.iter().flat_map(MemberHistory::members).cloned().collect())
+}
+
+/// Before 3.5, each member hashes a new password when it applies the entry.
+fn has_plain_password(entry: &Entry) -> bool {
+    let Ok(Some(request)) = decode_request(&entry.data) else { return false };
+    let added = request.auth_user_add.map(|add| (add.password, add.hashed_password));
+    let changed = request.auth_user_change_password.map(|it| (it.password, it.hashed_password));
+    added.or(changed).is_some_and(|(plain, hashed)| !plain.is_empty() && hashed.is_empty())
+}

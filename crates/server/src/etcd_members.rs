@@ -1,0 +1,61 @@
+//! Refusals of etcd members that retcd cannot work with: those of 3.4, and those with keys of the v2 API.
+
+use std::io;
+use std::time::Duration;
+
+use retcd_config::Config;
+use retcd_net::{Dialer, Url};
+use retcd_peer::client::Client;
+use retcd_peer::{BoxFuture, IncomingSnapshot, SnapshotReceiver};
+use retcd_state_machine::cluster::Member;
+use tokio::task::JoinSet;
+
+use crate::background::Minor;
+use crate::bootstrap::Error;
+use crate::node::NodeHandle;
+use crate::storage_thread::Importer;
+
+/// A member that is down must not delay a start for long.
+const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Refuses to start while one of `members` answers as etcd 3.4 or older. It would stop at the first entry that this member proposes.
+pub(crate) async fn refuse_old(
+    members: &[Member],
+    config: &Config,
+    dialer: &Dialer,
+) -> Result<(), Error> {
+    let own = config.initial_advertise_peer_urls.to_strings();
+    let urls = members.iter().flat_map(|member| &member.peer_urls).filter(|url| !own.contains(url));
+    let mut requests = JoinSet::new();
+    for url in urls.filter_map(|url| Url::parse(url).ok()) {
+        let dialer = dialer.clone();
+        requests.spawn(async move {
+            let client = Client { dialer: &dialer, url: &url, limit: VERSION_TIMEOUT };
+            Some((url.to_string(), client.version().await.ok()?.etcdserver))
+        });
+    }
+    let is_old =
+        |version: &str| Minor::parse(version).is_some_and(|it| Some(it) < Minor::parse("3.5"));
+    match requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version)) {
+        Some((url, version)) => Err(Error::OldMember { url, version }),
+        None => Ok(()),
+    }
+}
+
+/// Receives databases, but ends the member before it accepts a snapshot with keys of the v2 API.
+pub(crate) struct CheckedReceiver {
+    pub(crate) importer: Importer,
+    pub(crate) node: NodeHandle,
+}
+
+impl SnapshotReceiver for CheckedReceiver {
+    fn receive(&self, incoming: IncomingSnapshot) -> BoxFuture<io::Result<()>> {
+        let snapshot = incoming.message.snapshot.as_ref();
+        let Some(Err(error)) = snapshot.map(retcd_conversion::check_snapshot) else {
+            return self.importer.receive(incoming);
+        };
+        let refusal = io::Error::other(error.to_string());
+        self.node.fail(&error.into());
+        Box::pin(std::future::ready(Err(refusal)))
+    }
+}
