@@ -187,7 +187,7 @@ async fn compare_data(node: &NodeHandle, reader: &Reader, limit: Duration) -> Re
     Ok(())
 }
 
-fn report_non_voter(id: u64) {
+pub(super) fn report_non_voter(id: u64) {
     tracing::error!(
         corrupt_member_id = %format!("{id:x}"),
         "a member without a vote has other data; no alarm is raised. Unless it runs this check itself, remove it and add it again"
@@ -423,7 +423,7 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
     })
 }
 
-fn raise_alarm(node: &NodeHandle, member_id: u64) {
+pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,
         member_id,
@@ -471,7 +471,7 @@ async fn fetch_hashes(
 }
 
 /// Requests the hash of one member at one of its URLs after the other.
-async fn fetch_hash(
+pub(super) async fn fetch_hash(
     dialer: &Dialer,
     cluster_id: u64,
     urls: &[String],

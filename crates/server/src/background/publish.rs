@@ -38,6 +38,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
     while reader.member(node.member_id()).is_none() {
         tokio::time::sleep(MEMBER_POLL).await;
     }
+    super::member_repair::adopt_advertised_urls(node, reader, config).await;
     let client_urls = client_urls(config);
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
     propose_attributes(node, config, levels_to_publish(node, reader), None).await;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
-use super::{alarms, clock, corruption, leases, space, versions};
+use super::{alarms, clock, corruption, divergence, leases, member_repair, space, versions};
 use crate::node::NodeHandle;
 
 /// Starts all tasks on the caller's runtime. They run until `stop`.
@@ -38,6 +38,10 @@ pub(crate) fn start(
     if let Some(period) = config.corrupt_check_time {
         tasks.until_stop(corruption::check_data(node.clone(), reader.clone(), period, limit));
     }
+    if !config.is_arbiter {
+        tasks.until_stop(divergence::check(node.clone(), reader.clone(), limit));
+    }
+    tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
     let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
     tasks.until_stop(space::keep_room(node.clone(), reader.clone(), quota, patience));
     tasks.until_stop(alarms::end_corrupt_alarms(node.clone(), reader.clone()));

@@ -13,7 +13,7 @@ use retcd_state_machine::backend::{Backend, Batch};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Plan};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, real_etcd, server_binary};
 use tokio::time::Instant;
 
 const VALUE: &[u8] = b"a value that is found in a file";
@@ -44,6 +44,15 @@ async fn the_periodic_check_raises_an_alarm() {
     let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
     let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
     expect_alarm(&mut cluster, corrupt).await;
+}
+
+#[tokio::test]
+async fn a_mixed_cluster_raises_the_alarm_without_a_flag() {
+    let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
+    let ours = MemberPlan::of(&server_binary()).with_args(&["--self-heal=false"]);
+    let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, ours])).await;
+    corrupt(&mut cluster, 2).await;
+    expect_alarm(&mut cluster, 2).await;
 }
 
 /// Once at its start, and once by the alarm of the leader.
@@ -113,18 +122,20 @@ async fn members_with_the_same_data_raise_no_alarm() {
 async fn with_corrupt_follower(plan: Plan) -> (Cluster, usize) {
     let mut cluster = Cluster::start(plan).await;
     let leader = cluster.leader().await;
-    let mut kv = KvClient::new(cluster.channel(leader));
-    let put = PutRequest { key: "k".into(), value: VALUE.into(), ..Default::default() };
-    let revision = kv.put(put).await.unwrap().into_inner().header.unwrap().revision;
     let follower = cluster.others(&[leader])[0];
-    let mut follower_kv = KvClient::new(cluster.channel(follower));
-    let read =
-        follower_kv.range(RangeRequest { key: "k".into(), ..Default::default() }).await.unwrap();
-    assert_eq!(read.into_inner().header.unwrap().revision, revision);
-    cluster.stop(follower).await;
-    change_value(&cluster.data_dir(follower).join("member/snap/db"));
-    cluster.start_again(follower);
+    corrupt(&mut cluster, follower).await;
     (cluster, follower)
+}
+
+/// Restarts a member after a value in its database file was changed.
+async fn corrupt(cluster: &mut Cluster, slot: usize) {
+    let mut kv = KvClient::new(cluster.channel(slot));
+    kv.put(PutRequest { key: "k".into(), value: VALUE.into(), ..Default::default() })
+        .await
+        .unwrap();
+    cluster.stop(slot).await;
+    change_value(&cluster.data_dir(slot).join("member/snap/db"));
+    cluster.start_again(slot);
 }
 
 /// Changes [`VALUE`] in the database, with checksums that fit.

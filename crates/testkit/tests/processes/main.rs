@@ -38,6 +38,7 @@ mod large_lists;
 mod limits;
 mod locks;
 mod losses;
+mod member_repair;
 mod membership;
 mod mixed;
 mod moving;

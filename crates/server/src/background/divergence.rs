@@ -1,0 +1,145 @@
+//! The divergence check of a cluster with etcd members.
+//!
+//! Releases of etcd differ from each other, and from retcd, in how they apply some odd requests. While the cluster is mixed, each
+//! retcd voter therefore asks the others for the hash of their newest revision, and compares it with its own of that revision. A
+//! member that has only missed a write is found with the next one.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use retcd_api::etcdserverpb::AlarmType;
+use retcd_peer::requests::HashAnswer;
+use retcd_state_machine::Reader;
+use tokio::task::JoinSet;
+
+use super::corruption::{fetch_hash, raise_alarm, report_non_voter};
+use crate::node::NodeHandle;
+
+const PERIOD_MIN: Duration = Duration::from_secs(2);
+/// etcd reads its whole database for a hash. The pause is so many times longer than the last comparison.
+const PAUSE_FACTOR: u32 = 30;
+
+/// The result of one round, by member ids.
+#[derive(Debug, Default)]
+struct Comparison {
+    equal: BTreeSet<u64>,
+    different: BTreeSet<u64>,
+}
+
+/// Raises the alarm CORRUPT for a member that differs in two consecutive rounds. Runs until it is dropped.
+pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
+    let (mut pause, mut suspects) = (PERIOD_MIN, BTreeSet::new());
+    // The revision at which all members were last found equal.
+    let mut checked = None;
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut pause, PERIOD_MIN)).await;
+        let is_due = reader.may_have_etcd_members()
+            && node.serving_leader().is_some()
+            && !node.is_learner()
+            && !reader.has_alarm(AlarmType::Corrupt);
+        let (revision, members) = (reader.revision(), reader.members());
+        // An idle cluster is compared once more per applied entry, which may have changed another member's keys only.
+        let state = Some((revision, reader.applied_index()));
+        if !is_due || state == checked {
+            suspects.clear();
+            continue;
+        }
+        let (mut found, busy) = compare(&node, &reader, limit).await;
+        let is_complete = found.equal.len() + 1 == members.len();
+        checked = state.filter(|_| is_complete);
+        let earlier = std::mem::replace(&mut suspects, found.different.clone());
+        if suspects.is_empty() || !earlier.is_empty() {
+            pause = PERIOD_MIN.max(busy * PAUSE_FACTOR);
+        }
+        found.different.retain(|id| earlier.contains(id));
+        let voters = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
+        found.different.difference(&voters).for_each(|id| report_non_voter(*id));
+        for id in blame(node.member_id(), &voters, &found) {
+            raise_alarm(&node, id);
+        }
+    }
+}
+
+/// Also returns how long the slowest member that has answered took.
+async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
+    let mut requests = JoinSet::new();
+    for member in reader.members().into_iter().filter(|member| member.id != node.member_id()) {
+        let (dialer, cluster) = (node.network().dialer().clone(), node.cluster_id());
+        requests.spawn(async move {
+            let began = Instant::now();
+            let answer = fetch_hash(&dialer, cluster, &member.peer_urls, 0, limit).await;
+            (member.id, answer.ok(), began.elapsed())
+        });
+    }
+    let answers = requests.join_all().await;
+    // A member that has not answered in time may still be reading.
+    let busy = answers.iter().map(|(_, _, took)| *took).max().unwrap_or_default();
+    let mut comparison = Comparison::default();
+    // After this, this member has applied every entry that another one had applied when it answered.
+    if node.read_barrier().await.is_err() {
+        return (comparison, busy);
+    }
+    for (id, answer, _) in answers {
+        let Some(answer) = answer else { continue };
+        match is_equal(node, reader, &answer).await {
+            Some(true) => drop(comparison.equal.insert(id)),
+            Some(false) => {
+                tracing::error!(
+                    remote_peer_id = %format!("{id:x}"),
+                    remote_peer_revision = answer.header.revision,
+                    local_member_revision = reader.revision(),
+                    "a member of this mixed cluster has other data than this one"
+                );
+                comparison.different.insert(id);
+            }
+            None => {}
+        }
+    }
+    (comparison, busy)
+}
+
+/// `None` if the hashes cannot be compared.
+async fn is_equal(node: &NodeHandle, reader: &Reader, other: &HashAnswer) -> Option<bool> {
+    // Older releases do not name the revision of the hash, which is then that of the header.
+    let revision =
+        if other.hash_revision > 0 { other.hash_revision } else { other.header.revision };
+    if revision > reader.revision() {
+        return Some(false);
+    }
+    let own = node.hash_kv(revision).await.ok()?;
+    if !own.has_keys {
+        return Some(true);
+    }
+    (own.compact_revision == other.compact_revision).then_some(own.hash == other.hash)
+}
+
+/// The members that get the alarm: those outside the majority, or 0 if there is none.
+fn blame(own: u64, voters: &BTreeSet<u64>, found: &Comparison) -> Vec<u64> {
+    let different: Vec<u64> = found.different.intersection(voters).copied().collect();
+    let quorum = voters.len() / 2 + 1;
+    if different.is_empty() || found.equal.intersection(voters).count() + 1 >= quorum {
+        different
+    } else if different.len() >= quorum {
+        vec![own]
+    } else {
+        vec![0]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_voters_outside_the_majority_are_blamed() {
+        let blamed = |equal: &[u64], different: &[u64]| {
+            let [equal, different] = [equal, different].map(|ids| ids.iter().copied().collect());
+            blame(1, &BTreeSet::from([1, 2, 3]), &Comparison { equal, different })
+        };
+        assert_eq!(blamed(&[2], &[3]), [3]);
+        assert_eq!(blamed(&[], &[2, 3]), [1]);
+        assert_eq!(blamed(&[], &[2]), [0], "the third member has not answered");
+        assert!(blamed(&[], &[]).is_empty());
+        assert!(blamed(&[2, 3], &[4]).is_empty(), "a learner does not stop the voters");
+    }
+}

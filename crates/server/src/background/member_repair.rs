@@ -1,0 +1,173 @@
+//! Repair of member lists that an earlier history has left wrong.
+//!
+//! | what is wrong | cause | repair |
+//! |---|---|---|
+//! | a record that is not in Raft's configuration | a restore or `--force-new-cluster` on an older etcd | its removal is proposed |
+//! | another member lacks a member, or a promotion | wrong learner flags made it refuse the change | the change is proposed again |
+//! | the only member has a peer URL that it does not advertise | a restore or recovery without that flag | an update is proposed |
+//!
+//! Each repair is an entry, so all members apply it at the same index. A member that is right refuses it and changes nothing: an id
+//! that exists or was removed is never added, and a voter is never promoted. The repair of a member that only lags is therefore harmless.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use retcd_api::raftpb::{ConfChange, ConfChangeType};
+use retcd_config::Config;
+use retcd_net::Url;
+use retcd_peer::client::Client;
+use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Member;
+
+use crate::node::NodeHandle;
+
+/// The pause before a round doubles from the first of these to the second.
+const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(60)];
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// Compares the member list with that of each other member of this start, until each has agreed once.
+pub(super) async fn repair(node: NodeHandle, reader: Reader) {
+    let others = reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.member_id());
+    // What each of them lacked in the last round.
+    let mut open: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
+    let mut pause = PAUSES[0];
+    while !open.is_empty() {
+        tokio::time::sleep(pause).await;
+        if node.serving_leader().is_none() || node.read_barrier().await.is_err() {
+            continue;
+        }
+        pause = PAUSES[1].min(2 * pause);
+        let strays = reader.stray_members();
+        let mut members = reader.members();
+        open.retain(|id, _| members.iter().any(|member| member.id == *id));
+        members.retain(|member| !strays.contains(&member.id));
+        let mut changes = Vec::new();
+        for member in reader.members() {
+            let Some(earlier) = open.get_mut(&member.id) else { continue };
+            let list = fetch_list(&node, &member).await;
+            if strays.contains(&member.id) {
+                // A host that answers as this member is left to the operator.
+                let removal = change(ConfChangeType::ConfChangeRemoveNode, member.id, Vec::new());
+                let is_reused = members.iter().any(|it| it.peer_urls == member.peer_urls);
+                changes.extend((list.is_none() || is_reused).then_some(removal));
+            } else if let Some(list) = list {
+                let lacking = lacking_changes(&members, &list);
+                changes.extend(lacking.iter().filter(|it| earlier.contains(it)).cloned());
+                *earlier = lacking;
+                if earlier.is_empty() {
+                    open.remove(&member.id);
+                }
+            }
+        }
+        changes.dedup();
+        for change in changes {
+            tracing::warn!(
+                member_id = %format!("{:x}", change.node_id),
+                change = change.r#type().as_str_name(),
+                "member lists differ from the Raft configuration; proposing a change that repairs them"
+            );
+            // The next round shows whether it has worked.
+            let _ = node.propose_change(change).await;
+        }
+    }
+}
+
+/// The list of a member of this cluster that has itself in it.
+async fn fetch_list(node: &NodeHandle, member: &Member) -> Option<Vec<Member>> {
+    let (dialer, limit) = (node.network().dialer(), node.peer_timeout());
+    for url in member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        if let Ok(list) = (Client { dialer, url: &url, limit }).members().await
+            && list.cluster_id == node.cluster_id()
+            && list.members.iter().any(|listed| listed.id == member.id)
+        {
+            return Some(list.members);
+        }
+    }
+    None
+}
+
+/// The additions and promotions that `own` has seen and `other` has not.
+fn lacking_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
+    let lacking = |member: &Member| {
+        let is_promotion = match other.iter().find(|listed| listed.id == member.id) {
+            None => false,
+            Some(listed) if listed.is_learner && !member.is_learner => true,
+            Some(_) => return None,
+        };
+        let kind = if member.is_learner {
+            ConfChangeType::ConfChangeAddLearnerNode
+        } else {
+            ConfChangeType::ConfChangeAddNode
+        };
+        Some(change(kind, member.id, member.to_addition_context(is_promotion)))
+    };
+    own.iter().filter_map(lacking).collect()
+}
+
+/// Gives the only member the peer URLs of `--initial-advertise-peer-urls`, if it has the default URL or starts for the first time.
+/// No other host could join it otherwise.
+pub(super) async fn adopt_advertised_urls(node: &NodeHandle, reader: &Reader, config: &Config) {
+    let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
+    peer_urls.sort();
+    let [own] = &reader.members()[..] else { return };
+    let is_provisional = own.peer_urls == [DEFAULT_PEER_URL] || !own.is_published();
+    if !is_provisional || own.peer_urls == peer_urls || peer_urls == [DEFAULT_PEER_URL] {
+        return;
+    }
+    // The log may still have a change of members that is not applied.
+    if node.read_barrier().await.is_err() || reader.members() != [own.clone()] {
+        return;
+    }
+    let (from, to) = (own.peer_urls.join(","), peer_urls.join(","));
+    let context = Member { id: own.id, peer_urls, ..Member::default() }.to_json();
+    match node.propose_change(change(ConfChangeType::ConfChangeUpdateNode, own.id, context)).await {
+        Ok(_) => tracing::info!(from, to, "the only member has taken the advertised peer URLs"),
+        Err(error) => {
+            tracing::warn!(%error, from, to, "could not update the peer URLs; use `etcdctl member update`");
+        }
+    }
+}
+
+fn change(kind: ConfChangeType, node_id: u64, context: Vec<u8>) -> ConfChange {
+    ConfChange { r#type: kind.into(), node_id, context: context.into(), id: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use retcd_api::raftpb::{ConfState, Entry, EntryType};
+    use retcd_state_machine::member_history::MemberHistory;
+
+    use super::*;
+
+    /// Member 1 is a voter. Each digit of `states` in base 4 makes another one absent, a learner, a voter or removed.
+    fn history(states: u32) -> MemberHistory {
+        let with = |state| (2..5).filter(move |id| (states >> (2 * (id - 2))) & 3 == state);
+        let voters = with(2).chain([1]).collect();
+        let conf_state = ConfState { voters, learners: with(1).collect(), ..Default::default() };
+        let record =
+            |id| Some(Member { peer_urls: vec![format!("http://{id}:1")], ..Default::default() });
+        MemberHistory::new(&conf_state, record, with(3))
+    }
+
+    #[test]
+    fn repairs_only_add_what_a_member_lacks_whatever_the_lists_are() {
+        let list = |history: &MemberHistory| history.members().cloned().collect::<Vec<_>>();
+        for (own, other) in (0..64).flat_map(|own| (0..64).map(move |other| (own, other))) {
+            let (mut own, mut other) = (history(own), history(other));
+            let (own_before, other_before) = (list(&own), list(&other));
+            for change in lacking_changes(&own_before, &other_before) {
+                let (r#type, data) =
+                    (EntryType::EntryConfChange.into(), change.encode_to_vec().into());
+                let entry = Entry { r#type, data, ..Entry::default() };
+                own.apply(&entry, |_| true);
+                other.apply(&entry, |_| true);
+            }
+            assert_eq!(list(&own), own_before);
+            assert!(lacking_changes(&other_before, &list(&other)).is_empty());
+            let left = lacking_changes(&own_before, &list(&other));
+            assert!(left.iter().all(|change| other.removed().any(|id| id == change.node_id)));
+            assert!(other.members().all(|member| other.removed().all(|id| id != member.id)));
+        }
+    }
+}
