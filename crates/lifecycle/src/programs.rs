@@ -12,7 +12,9 @@ pub(crate) fn variable(program: Program) -> &'static str {
     match program {
         Program::Current => "ETCD_PROGRAMS",
         Program::LastRelease => "LAST_RELEASE",
+        Program::Etcd34 => "ETCD_34",
         Program::Etcd35 => "ETCD_OLDER",
+        Program::LateEtcd35 => "ETCD_LATE_35",
         Program::Etcd36 => "ETCD_PREVIOUS",
         Program::Etcd37 => "ETCD_REAL",
     }
@@ -21,6 +23,10 @@ pub(crate) fn variable(program: Program) -> &'static str {
 /// The directory of a program, if its variable is set. The programs under test are beside this one by default.
 pub(crate) fn directory(program: Program) -> Option<PathBuf> {
     let named = std::env::var_os(variable(program)).filter(|dir| !dir.is_empty());
+    if program == Program::Etcd34 {
+        // This variable names the server itself.
+        return Path::new(&named?).parent().map(Path::to_owned);
+    }
     let beside = || std::env::current_exe().ok()?.parent().map(Path::to_owned);
     named.map(PathBuf::from).or_else(|| beside().filter(|_| program == Program::Current))
 }
@@ -42,12 +48,19 @@ fn check_directory(program: Program, dir: &Path) -> anyhow::Result<()> {
         output.with_context(|| format!("cannot run {name}"))
     };
     let version = String::from_utf8_lossy(&run("etcd", "--version")?.stdout).into_owned();
-    let is_right = match program.word().strip_prefix("etcd-") {
+    let is_right = match program.minor() {
         Some(minor) => {
             version.contains(&format!("Version: {minor}.")) && !version.contains("retcd")
         }
         None => version.contains("retcd"),
     };
     anyhow::ensure!(is_right, "`etcd --version` prints {version:?}");
-    ["etcdctl", "etcdutl"].into_iter().try_for_each(|name| run(name, "version").map(drop))
+    ["etcdctl", program_with_restore(program)]
+        .into_iter()
+        .try_for_each(|name| run(name, "version").map(drop))
+}
+
+/// etcd 3.4 has no `etcdutl`.
+pub(crate) fn program_with_restore(program: Program) -> &'static str {
+    if program == Program::Etcd34 { "etcdctl" } else { "etcdutl" }
 }

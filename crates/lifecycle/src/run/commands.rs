@@ -59,7 +59,7 @@ impl Run {
         args: &[String],
         keys: &[String],
     ) -> Outcome<Output> {
-        let mut command = program_command(program, "etcdutl");
+        let mut command = program_command(program, crate::programs::program_with_restore(program));
         command.args(args);
         if !program.is_etcd() && !keys.is_empty() {
             let file = self.dir.path().join("etcdutl.keys");

@@ -33,6 +33,8 @@ pub(super) struct Host {
     pub(super) missed_bytes: u64,
     /// The size of its database at the last check.
     pub(super) database_bytes: u64,
+    /// Overrides the flags of the setup.
+    pub(super) extra_flag: Option<&'static str>,
     pub(super) addresses: Addresses,
     pub(super) client: Client,
     pub(super) running: Option<Running>,

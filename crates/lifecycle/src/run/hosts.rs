@@ -47,6 +47,7 @@ impl Run {
             verified_writes: 0,
             missed_bytes: 0,
             database_bytes: 0,
+            extra_flag: None,
             client: self.settings.root_client(&addresses.client_url()),
             addresses,
             running: None,

@@ -110,6 +110,7 @@ impl Settings {
             "--bcrypt-cost=4".to_owned(),
         ]);
         command.args(bootstrap_flags(host, seeds)).args(self.common_flags(host));
+        command.args(host.extra_flag);
         if host.is_retcd() {
             command.args(self.retcd_flags(host));
         }
@@ -140,10 +141,10 @@ impl Settings {
         if self.has(Choice::FrequentSnapshots) || self.has(Choice::TruncatedLog) {
             flags.push("--snapshot-count=50".to_owned());
         }
-        if self.has(Choice::TruncatedLog) && host.program != Program::Etcd35 {
+        if self.has(Choice::TruncatedLog) && !host.program.is_before_3_6() {
             flags.push("--snapshot-catchup-entries=50".to_owned());
         }
-        if self.has(Choice::V2Keys) && host.program == Program::Etcd35 {
+        if self.has(Choice::V2Keys) && host.program.is_before_3_6() {
             flags.push("--enable-v2".to_owned());
         }
         flags

@@ -44,7 +44,10 @@ words! {
         /// Hosts that start after the cluster was made get its ID as `--cluster-id`.
         Pinned = "pinned",
 
+        BeganOnEtcd34 = "began-on-etcd-3.4",
         BeganOnEtcd35 = "began-on-etcd-3.5",
+        BeganOnLateEtcd35 = "began-on-etcd-3.5-late",
+        BeganOnEtcd36 = "began-on-etcd-3.6",
         BeganOnEtcd37 = "began-on-etcd-3.7",
         BeganOnLastRelease = "began-on-last-release",
         /// etcd 3.5 holds keys of the v2 API.
@@ -99,9 +102,15 @@ words! {
 /// A setup has exactly one of these.
 pub(crate) const SIZES: &[Choice] =
     &[Choice::OneMember, Choice::ThreeMembers, Choice::FiveMembers, Choice::TwoAndArbiter];
-pub(crate) const ORIGINS: &[Choice] =
-    &[Choice::BeganOnEtcd35, Choice::BeganOnEtcd37, Choice::BeganOnLastRelease];
-const ETCD_ORIGINS: &[Choice] = &[Choice::BeganOnEtcd35, Choice::BeganOnEtcd37];
+pub(crate) const ORIGINS: &[Choice] = &[
+    Choice::BeganOnLastRelease,
+    Choice::BeganOnEtcd34,
+    Choice::BeganOnEtcd35,
+    Choice::BeganOnLateEtcd35,
+    Choice::BeganOnEtcd36,
+    Choice::BeganOnEtcd37,
+];
+const ETCD_ORIGINS: &[Choice] = ORIGINS.split_at(1).1;
 pub(crate) const KEYS: &[Choice] = &[Choice::EqualKeys, Choice::DifferentKeys];
 
 /// A setup has at most one choice of each group.
@@ -112,7 +121,14 @@ const EXCLUSIVE: &[&[Choice]] = &[
     &[Choice::SmallQuota, Choice::UnequalQuotas],
     &[Choice::OneMember, Choice::Mixed],
     &[Choice::V2Keys, Choice::Mixed],
-    &[Choice::V2Keys, Choice::BeganOnEtcd37, Choice::BeganOnLastRelease],
+    &[Choice::BeganOnEtcd34, Choice::Mixed],
+    &[
+        Choice::V2Keys,
+        Choice::BeganOnEtcd34,
+        Choice::BeganOnEtcd36,
+        Choice::BeganOnEtcd37,
+        Choice::BeganOnLastRelease,
+    ],
 ];
 
 /// What etcd does not have, so that no cluster of etcd begins with it.
@@ -123,7 +139,7 @@ const NOT_ON_ETCD: &[Choice] =
 const NEEDS: &[(Choice, &[Choice])] = &[
     (Choice::Mixed, ORIGINS),
     (Choice::KeyCommand, KEYS),
-    (Choice::V2Keys, &[Choice::BeganOnEtcd35]),
+    (Choice::V2Keys, &[Choice::BeganOnEtcd35, Choice::BeganOnLateEtcd35]),
 ];
 
 impl Choice {

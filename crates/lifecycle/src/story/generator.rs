@@ -139,8 +139,14 @@ impl Generator {
         let megabytes = if origin(&self.setup).is_etcd() { 1 } else { self.megabytes() };
         let values = self.pick(Values::ALL);
         self.steps.push(Step::Write { values, megabytes });
-        if origin(&self.setup) != Program::Current {
-            self.take_over(&operations);
+        match origin(&self.setup) {
+            Program::Current => {}
+            // It cannot be mixed with other programs.
+            Program::Etcd34 => {
+                let by = self.pick(&[Route::DataDir, Route::DataDir, Route::Snapshot]);
+                self.steps.push(Step::Migrate { to: Program::Current, by, members: ALL_MEMBERS });
+            }
+            _ => self.take_over(&operations),
         }
         for _ in 0..2 + self.rng.below(3) {
             let has_fault = self.rng.chance(75);
@@ -223,12 +229,13 @@ impl Generator {
             let to = it.pick(&[
                 Program::LastRelease,
                 Program::Etcd35,
+                Program::LateEtcd35,
                 Program::Etcd36,
                 Program::Etcd37,
                 Program::Etcd37,
             ]);
             // Only an export leads to an older release of etcd.
-            let has_routes = !matches!(to, Program::Etcd35 | Program::Etcd36) && it.rng.chance(60);
+            let has_routes = !(to.is_before_3_6() || to == Program::Etcd36) && it.rng.chance(60);
             let by = if has_routes { it.pick(Route::ALL) } else { Route::DataDir };
             Step::Migrate { to, by, members: it.pick(&[1, ALL_MEMBERS]) }
         };

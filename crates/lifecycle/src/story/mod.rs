@@ -49,7 +49,10 @@ impl Story {
 
 fn origin(setup: &Choices) -> Program {
     let origins = [
+        (Choice::BeganOnEtcd34, Program::Etcd34),
         (Choice::BeganOnEtcd35, Program::Etcd35),
+        (Choice::BeganOnLateEtcd35, Program::LateEtcd35),
+        (Choice::BeganOnEtcd36, Program::Etcd36),
         (Choice::BeganOnEtcd37, Program::Etcd37),
         (Choice::BeganOnLastRelease, Program::LastRelease),
     ];

@@ -129,7 +129,10 @@ words! {
         /// The programs under test.
         Current = "current",
         LastRelease = "last-release",
+        Etcd34 = "etcd-3.4",
+        /// 3.5.1, whose database misses most changes of members.
         Etcd35 = "etcd-3.5",
+        LateEtcd35 = "etcd-3.5-late",
         Etcd36 = "etcd-3.6",
         Etcd37 = "etcd-3.7",
     }
@@ -138,6 +141,15 @@ words! {
 impl Program {
     pub(crate) fn is_etcd(self) -> bool {
         !matches!(self, Program::Current | Program::LastRelease)
+    }
+
+    pub(crate) fn is_before_3_6(self) -> bool {
+        matches!(self, Program::Etcd34 | Program::Etcd35 | Program::LateEtcd35)
+    }
+
+    /// Major and minor number of a release of etcd.
+    pub(crate) fn minor(self) -> Option<&'static str> {
+        Some(self.word().strip_prefix("etcd-")?.trim_end_matches("-late"))
     }
 }
 

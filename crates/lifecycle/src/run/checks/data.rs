@@ -5,9 +5,9 @@ use retcd_client::{Client, Error, Get};
 
 use crate::run::Run;
 use crate::run::clients::APP_PREFIX;
-use crate::run::host::{Damage, Host};
+use crate::run::host::Damage;
 use crate::run::stop::{Answer, Outcome, finding, violated};
-use crate::story::{Kind, Program};
+use crate::story::{Choice, Kind, Program};
 
 impl Run {
     pub(super) async fn check_data(&mut self, members: &[usize]) -> Outcome {
@@ -45,10 +45,13 @@ impl Run {
         lines.extend(
             client.lease_leases().await?.leases.iter().map(|it| format!("lease {:x}", it.id)),
         );
-        lines.push(format!(
-            "authentication {}",
+        // etcd 3.4 has no such call.
+        let is_enabled = if self.has_host(|host| host.program == Program::Etcd34) {
+            self.settings.has(Choice::Auth)
+        } else {
             client.auth_status(AuthStatusRequest {}).await?.enabled
-        ));
+        };
+        lines.push(format!("authentication {is_enabled}"));
         lines.extend(
             client
                 .user_list(AuthUserListRequest {})
@@ -67,22 +70,9 @@ impl Run {
 
     /// Only etcd 3.5 keeps these keys, so they are gone with its last member.
     fn check_v2_keys(&mut self) {
-        if !self.expected.has_v2_keys || self.has_host(|host| host.program == Program::Etcd35) {
-            return;
-        }
-        self.expected.has_v2_keys = false;
-        let is_warning = |line: &str| {
-            line.contains("v2") && line.contains("keys") && !line.contains(r#""level":"info""#)
-        };
-        let has_warned = self.slots(Host::is_retcd).into_iter().any(|slot| {
-            let lines = self.hosts[slot].running.iter().flat_map(|it| it.process.lines_after(0));
-            lines.into_iter().any(|line| is_warning(&line))
-        });
-        if !has_warned {
-            self.record(finding(
-                "keys of the v2 API are gone without a word",
-                "no member has refused or warned",
-            ));
+        if self.expected.has_v2_keys && !self.has_host(|host| host.program.is_before_3_6()) {
+            self.expected.has_v2_keys = false;
+            self.record(finding("keys of the v2 API are gone", "no member has refused"));
         }
     }
 

@@ -32,7 +32,7 @@ impl Run {
     fn restart_etcd_without_logins(&mut self, slot: usize) -> bool {
         let host = &mut self.hosts[slot];
         let observation = host.observation();
-        let is_stuck = host.program == Program::Etcd35
+        let is_stuck = matches!(host.program, Program::Etcd34 | Program::Etcd35)
             && host.state != State::Paused
             && !observation.serves
             && observation.error == RpcError::InvalidAuthToken.message()

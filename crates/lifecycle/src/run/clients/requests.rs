@@ -12,10 +12,11 @@ use retcd_client::{
     Client, Compact, Compare, DeleteRangeRequest, Error, PutRequest, RangeRequest, Txn, Watch,
     compare,
 };
+use tokio::task::JoinSet;
 
 use crate::run::Run;
 use crate::run::stop::{Outcome, violated};
-use crate::story::{Choice, Program, pick};
+use crate::story::{Choice, pick};
 
 pub(in crate::run) const APP_PREFIX: &str = "app/";
 const DIRECTORIES: &[&str] = &["app/a/", "app/b/", "app/c/", "app/d/"];
@@ -24,6 +25,9 @@ const LEASES: i64 = 3;
 const LEASE_SECONDS: u64 = 36_000;
 /// For calls that wait, such as a watch without events.
 const WAIT: Duration = Duration::from_millis(100);
+const CONCURRENCY: usize = 32;
+/// More than the average request adds to a database.
+const REQUEST_BYTES: u64 = 200;
 
 #[derive(Debug, Clone)]
 pub(in crate::run) struct User {
@@ -60,33 +64,44 @@ impl Run {
                 clients.push((client, Some(user.clone())));
             }
         }
-        let spares_etcd_35 = self.has_host(|host| host.program == Program::Etcd35);
-        for _ in 0..count {
-            self.supervise()?;
-            if !self.must_serve() {
-                break;
+        let spares_etcd_35 = self.has_host(|host| host.program.is_before_3_6());
+        let written = u64::from(count) * REQUEST_BYTES;
+        self.expected.written_bytes += written;
+        self.expected.total_bytes += written;
+        let mut running = JoinSet::new();
+        let mut left = count;
+        while self.must_serve() {
+            while left > 0 && running.len() < CONCURRENCY {
+                let (client, user) = clients[self.rng.index(clients.len())].clone();
+                let rng = Rng::from_seed(self.rng.number());
+                let mut requests = Requests { rng, spares_etcd_35 };
+                running.spawn(async move { (requests.send(&client).await, user) });
+                left -= 1;
             }
-            let (client, user) = &clients[self.rng.index(clients.len())];
-            let accessed = Requests { rng: &mut self.rng, spares_etcd_35 }.send(client).await;
-            if let (Ok(Some((access, key))), Some(user)) = (accessed, user)
+            let Some(ended) = running.join_next().await else { break };
+            if let (Ok(Some((access, key))), Some(user)) = ended.expect("a request does not panic")
                 && !user.may(access, &key)
             {
                 let detail = format!("{user:?} could {access} {}", key.escape_ascii());
                 return Err(violated("a user has accessed a key without the permission", detail));
             }
+            if left.is_multiple_of(64) {
+                self.supervise()?;
+            }
         }
+        running.join_all().await;
         Ok(())
     }
 }
 
-struct Requests<'a> {
-    rng: &'a mut Rng,
+struct Requests {
+    rng: Rng,
     /// etcd 3.5.1 panics on a value that an enum does not have. And its members diverge from each other if a range fails in a
     /// transaction that writes, since only the member with the client evaluates the range.
     spares_etcd_35: bool,
 }
 
-impl Requests<'_> {
+impl Requests {
     /// Sends one request. Returns a key that it has certainly read or written.
     async fn send(&mut self, client: &Client) -> Result<Option<(&'static str, Vec<u8>)>, Error> {
         let lease = self.lease();
@@ -103,7 +118,7 @@ impl Requests<'_> {
             7 => drop(client.delete_range(self.delete()).await?),
             8..17 => drop(client.txn(self.txn(2)).await?),
             17 => {
-                let seconds = pick(self.rng, &[LEASE_SECONDS, LEASE_SECONDS, 1 << 40]);
+                let seconds = pick(&mut self.rng, &[LEASE_SECONDS, LEASE_SECONDS, 1 << 40]);
                 client.grant_lease_with_id(lease, Duration::from_secs(seconds)).await?;
             }
             18 => match self.rng.below(3) {
@@ -113,20 +128,21 @@ impl Requests<'_> {
             },
             19 => return self.watch(client).await,
             20 => {
-                let name = format!("{}lock-{:x}", pick(self.rng, DIRECTORIES), self.rng.number());
+                let name =
+                    format!("{}lock-{:x}", pick(&mut self.rng, DIRECTORIES), self.rng.number());
                 let held = client.lock(name, lease).await?;
                 client.unlock(held.key).await?;
             }
             21 => {
                 let name =
-                    format!("{}election-{:x}", pick(self.rng, DIRECTORIES), self.rng.number());
+                    format!("{}election-{:x}", pick(&mut self.rng, DIRECTORIES), self.rng.number());
                 let won = client.campaign(name, lease, "value").await?;
                 client.resign(won.leader.unwrap_or_default()).await?;
             }
             22 => drop(client.compact(Compact::at(i64::MAX)).await?),
             _ => {
                 client.user_list(AuthUserListRequest {}).await?;
-                let name = pick(self.rng, &["", "guest"]).to_owned();
+                let name = pick(&mut self.rng, &["", "guest"]).to_owned();
                 client
                     .user_add(AuthUserAddRequest {
                         name,
@@ -141,7 +157,7 @@ impl Requests<'_> {
 
     async fn watch(&mut self, client: &Client) -> Result<Option<(&'static str, Vec<u8>)>, Error> {
         let (key, end) = self.interval();
-        let watch = Watch::range(key, end).from_revision(pick(self.rng, &[1, 0, i64::MAX]));
+        let watch = Watch::range(key, end).from_revision(pick(&mut self.rng, &[1, 0, i64::MAX]));
         let first_event = async {
             let mut watcher = client.with_own_streams().watcher();
             watcher.create(watch).await;
@@ -156,7 +172,7 @@ impl Requests<'_> {
 
     fn key(&mut self) -> Vec<u8> {
         let names: [&[u8]; 6] = [b"0", b"1", b"2", b"", b"\0", b"\xff\n\"%"];
-        [pick(self.rng, DIRECTORIES).as_bytes(), pick(self.rng, &names)].concat()
+        [pick(&mut self.rng, DIRECTORIES).as_bytes(), pick(&mut self.rng, &names)].concat()
     }
 
     /// A key and the end of a range: none, the key itself, or any other key, which may lie before the first.
@@ -178,7 +194,7 @@ impl Requests<'_> {
 
     fn put(&mut self) -> PutRequest {
         let ignore_value = self.rng.one_in(15);
-        let size = if self.rng.one_in(200) { 1_600_000 } else { pick(self.rng, &[0, 8, 500]) };
+        let size = if self.rng.one_in(200) { 1_600_000 } else { pick(&mut self.rng, &[0, 8, 500]) };
         PutRequest {
             key: if self.rng.one_in(50) { Vec::new() } else { self.key() }.into(),
             value: vec![self.rng.number().to_le_bytes()[0]; size].into(),
@@ -195,14 +211,14 @@ impl Requests<'_> {
         RangeRequest {
             key: key.into(),
             range_end: end.into(),
-            limit: pick(self.rng, &[0, 0, 1, -1]),
-            revision: if self.rng.one_in(10) { pick(self.rng, &[-1, 1, i64::MAX]) } else { 0 },
-            sort_order: pick(self.rng, &[0, 0, 1, 2]),
-            sort_target: if is_invalid { 9 } else { pick(self.rng, &[0, 0, 1, 2, 3, 4]) },
+            limit: pick(&mut self.rng, &[0, 0, 1, -1]),
+            revision: if self.rng.one_in(10) { pick(&mut self.rng, &[-1, 1, i64::MAX]) } else { 0 },
+            sort_order: pick(&mut self.rng, &[0, 0, 1, 2]),
+            sort_target: if is_invalid { 9 } else { pick(&mut self.rng, &[0, 0, 1, 2, 3, 4]) },
             serializable: self.rng.one_in(4),
             keys_only: self.rng.one_in(4),
             count_only: self.rng.one_in(8),
-            min_mod_revision: pick(self.rng, &[0, 0, 0, 50]),
+            min_mod_revision: pick(&mut self.rng, &[0, 0, 0, 50]),
             ..RangeRequest::default()
         }
     }
@@ -226,7 +242,7 @@ impl Requests<'_> {
             _ => TargetUnion::Value(Vec::new().into()),
         };
         let (key, end) = self.interval();
-        Compare { range_end: end.into(), ..compare(key, pick(self.rng, &results), operand) }
+        Compare { range_end: end.into(), ..compare(key, pick(&mut self.rng, &results), operand) }
     }
 
     fn txn(&mut self, depth: u32) -> Txn {

@@ -95,7 +95,8 @@ impl Run {
     pub(super) async fn admit(&mut self, slot: usize, by: Admission) -> Outcome {
         let host = &mut self.hosts[slot];
         host.refusal = (host.kind == Kind::Observer && self.settings.has(Choice::UnequalQuotas))
-            .then_some("quota");
+            .then_some("quota")
+            .or_else(|| self.expected.has_v2_keys.then_some("v2"));
         if by == Admission::Join || host.kind == Kind::Arbiter {
             return self.join(slot, false).await;
         }
@@ -208,7 +209,7 @@ impl Run {
 
     /// etcd refuses to join a cluster of a newer version. The cluster has that of its oldest member.
     pub(super) fn can_join(&self, program: Program, leaving: usize) -> bool {
-        let is_old = matches!(program, Program::Etcd35 | Program::Etcd36);
+        let is_old = program.is_before_3_6() || program == Program::Etcd36;
         !is_old || self.slots(|host| host.program == program).iter().any(|slot| *slot != leaving)
     }
 

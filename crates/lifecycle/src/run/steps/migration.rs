@@ -6,7 +6,7 @@ use super::DWELL;
 use crate::run::host::{Damage, Host, State, remove_dir};
 use crate::run::stop::{Answer, Outcome, Stop, require, unmet, violated};
 use crate::run::{PATIENCE, Run, require_program};
-use crate::story::{Choice, Kind, Program, Route, Target};
+use crate::story::{Admission, Choice, Kind, Program, Route, Target};
 
 impl Run {
     pub(super) async fn migrate(&mut self, to: Program, by: Route, members_max: usize) -> Outcome {
@@ -16,10 +16,13 @@ impl Run {
         let runs = |program| self.has_host(|host| host.program == program);
         let has_etcd = self.has_host(|host| host.program.is_etcd());
         let is_documented = match to {
-            Program::Current => true,
+            Program::Current => !runs(Program::Etcd34) || by != Route::Members,
             Program::LastRelease => !has_etcd,
-            Program::Etcd37 => !runs(Program::Etcd35) && !runs(Program::Etcd36),
-            Program::Etcd35 | Program::Etcd36 => !has_etcd && by == Route::DataDir,
+            Program::Etcd37 => !self.has_host(|host| host.program.is_etcd() && host.program != to),
+            Program::Etcd35 | Program::LateEtcd35 | Program::Etcd36 => {
+                !has_etcd && by == Route::DataDir
+            }
+            Program::Etcd34 => false,
         };
         require(is_documented, "a documented route between these programs")?;
         let has_special = self.has_host(|host| matches!(host.kind, Kind::Observer | Kind::Arbiter));
@@ -42,8 +45,15 @@ impl Run {
         if by == Route::Snapshot {
             return self.restore_snapshot(Target::All, to).await;
         }
-        if to == Program::Etcd35 {
+        if to.is_before_3_6() {
             return self.export_all(to).await;
+        }
+        if self.has_host(|host| host.program == Program::Etcd34) {
+            return self.leave_etcd_34().await;
+        }
+        if self.expected.has_v2_keys {
+            self.expect_v2_refusal(by).await?;
+            self.delete_v2_keys().await?;
         }
         let mut slots = self.slots(|host| {
             is_old(host) && !(to.is_etcd() && matches!(host.kind, Kind::Observer | Kind::Arbiter))
@@ -68,6 +78,71 @@ impl Run {
             self.await_health().await?;
         }
         Ok(())
+    }
+
+    /// A single member is refused while the others run, so all are migrated at once.
+    async fn leave_etcd_34(&mut self) -> Outcome {
+        let slots = self.slots(|_| true);
+        if slots.len() > 1 {
+            self.expect_refusal(slots[0], "3.4").await?;
+        }
+        self.stop(&slots).await?;
+        for &slot in &slots {
+            self.hosts[slot].program = Program::Current;
+            self.start(slot, State::Up);
+        }
+        self.await_serving(&slots).await
+    }
+
+    /// Starts the programs under test on the data of an etcd member, which they must refuse and leave usable.
+    async fn expect_refusal(&mut self, slot: usize, word: &'static str) -> Outcome {
+        self.stop(&[slot]).await?;
+        let from = std::mem::replace(&mut self.hosts[slot].program, Program::Current);
+        self.hosts[slot].refusal = Some(word);
+        self.start(slot, State::Up);
+        self.await_refusal(slot).await?;
+        self.hosts[slot].program = from;
+        self.start(slot, State::Up);
+        self.await_serving(&[slot]).await
+    }
+
+    async fn await_refusal(&mut self, slot: usize) -> Outcome {
+        self.until(PATIENCE, async |run| match &run.hosts[slot] {
+            host if host.state == State::Failed => Ok(()),
+            host => Err(unmet("a member does not refuse what it cannot migrate", &host.name)),
+        })
+        .await?;
+        self.hosts[slot].refusal = None;
+        Ok(())
+    }
+
+    async fn expect_v2_refusal(&mut self, by: Route) -> Outcome {
+        if by == Route::DataDir {
+            return self.expect_refusal(self.working_voters()[0], "v2").await;
+        }
+        let slot = self.create_host(Kind::Learner, Program::Current);
+        self.admit(slot, Admission::MemberAdd).await?;
+        self.await_refusal(slot).await?;
+        self.dismiss(slot).await
+    }
+
+    /// Does what the refusal says.
+    async fn delete_v2_keys(&mut self) -> Outcome {
+        let slots = self.working_voters();
+        let mut command = self.settings.etcdctl_v2(&self.hosts[slots[0]].addresses.client_url());
+        command.args(["--total-timeout=30s", "rm", "--recursive", "/service"]);
+        self.command(&mut command).await?.expect()?;
+        self.expected.has_v2_keys = false;
+        for flag in [Some("--snapshot-count=1"), None] {
+            for &slot in &slots {
+                self.stop(&[slot]).await?;
+                self.hosts[slot].extra_flag = flag;
+                self.start(slot, State::Up);
+                self.await_serving(&[slot]).await?;
+                self.dwell(DWELL).await?;
+            }
+        }
+        self.check().await
     }
 
     /// A cluster with observers or arbiters `may_refuse` the downgrade.
@@ -120,10 +195,7 @@ impl Run {
         self.dwell(DWELL).await?;
         let host = &mut self.hosts[slot];
         host.program = to;
-        host.refusal = match to {
-            Program::LastRelease => Some("format"),
-            _ => self.expected.has_v2_keys.then_some("v2"),
-        };
+        host.refusal = (to == Program::LastRelease).then_some("format");
         self.start(slot, State::Up);
         self.await_serving(&[slot]).await?;
         self.hosts[slot].refusal = None;
@@ -157,7 +229,7 @@ impl Run {
             let host = &self.hosts[slot];
             let mut args =
                 vec!["export".to_owned(), format!("--output-dir={}", exported(host).display())];
-            args.push(format!("--target-version={}", to.word().trim_start_matches("etcd-")));
+            args.push(format!("--target-version={}", to.minor().unwrap_or_default()));
             args.extend(self.settings.directory_flags(host));
             let output = self.etcdutl(Program::Current, &args, &host.keys).await?;
             let reasons = [

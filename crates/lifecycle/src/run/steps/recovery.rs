@@ -18,6 +18,7 @@ const REPAIR_ROUNDS: usize = 4;
 const BACKUP_TIME: Duration = Duration::from_secs(3);
 /// Enough for one of them to hit data that is in use.
 const DAMAGED_BITS: usize = 32;
+const ACCEPT_LOSS: &str = "--accept-data-loss";
 
 /// A command that makes the data directory of a new cluster.
 struct Rebuild {
@@ -141,7 +142,7 @@ impl Run {
             .await?
             .expect()?;
         let mut args = words(&["snapshot", "restore", &file]);
-        if program != Program::Etcd35 {
+        if !matches!(program, Program::Etcd34 | Program::Etcd35) {
             args.extend(words(&["--bump-revision=1000000000", "--mark-compacted"]));
         }
         // As in etcd, a snapshot has only the keys of the v3 API.
@@ -299,7 +300,11 @@ impl Run {
             }
             let old_keys = self.keys.iter().filter(|key| host.keys.first() != Some(key));
             let keys: Vec<_> = host.keys.iter().take(1).chain(old_keys).cloned().collect();
-            let output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            let mut output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            if required < self.ledger.len() && output.stderr.contains(ACCEPT_LOSS) {
+                args.push(ACCEPT_LOSS.to_owned());
+                output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            }
             if !output.is_success && rebuild.may_refuse {
                 return Err(Stop::Ended(format!("what is left is refused: {}", output.error())));
             }

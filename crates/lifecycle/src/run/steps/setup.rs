@@ -128,7 +128,7 @@ impl Run {
             self.check().await?;
         }
         if self.settings.has(Choice::TruncatedLog) {
-            let count = if origin == Program::Etcd35 { ENTRIES_FOR_ETCD_35 } else { ENTRIES };
+            let count = if origin.is_before_3_6() { ENTRIES_FOR_ETCD_35 } else { ENTRIES };
             self.until(PATIENCE, async |run| run.write_entries(count).await).await?;
         }
         // In a mixed cluster the restore has replaced the origin.

@@ -1,3 +1,3 @@
-# etcdutl recover treats a database on a read-only disk as absent.
+# etcdutl recover reads a database on a read-only disk.
 setup 1-member earlier-restore
 recover left=0 disks=read-only onto=one

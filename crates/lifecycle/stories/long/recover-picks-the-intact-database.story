@@ -1,4 +1,4 @@
-# etcdutl recover fails on a database with a damaged value, although it is also given an intact one.
+# etcdutl recover is given a database with a damaged value and an intact one.
 seed 1
 setup 3-members
 write values=random megabytes=8
