@@ -41,8 +41,11 @@ impl Run {
             let copy = host.running.as_ref().map_or(0, |it| it.monitor.take_largest_copy());
             let name = host.name.clone();
             let was_absent = !self.expected.measured.contains(&host.id);
-            let source =
-                if was_absent { source.max(self.expected.full_database_bytes) } else { source };
+            let source = if was_absent {
+                source.max(self.expected.full_database_bytes) + self.expected.compressed_bytes
+            } else {
+                source
+            };
             let detail = |size: u64| {
                 format!("{} MB at {name}, from {} MB", size / MEGABYTE, source / MEGABYTE)
             };

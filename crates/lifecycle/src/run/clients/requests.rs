@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::run::Run;
 use crate::run::stop::{Outcome, violated};
-use crate::story::{Choice, pick};
+use crate::story::{Choice, Program, pick};
 
 pub(in crate::run) const APP_PREFIX: &str = "app/";
 const DIRECTORIES: &[&str] = &["app/a/", "app/b/", "app/c/", "app/d/"];
@@ -64,7 +64,8 @@ impl Run {
                 clients.push((client, Some(user.clone())));
             }
         }
-        let spares_etcd_35 = self.has_host(|host| host.program.is_before_3_6());
+        let spares_older_etcd =
+            self.has_host(|host| host.program.is_etcd() && host.program != Program::Etcd37);
         let written = u64::from(count) * REQUEST_BYTES;
         self.expected.written_bytes += written;
         self.expected.total_bytes += written;
@@ -74,7 +75,7 @@ impl Run {
             while left > 0 && running.len() < CONCURRENCY {
                 let (client, user) = clients[self.rng.index(clients.len())].clone();
                 let rng = Rng::from_seed(self.rng.number());
-                let mut requests = Requests { rng, spares_etcd_35 };
+                let mut requests = Requests { rng, spares_older_etcd };
                 running.spawn(async move { (requests.send(&client).await, user) });
                 left -= 1;
             }
@@ -96,9 +97,10 @@ impl Run {
 
 struct Requests {
     rng: Rng,
-    /// etcd 3.5.1 panics on a value that an enum does not have. And its members diverge from each other if a range fails in a
-    /// transaction that writes, since only the member with the client evaluates the range.
-    spares_etcd_35: bool,
+    /// etcd 3.5.1 panics on a value that an enum does not have. Members before 3.7 diverge from each other if a range fails in a
+    /// transaction that writes, since only the member with the client evaluates the range. They diverge from later releases by
+    /// checking no permission for a nested transaction, or for the lease and the previous value of a put in a transaction.
+    spares_older_etcd: bool,
 }
 
 impl Requests {
@@ -207,7 +209,7 @@ impl Requests {
 
     fn range(&mut self) -> RangeRequest {
         let (key, end) = self.interval();
-        let is_invalid = !self.spares_etcd_35 && self.rng.one_in(30);
+        let is_invalid = !self.spares_older_etcd && self.rng.one_in(30);
         RangeRequest {
             key: key.into(),
             range_end: end.into(),
@@ -257,9 +259,12 @@ impl Requests {
             }
             for _ in 0..count {
                 txn = match self.rng.below(8) {
-                    0 if depth > 0 => txn.txn(self.txn(depth - 1)),
+                    0 if depth > 0 && !self.spares_older_etcd => txn.txn(self.txn(depth - 1)),
                     1 => txn.delete_range(self.delete()),
-                    2..5 if !self.spares_etcd_35 => txn.range(self.range()),
+                    2..5 if !self.spares_older_etcd => txn.range(self.range()),
+                    _ if self.spares_older_etcd => {
+                        txn.put(PutRequest { lease: 0, prev_kv: false, ..self.put() })
+                    }
                     _ => txn.put(self.put()),
                 };
             }

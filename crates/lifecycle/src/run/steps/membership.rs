@@ -6,7 +6,7 @@ use retcd_client::{Consistency, Member, Put};
 
 use crate::run::host::{Bootstrap, Host, State};
 use crate::run::stop::{Answer, NOT_SERVED, Outcome, Stop, finding, require, unmet};
-use crate::run::{PATIENCE, Run};
+use crate::run::{PATIENCE, POLL_INTERVAL, Run};
 use crate::story::{Admission, Choice, Kind, Pick, Program};
 
 const MEMBERS_MAX: usize = 7;
@@ -100,6 +100,13 @@ impl Run {
         if by == Admission::Join || host.kind == Kind::Arbiter {
             return self.join(slot, false).await;
         }
+        // As in etcd, the list that `member add` prints is refused if another host joins before the start.
+        let has_joined = |host: &Host| !matches!(host.state, State::Joining { has_vote: false });
+        let until = Instant::now() + CONNECTION_TIME;
+        while self.has_host(|host| !has_joined(host)) && Instant::now() < until {
+            self.dwell(POLL_INTERVAL).await?;
+        }
+        let host = &self.hosts[slot];
         let (name, peer_urls) =
             (host.name.clone(), format!("--peer-urls={}", host.addresses.peer_url()));
         let mut args = vec!["member", "add", &name, &peer_urls];

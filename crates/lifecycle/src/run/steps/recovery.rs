@@ -280,6 +280,10 @@ impl Run {
     async fn rebuild(&mut self, rebuild: Rebuild, onto: Target) -> Outcome {
         self.end_all();
         self.expected.forget_configuration();
+        if !self.settings.has(Choice::Compression) || self.settings.has(Choice::SmallQuota) {
+            let largest = self.hosts.iter().map(|host| host.database_bytes).max();
+            self.expected.compressed_bytes += largest.unwrap_or(0) + self.expected.written_bytes;
+        }
         let all = self.slots(|_| true);
         let mut first = self.slots(|host| host.kind == Kind::Voter);
         first.truncate(if onto == Target::All { usize::MAX } else { 1 });

@@ -1,4 +1,4 @@
-# A member that joins a cluster with compression ends up with a database that is much larger than the others'.
+# A member that has missed a defragmentation grows to the earlier size when it replays the log.
 seed 496123660
 setup 2-and-arbiter join mtls equal-keys compression wal-dir small-quota replace-after frequent-snapshots
 write values=objects megabytes=1
