@@ -110,8 +110,8 @@ pub(crate) fn load_some(
 }
 
 /// Reads and checks every entry.
-pub(crate) fn verify(source: &dyn Backend) -> Result<(), Error> {
-    check_and_visit(source, &|_, _| true, &mut |_, _, _| Ok(())).map(drop)
+pub(crate) fn verify(source: &dyn Backend) -> Result<Found, Error> {
+    check_and_visit(source, &|_, _| true, &mut |_, _, _| Ok(()))
 }
 
 type Visit<'a> = &'a mut dyn FnMut(Bucket, &[u8], &[u8]) -> Result<(), Error>;

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::v2;
 
 use crate::Version;
 
@@ -41,15 +42,13 @@ pub enum Error {
     LogEntry { index: u64, source: prost::DecodeError },
 
     #[error(
-        "{} was written by etcd before 3.5 and cannot be joined with a log: start retcd on this data dir with --force-new-cluster",
+        "{} was written by etcd before 3.5 and cannot be joined with a log: start retcd on a copy of the newest data dir with \
+         --force-new-cluster, which drops the entries that it does not know to be committed",
         path.display()
     )]
     TooOld { path: PathBuf },
 
-    #[error(
-        "the cluster has keys of the v2 API, such as {path:?}. {}",
-        retcd_state_machine::v2::ADVICE
-    )]
+    #[error("the data or the log has {}. {}", v2::describe(path), v2::ADVICE)]
     V2Keys { path: String },
 
     #[error(
@@ -63,6 +62,12 @@ pub enum Error {
          limits with `etcdctl limit remove`, stop it with SIGTERM, and export again"
     )]
     Limits,
+
+    #[error(
+        "the directories contradict each other: they are from before and after a restore, or of two clusters with the same names and \
+         URLs. Name those of one cluster only"
+    )]
+    OtherHistory,
 
     #[error("{} is missing, or its header is damaged", path.display())]
     NoDatabase { path: PathBuf },

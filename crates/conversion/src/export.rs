@@ -30,13 +30,24 @@ use crate::adopt::sync_dir;
 use crate::buckets::{Kept, is_own, write_changed};
 use crate::{Error, Membership, Version, durable_state};
 
+/// What an export has left out.
+#[derive(Debug)]
+pub struct Exported {
+    pub has_dropped_limits: bool,
+}
+
 /// Exports the data dir `from` to `to`, whose directories are missing or empty. `target`: the version of etcd that will
 /// use it; for versions before 3.7 the cluster version is lowered to theirs. `keys`: those of `from`; etcd needs
 /// plain files.
 ///
 /// # Errors
 /// Nothing to export; an arbiter, an observer or a limit of keys or bytes in the cluster; damage; I/O. What was written is removed then.
-pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Result<(), Error> {
+pub fn export(
+    from: &DataDir,
+    to: &Layout,
+    target: Version,
+    keys: &Keys,
+) -> Result<Exported, Error> {
     let path = from.layout().backend_path();
     if is_bbolt(&path)? {
         return Err(Error::NothingToExport { path });
@@ -48,7 +59,7 @@ pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Resu
     log.check(&from.layout().wal_dir(), target)?;
     let membership = Membership::read(&state)?;
     check_kinds(membership.members(), &log.entries)?;
-    check_limits(&state, membership.members(), &log.entries)?;
+    let has_dropped_limits = check_limits(&state, membership.members(), &log.entries)?;
 
     or_remove(to, || {
         let fs: Arc<dyn Fs> = Arc::new(RealFs);
@@ -58,7 +69,8 @@ pub fn export(from: &DataDir, to: &Layout, target: Version, keys: &Keys) -> Resu
         sync_dir(&snap_dir)?;
         let membership = membership.lowered_to(target);
         write_log(fs, to, &durable, &membership, &log)
-    })
+    })?;
+    Ok(Exported { has_dropped_limits })
 }
 
 /// Refuses a cluster with an arbiter or an observer, also if only the log has its addition: etcd would treat it as a full member.
@@ -75,8 +87,8 @@ fn check_kinds(members: &[Member], entries: &[Entry]) -> Result<(), Error> {
 }
 
 /// Refuses limits of keys or bytes if etcd would apply an entry under them: one of this log, or a later one of the other members.
-/// Such a limit refuses an entry only when that is applied. No limit is exported.
-fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result<(), Error> {
+/// Such a limit refuses an entry only when that is applied. Returns whether there are any limits.
+fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result<bool, Error> {
     let requests = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
     let requests: Vec<_> = requests.filter_map(|it| decode_request(&it.data).ok()?).collect();
     let logged = requests.iter().filter_map(|it| Some(it.limits_set.as_ref()?.limits.to_vec()));
@@ -93,10 +105,7 @@ fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result
     if has_capacity && has_later_writes && !is_downgraded {
         return Err(Error::Limits);
     }
-    if !limits.is_empty() {
-        tracing::warn!("the limits are not exported, since etcd has none");
-    }
-    Ok(())
+    Ok(!limits.is_empty())
 }
 
 /// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the

@@ -36,7 +36,7 @@ pub use adopt::adopt;
 pub use buckets::{Recipient, load, write};
 pub use check::Found;
 pub use error::Error;
-pub use export::export;
+pub use export::{Exported, export};
 pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
 pub use membership::Membership;
 pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};

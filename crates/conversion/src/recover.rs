@@ -34,6 +34,8 @@ pub struct Remains {
     pub log: Result<Salvaged, wal::Error>,
     /// The last entry of a database that is damaged, if it still tells.
     damaged_end: Option<Position>,
+    /// The newest revision in a database that was verified, or 0.
+    revision: i64,
 }
 
 pub struct Database {
@@ -48,15 +50,15 @@ pub struct Database {
 /// A file that exists but cannot be read; a directory without a member's files, or of another cluster. Damaged and missing files
 /// are part of the result.
 pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> {
-    let mut databases = Vec::new();
+    let mut unlogged = Vec::new();
     for layout in layouts {
-        databases.push(Database::read_verified(layout, keys)?);
+        unlogged.push(Remains::read_database(layout, keys)?);
     }
     // No chain needs the data of earlier entries.
-    let intact = databases.iter().filter_map(|(database, _)| database.as_ref().ok());
+    let intact = unlogged.iter().filter_map(|remains| remains.database.as_ref().ok());
     let from = intact.map(|database| database.position.1).min().unwrap_or(0);
     let mut all: Vec<Remains> = Vec::new();
-    for (layout, (database, damaged_end)) in layouts.iter().zip(databases) {
+    for (layout, remains) in layouts.iter().zip(unlogged) {
         let dir = layout.data_dir().to_path_buf();
         let log = match salvage(&RealFs, &layout.wal_dir(), from, keys) {
             Err(wal::Error::NotFound { .. }) if !layout.backend_path().exists() => {
@@ -65,11 +67,14 @@ pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> 
             Err(error @ wal::Error::NotFound { .. }) => Err(error),
             log => Ok(log?),
         };
-        let remains = Remains { database, log, damaged_end };
+        let remains = Remains { log, ..remains };
         let cluster = |remains: &Remains| Some(remains.ids()?.cluster_id);
         match all.iter().find_map(cluster).zip(cluster(&remains)) {
             Some((first, other)) if first != other => {
                 return Err(Error::OtherCluster { dir, first, other });
+            }
+            _ if all.iter().any(|earlier| earlier.contradicts(&remains)) => {
+                return Err(Error::OtherHistory);
             }
             _ => all.push(remains),
         }
@@ -83,7 +88,35 @@ impl Remains {
         let database = Database::read(&layout.backend_path(), keys);
         let from = database.as_ref().map_or(0, |database| database.position.1);
         let log = salvage(&RealFs, &layout.wal_dir(), from, keys);
-        Remains { database, log, damaged_end: None }
+        Remains { database, log, damaged_end: None, revision: 0 }
+    }
+
+    /// Verifies the database, and leaves the log empty. Only an error that is neither damage nor absence is returned.
+    fn read_database(layout: &Layout, keys: &Keys) -> Result<Self, Error> {
+        let is_arbiter = *layout == Layout::of_arbiter(layout.data_dir());
+        let database = if is_arbiter {
+            Err(Error::Arbiter)
+        } else {
+            Database::read(&layout.backend_path(), keys)
+        };
+        let end = database.as_ref().ok().map(|database| database.position);
+        let log = Ok(Salvaged::default());
+        match database.and_then(|database| Ok((buckets::verify(&*database.backend)?, database))) {
+            Ok((found, database)) => {
+                let revision = found.revision.main;
+                Ok(Remains { database: Ok(database), log, damaged_end: None, revision })
+            }
+            Err(error) => {
+                let is_absent = matches!(
+                    error,
+                    Error::Arbiter | Error::NoDatabase { .. } | Error::Empty { .. }
+                );
+                if !is_absent && !error.is_damage() {
+                    return Err(error);
+                }
+                Ok(Remains { database: Err(error), log, damaged_end: end, revision: 0 })
+            }
+        }
     }
 
     /// The member whose directory it is, if its log says so.
@@ -110,8 +143,31 @@ impl Remains {
         ends.map(|(_, index)| index).chain(commit.filter(|commit| *commit > end.1)).max()
     }
 
+    /// Whether the log may have had entries after the last one that can be read.
+    pub fn is_log_end_lost(&self) -> bool {
+        self.log.as_ref().is_ok_and(|log| log.is_end_lost)
+    }
+
     fn is_log_whole(&self) -> bool {
-        self.log.as_ref().is_ok_and(|log| log.damage.is_none())
+        self.log.as_ref().is_ok_and(|log| log.damage.is_none() && !log.is_end_lost)
+    }
+
+    /// Whether the logs have entries that one cluster cannot have written. A cluster that was restored or made again with the same
+    /// names and URLs has the same IDs as before.
+    fn contradicts(&self, other: &Remains) -> bool {
+        let (Ok(own), Ok(other)) = (&self.log, &other.log) else { return false };
+        // Each first member has encoded the entries of term 1 itself.
+        own.fragments
+            .iter()
+            .flat_map(|fragment| &fragment.entries)
+            .filter(|entry| entry.term > 1)
+            .any(|entry| {
+                let mut same_index = other.fragments.iter().filter_map(|fragment| {
+                    let at = entry.index.checked_sub(fragment.entries[0].index)?;
+                    fragment.entries.get(usize::try_from(at).ok()?)
+                });
+                same_index.any(|other| other.term == entry.term && other.data != entry.data)
+            })
     }
 }
 
@@ -126,24 +182,6 @@ impl Database {
         let index = backend.get(Bucket::Meta, meta::CONSISTENT_INDEX)?.unwrap_or_default();
         let has_entries = index.iter().any(|byte| *byte != 0);
         Err(if has_entries { Error::TooOld { path } } else { Error::Empty { path } })
-    }
-
-    /// The inner error says why the directory has no database to build on. The position is that of a damaged one.
-    fn read_verified(
-        layout: &Layout,
-        keys: &Keys,
-    ) -> Result<(Result<Self, Error>, Option<Position>), Error> {
-        if *layout == Layout::of_arbiter(layout.data_dir()) {
-            return Ok((Err(Error::Arbiter), None));
-        }
-        let database = Database::read(&layout.backend_path(), keys);
-        let end = database.as_ref().ok().map(|database| database.position);
-        match database.and_then(|database| buckets::verify(&*database.backend).map(|()| database)) {
-            Ok(database) => Ok((Ok(database), None)),
-            Err(error @ (Error::NoDatabase { .. } | Error::Empty { .. })) => Ok((Err(error), None)),
-            Err(error) if error.is_damage() => Ok((Err(error), end)),
-            Err(error) => Err(error),
-        }
     }
 }
 
@@ -234,7 +272,7 @@ pub struct Recovered {
 /// Makes the database at the end of a way, at `path`.
 ///
 /// # Errors
-/// Damage; I/O.
+/// A database is ahead of the result, so it has another history; damage; I/O.
 pub fn recover(
     way: &Way<'_>,
     remains: &[Remains],
@@ -246,6 +284,9 @@ pub fn recover(
         replay.apply(entries)?;
     }
     let revision = replay.reader().revision();
+    if remains.iter().any(|remains| remains.revision > revision) {
+        return Err(Error::OtherHistory);
+    }
     let backend = replay.finish()?;
     let mut members: Vec<Member> = Vec::new();
     backend.scan(Bucket::Members, &[], &mut |_, json| {

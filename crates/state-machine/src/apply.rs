@@ -180,7 +180,8 @@ impl<'l> Applier<'_, 'l> {
                 Ok(())
             }
             v2::Request::Write { path } => Err(Failure::new(format!(
-                "log entry {index} writes {path:?}, so the cluster has keys of the v2 API. {}",
+                "log entry {index} writes {}. {}",
+                v2::describe(&path),
                 v2::ADVICE
             ))),
             v2::Request::Other => Ok(()),

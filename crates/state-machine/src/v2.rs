@@ -4,9 +4,17 @@ use bytes::Bytes;
 use prost::Message;
 
 /// The way out for a cluster that has keys of the v2 API.
-pub const ADVICE: &str = "retcd has no v2 API, and would lose them. Keep running etcd 3.5, or delete the keys there and restart each \
-    member with --snapshot-count=1 and again without it, which gets them out of the log. `etcdctl snapshot save` and `etcdutl snapshot restore` migrate \
-    only the v3 keys";
+pub const ADVICE: &str = "retcd has no v2 API, and would lose such data. Keep running etcd, or delete the v2 keys, users and roles \
+    there and restart each member with --snapshot-count=1 and again without it, which gets them out of the log. \
+    `etcdctl snapshot save` and `etcdutl snapshot restore` migrate only the v3 keys";
+
+/// Names a path of the v2 store as its clients know it.
+pub fn describe(path: &str) -> String {
+    let kinds = [("/1", "key"), ("/2/users/", "user"), ("/2/roles/", "role")];
+    let found = kinds.iter().find_map(|(prefix, kind)| Some((*kind, path.strip_prefix(prefix)?)));
+    let (kind, name) = found.unwrap_or(("setting", path));
+    format!("the v2 {kind} {name:?}")
+}
 
 /// The directory of the v2 store that has the cluster's own data.
 pub const CLUSTER_DIRECTORY: &str = "/0";

@@ -44,10 +44,16 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
     let growth = Growth::of("export", &to.snap_dir(), size);
-    export(&from, &to, target, &keys).map_err(|error| Failure::error(&error))?;
+    let exported = export(&from, &to, target, &keys).map_err(|error| Failure::error(&error))?;
     drop(growth);
     let data_dir = from.layout().data_dir().display().to_string();
     log::info("exported", &[("data-dir", &data_dir), ("output-dir", output_dir)]);
+    if exported.has_dropped_limits {
+        log::warn(
+            "the limits are not exported, since etcd has none",
+            &[("output-dir", output_dir)],
+        );
+    }
     if keys.current() != KeyId::NONE {
         log::warn(
             "the export is not encrypted, since etcd could not read it",

@@ -16,7 +16,7 @@ use crate::growth::Growth;
 use crate::{keys, log};
 
 const ACCEPT_LOSS: Flag =
-    Flag::bool("accept-data-loss", "go on although entries are known to be lost");
+    Flag::bool("accept-data-loss", "go on although damaged files have cost entries");
 
 pub(super) const COMMAND: Command = Command {
     operands: "<old data directory>[:<its log directory>]... --data-dir {output dir} [options]",
@@ -36,6 +36,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let mut locks = Vec::new();
     for from in &layouts {
         require_exists(from.data_dir())?;
+        if *from != Layout::new(from.data_dir(), None) {
+            require_exists(&from.wal_dir())?;
+        }
         locks.push(lock_member(from, invocation)?);
         // What lacks only its key must not count as lost.
         keys::check(from, &keys)?;
@@ -53,21 +56,18 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
               restore. Add another member's directory, or restore a backup",
         ));
     };
-    let lost = way.unreached(&remains).map(|last| {
-        let end = way.end.1;
-        format!("the writes after entry {end}, at least up to entry {last}, are lost in a gap or in damaged files")
-    });
+    let work = WorkDir::make(to.data_dir())?;
+    let growth = Growth::of("recover", work.path(), 0);
+    let recovered = recover(&way, &remains, &work.path().join("db"), &keys);
+    let recovered = recovered.map_err(|error| Failure::error(&error))?;
+    drop(growth);
+    let lost = describe_loss(&way, &remains, &recovered);
     if let Some(lost) = lost.as_ref().filter(|_| !invocation.flags.bool(ACCEPT_LOSS.name)) {
         let flag = ACCEPT_LOSS.name;
         return Err(Failure::error(&format!(
             "{lost}. Add another member's directory, restore a backup, or go on without them with --{flag}"
         )));
     }
-    let work = WorkDir::make(to.data_dir())?;
-    let growth = Growth::of("recover", work.path(), 0);
-    let recovered = recover(&way, &remains, &work.path().join("db"), &keys);
-    let recovered = recovered.map_err(|error| Failure::error(&error))?;
-    drop(growth);
     let from = way.from.map(|from| names[from].as_str());
     write_out(conclude(from, &way, &recovered, lost).as_bytes())?;
     let Recovered { backend, revision, members, .. } = recovered;
@@ -127,7 +127,22 @@ fn describe(name: &str, remains: &Remains) -> String {
         },
         (Err(error), _) => writeln!(text, "  no log: {error}"),
     };
+    if remains.is_log_end_lost() {
+        text += "  the end of the log is cut off or damaged, or its last segment is missing\n";
+    }
     text
+}
+
+/// What damage has cost, beyond what only the lost members had.
+fn describe_loss(way: &Way<'_>, remains: &[Remains], recovered: &Recovered) -> Option<String> {
+    let writes = format!("the writes after entry {}", way.end.1);
+    if let Some(last) = way.unreached(remains) {
+        return Some(format!(
+            "{writes}, at least up to entry {last}, are lost in a gap or in damaged files"
+        ));
+    }
+    let is_in_doubt = !recovered.missing.is_empty() && remains.iter().any(Remains::is_log_end_lost);
+    is_in_doubt.then(|| format!("{writes} may be lost with the end of a log"))
 }
 
 fn conclude(
@@ -147,7 +162,7 @@ fn conclude(
     if let Some(lost) = lost {
         let _ = writeln!(text, "As accepted, {lost}.");
     } else if recovered.missing.is_empty() {
-        text += "Logs of a majority are whole, so nothing is missing that was acknowledged.\n";
+        text += "Logs of a majority are whole, so nothing is missing that was acknowledged, unless these are older copies.\n";
     } else {
         text += "There is no whole log of these members. What they had acknowledged last may be missing:\n";
         for member in &recovered.missing {

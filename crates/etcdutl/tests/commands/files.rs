@@ -315,6 +315,19 @@ fn recover_refuses_what_does_not_prove_a_state() {
     };
     assert!(refusal(&[&old, &other]).contains("name those of one cluster only"));
     assert!(refusal(&[&old, other_root.path()]).contains("has neither a database nor a log"));
+    let mistyped = format!("{}:{}", old.display(), root.path().join("no-log").display());
+    assert!(refusal(&[Path::new(&mistyped)]).contains("no-log: no such file"));
+    // An interrupted copy, and a sector that is lost.
+    let segment = old.join("member/wal/0000000000000000-0000000000000000.wal");
+    let intact = std::fs::read(&segment).unwrap();
+    let end = intact.iter().rposition(|byte| *byte != 0).unwrap().next_multiple_of(8);
+    for damaged in [&intact[..end], &[&intact[..4096], &[1; 512]].concat()] {
+        std::fs::write(&segment, damaged).unwrap();
+        assert!(refusal(&[&old]).contains("--accept-data-loss"));
+    }
+    let accepted = root.path().join("accepted").display().to_string();
+    let args = ["recover", old.to_str().unwrap(), "--data-dir", &accepted, "--accept-data-loss"];
+    assert!(expect(&args).contains("may be lost"));
     // The log begins at entry 1, but the restored keys are not in it.
     std::fs::write(&db, [7; 8192]).unwrap();
     assert!(refusal(&[&old]).contains("begins after a restore"));

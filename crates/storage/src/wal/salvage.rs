@@ -15,7 +15,7 @@ use super::record::{Kind, Record, decode_entry, decode_length_field, decode_reco
 use super::segment;
 use super::{Reader, encrypted};
 use crate::encryption::Keys;
-use crate::fs::{Access, Fs};
+use crate::fs::{Access, Fs, is_zero};
 
 /// Bytes of the length field in front of a record.
 const LENGTH_FIELD: usize = 8;
@@ -52,9 +52,11 @@ pub struct Salvaged {
     pub fragments: Vec<Fragment>,
     /// Why a member would not start on it.
     pub damage: Option<Error>,
+    /// Entries after the last one may be lost: the last segment is cut short, has a hole or ends with a damaged record.
+    pub is_end_lost: bool,
 }
 
-/// Reads a log, damaged or not, without changing or locking it. Data of entries before `from` is left out.
+/// Reads a log, damaged or not, without changing or locking it. The data of entries before `from` is replaced by its checksum.
 ///
 /// # Errors
 /// There is no log; a file cannot be read; a key is missing.
@@ -64,7 +66,12 @@ pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64, keys: &Keys) -> Result<Salvag
     let mut salvage = Salvage { from, keys: keys.clone(), ..Salvage::default() };
     salvage.salvaged.damage = first_damage(fs, dir, keys).err();
     for name in names {
-        salvage.segment(&read_file(fs, &name.path(dir))?);
+        salvage.salvaged.is_end_lost = match salvage.segment(&read_file(fs, &name.path(dir))?) {
+            End::Zeros => false,
+            // A member takes it for a torn write, unless it has found damage.
+            End::BadRecord => salvage.salvaged.damage.is_some(),
+            End::Abrupt => true,
+        };
     }
     salvage.end_fragment();
     Ok(salvage.salvaged)
@@ -93,6 +100,14 @@ fn read_file(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {
     Ok(bytes.into())
 }
 
+/// How a segment ends. The last one of a log has zeros up to its full size; the others were truncated after their last record.
+enum End {
+    Zeros,
+    /// Zeros after a record that is not intact.
+    BadRecord,
+    Abrupt,
+}
+
 #[derive(Default)]
 struct Salvage {
     from: u64,
@@ -103,17 +118,20 @@ struct Salvage {
 }
 
 impl Salvage {
-    fn segment(&mut self, bytes: &Bytes) {
+    fn segment(&mut self, bytes: &Bytes) -> End {
         // A segment names the sum that it continues from.
         let mut crc = None;
         let mut before = None;
         let mut at = 0;
+        let mut last = End::Abrupt;
         loop {
             let field = bytes.get(at..).and_then(<[u8]>::first_chunk::<LENGTH_FIELD>);
             let field = field.map_or(0, |field| u64::from_le_bytes(*field));
             if field == 0 {
-                return;
+                let rest = bytes.get(at..).unwrap_or_default();
+                return if !rest.is_empty() && is_zero(rest) { last } else { End::Abrupt };
             }
+            last = End::BadRecord;
             let Some(length) = decode_length_field(field) else { break };
             let start = at + LENGTH_FIELD;
             let end = usize::try_from(length.record).ok().and_then(|len| start.checked_add(len));
@@ -136,9 +154,12 @@ impl Salvage {
             before = Some(record.kind);
             if !is_whole || is_misplaced || self.record(record).is_none() {
                 self.end_fragment();
+            } else {
+                last = End::Zeros;
             }
         }
         self.end_fragment();
+        End::Abrupt
     }
 
     /// `None` for data that cannot be decoded.
@@ -167,7 +188,7 @@ impl Salvage {
     /// An entry takes the place of one with the same index, and of all behind that.
     fn entry(&mut self, mut entry: Entry) {
         if entry.index < self.from {
-            entry.data = Bytes::new();
+            entry.data = Bytes::copy_from_slice(&crc32c::crc32c(&entry.data).to_le_bytes());
         }
         if let Some(first) = self.entries.first() {
             let at = entry.index.saturating_sub(first.index);

@@ -28,6 +28,8 @@ struct Rebuild {
     required: usize,
     /// Whether its input is so damaged that it may refuse.
     may_refuse: bool,
+    /// Whether it may ask to accept the loss of data.
+    may_lose: bool,
 }
 
 impl Run {
@@ -147,7 +149,8 @@ impl Run {
         }
         // As in etcd, a snapshot has only the keys of the v3 API.
         self.expected.has_v2_keys = false;
-        self.rebuild(Rebuild { program, args, required, may_refuse: false }, onto).await
+        self.rebuild(Rebuild { program, args, required, may_refuse: false, may_lose: false }, onto)
+            .await
     }
 
     async fn restore_backup(&mut self, onto: Target) -> Outcome {
@@ -164,8 +167,17 @@ impl Run {
             .await?
             .expect()?;
         let args = words(&["restore", "--from", &place]);
-        self.rebuild(Rebuild { program: Program::Current, args, required, may_refuse: false }, onto)
-            .await
+        self.rebuild(
+            Rebuild {
+                program: Program::Current,
+                args,
+                required,
+                may_refuse: false,
+                may_lose: false,
+            },
+            onto,
+        )
+        .await
     }
 
     async fn check_backup_lag(&self) -> Outcome {
@@ -235,7 +247,8 @@ impl Run {
         let verified =
             intact.iter().map(|slot| self.hosts[*slot].verified_writes).max().unwrap_or(0);
         // "If the logs of a majority are intact, nothing is missing."
-        let required = if self.is_sufficient(&intact) { self.ledger.len() } else { verified };
+        let may_lose = !self.is_sufficient(&intact);
+        let required = if may_lose { verified } else { self.ledger.len() };
         let may_refuse = !intact.iter().any(|slot| self.hosts[*slot].serves_keys());
         if required < self.ledger.len() {
             // The other state may go back in time, too.
@@ -243,7 +256,10 @@ impl Run {
             self.expected.are_limits_certain = false;
         }
         let result = self
-            .rebuild(Rebuild { program: Program::Current, args, required, may_refuse }, onto)
+            .rebuild(
+                Rebuild { program: Program::Current, args, required, may_refuse, may_lose },
+                onto,
+            )
             .await;
         drop(mounts);
         for place in &places {
@@ -305,7 +321,7 @@ impl Run {
             let old_keys = self.keys.iter().filter(|key| host.keys.first() != Some(key));
             let keys: Vec<_> = host.keys.iter().take(1).chain(old_keys).cloned().collect();
             let mut output = self.etcdutl(rebuild.program, &args, &keys).await?;
-            if required < self.ledger.len() && output.stderr.contains(ACCEPT_LOSS) {
+            if rebuild.may_lose && output.stderr.contains(ACCEPT_LOSS) {
                 args.push(ACCEPT_LOSS.to_owned());
                 output = self.etcdutl(rebuild.program, &args, &keys).await?;
             }
