@@ -174,11 +174,9 @@ pub fn convert(
     }
     let conf_state = members.map(|members| members.conf_state());
     let conf_state = conf_state.or_else(|| stored.conf_state(found.conf_state.as_ref()));
-    match conf_state.or_else(|| history.start().conf_state) {
-        Some(conf_state) if !conf_state.voters.is_empty() => {
-            loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&conf_state))?;
-        }
-        _ => {}
+    let conf_state = conf_state.or_else(|| history.start().conf_state);
+    if let Some(conf_state) = conf_state.filter(|it| !it.voters.is_empty()) {
+        loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&conf_state))?;
     }
     if !found.has_term && index > 0 {
         let last = history.until(index).and_then(<[Entry]>::last);

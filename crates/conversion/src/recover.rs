@@ -50,15 +50,13 @@ pub struct Database {
 /// A file that exists but cannot be read; a directory without a member's files, or of another cluster. Damaged and missing files
 /// are part of the result.
 pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> {
-    let mut unlogged = Vec::new();
-    for layout in layouts {
-        unlogged.push(Remains::read_database(layout, keys)?);
-    }
+    let databases = layouts.iter().map(|layout| Remains::read_database(layout, keys));
+    let databases = databases.collect::<Result<Vec<_>, _>>()?;
     // No chain needs the data of earlier entries.
-    let intact = unlogged.iter().filter_map(|remains| remains.database.as_ref().ok());
+    let intact = databases.iter().filter_map(|remains| remains.database.as_ref().ok());
     let from = intact.map(|database| database.position.1).min().unwrap_or(0);
     let mut all: Vec<Remains> = Vec::new();
-    for (layout, remains) in layouts.iter().zip(unlogged) {
+    for (layout, remains) in layouts.iter().zip(databases) {
         let dir = layout.data_dir().to_path_buf();
         let log = match salvage(&RealFs, &layout.wal_dir(), from, keys) {
             Err(wal::Error::NotFound { .. }) if !layout.backend_path().exists() => {

@@ -29,7 +29,8 @@ struct Comparison {
 /// Raises the alarm CORRUPT for a member that differs in two consecutive rounds. Runs until it is dropped.
 pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
     let (mut pause, mut suspects) = (PERIOD_MIN, BTreeSet::new());
-    // The revision at which all members were last found equal.
+    // The applied index at which all members were last found equal. The revision would not do: an entry may have changed only
+    // another member's keys.
     let mut checked = None;
     loop {
         tokio::time::sleep(std::mem::replace(&mut pause, PERIOD_MIN)).await;
@@ -37,17 +38,17 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
             && node.serving_leader().is_some()
             && !node.is_learner()
             && !reader.has_alarm(AlarmType::Corrupt);
-        let (revision, members) = (reader.revision(), reader.members());
-        // An idle cluster is compared once more per applied entry, which may have changed another member's keys only.
-        let state = Some((revision, reader.applied_index()));
-        if !is_due || state == checked {
+        let applied = Some(reader.applied_index());
+        if !is_due || applied == checked {
             suspects.clear();
             continue;
         }
+        let members = reader.members();
         let (mut found, busy) = compare(&node, &reader, limit).await;
         let is_complete = found.equal.len() + 1 == members.len();
-        checked = state.filter(|_| is_complete);
+        checked = applied.filter(|_| is_complete);
         let earlier = std::mem::replace(&mut suspects, found.different.clone());
+        // A first mismatch is confirmed without the long pause.
         if suspects.is_empty() || !earlier.is_empty() {
             pause = PERIOD_MIN.max(busy * PAUSE_FACTOR);
         }
@@ -60,7 +61,7 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
     }
 }
 
-/// Also returns how long the slowest member that has answered took.
+/// Also returns how long the slowest request took.
 async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
     let mut requests = JoinSet::new();
     for member in reader.members().into_iter().filter(|member| member.id != node.member_id()) {

@@ -21,22 +21,23 @@ use retcd_state_machine::cluster::Member;
 
 use crate::node::NodeHandle;
 
-/// The pause before a round doubles from the first of these to the second.
-const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(60)];
+/// The pause doubles after each round.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Compares the member list with that of each other member of this start, until each has agreed once.
+/// Compares the member list with that of each other member that was known at the start, until each has agreed once.
 pub(super) async fn repair(node: NodeHandle, reader: Reader) {
     let others = reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.member_id());
     // What each of them lacked in the last round.
     let mut open: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
-    let mut pause = PAUSES[0];
+    let mut pause = PAUSE_MIN;
     while !open.is_empty() {
         tokio::time::sleep(pause).await;
         if node.serving_leader().is_none() || node.read_barrier().await.is_err() {
             continue;
         }
-        pause = PAUSES[1].min(2 * pause);
+        pause = PAUSE_MAX.min(2 * pause);
         let strays = reader.stray_members();
         let mut members = reader.members();
         open.retain(|id, _| members.iter().any(|member| member.id == *id));

@@ -48,7 +48,7 @@ async fn propose(
 ) -> Result<Pending, RpcError> {
     let caller = guard::authenticate(services, metadata).await?;
     if caller.is_some() && action.has_empty_range() {
-        // The log gets no entry that etcd would judge otherwise, since a member may be on its way back to etcd.
+        // The log gets no entry that etcd would judge otherwise, since a stopped member may return as etcd.
         let verdict = services.reader.permit(caller.as_ref(), action);
         verdict.map_err(|rejection| RpcError::from(&rejection))?;
     }
