@@ -10,8 +10,8 @@ use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Plan, Tool, binary};
 use tokio::time::Instant;
 
-fn record(id: u64, member: Option<Member>) -> Change {
-    let value = member.as_ref().map(Member::to_json);
+fn record(id: u64, member: Option<&Member>) -> Change {
+    let value = member.map(Member::to_json);
     Change { bucket: Bucket::Members, key: format!("{id:x}").into_bytes(), value }
 }
 
@@ -28,13 +28,13 @@ async fn wrong_flags_missing_members_and_former_members_are_repaired() {
     let voters = conf_state_json(&ConfState { voters: ids[..2].to_vec(), ..Default::default() });
     let changes = [
         // A member from before a restore on the same host.
-        vec![record(7, Some(member(7, false)))],
+        vec![record(7, Some(&member(7, false)))],
         // It has refused the addition of the third member.
         vec![
             record(ids[2], None),
             Change { bucket: Bucket::Meta, key: meta::CONF_STATE.to_vec(), value: Some(voters) },
         ],
-        vec![record(ids[0], Some(member(ids[0], true)))],
+        vec![record(ids[0], Some(&member(ids[0], true)))],
     ];
     for (slot, changes) in changes.into_iter().enumerate() {
         cluster.stop(slot).await;
