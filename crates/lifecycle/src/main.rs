@@ -95,6 +95,9 @@ struct FocusFlags {
     /// Choices that every setup has, such as mtls,2-and-arbiter
     #[arg(long, value_name = "CHOICES", value_delimiter = ',')]
     with: Vec<Choice>,
+    /// Choices of which every setup has at least one, such as began-on-etcd-3.5,began-on-etcd-3.6
+    #[arg(long, value_name = "CHOICES", value_delimiter = ',')]
+    with_one_of: Vec<Choice>,
     /// Choices that no setup has
     #[arg(long, value_name = "CHOICES", value_delimiter = ',')]
     without: Vec<Choice>,
@@ -182,6 +185,7 @@ impl FocusFlags {
     fn checked(self) -> anyhow::Result<Focus> {
         let focus = Focus {
             with: self.with.into_iter().collect(),
+            with_one_of: self.with_one_of,
             without: self.without.into_iter().collect(),
             without_steps: self.without_steps,
         };

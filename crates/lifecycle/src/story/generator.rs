@@ -52,6 +52,8 @@ const ALL_MEMBERS: u32 = 9;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Focus {
     pub(crate) with: Choices,
+    /// Each story has at least one of these choices, unless the list is empty.
+    pub(crate) with_one_of: Vec<Choice>,
     pub(crate) without: Choices,
     /// The names of steps that are not drawn. A story still has its first write, and the steps that end an origin or a fault.
     pub(crate) without_steps: Vec<String>,
@@ -60,7 +62,8 @@ pub(crate) struct Focus {
 impl Focus {
     /// Checks that the generator finds setups for this focus.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        if let Some(choice) = self.with.union(&self.without).find(|choice| !choice.is_of_setup()) {
+        let mut named = self.with.iter().chain(&self.with_one_of).chain(&self.without);
+        if let Some(choice) = named.find(|choice| !choice.is_of_setup()) {
             anyhow::bail!("{choice} is the effect of a step, not of the setup");
         }
         if let Some(name) = self.without_steps.iter().find(|it| !Step::NAMES.contains(&it.as_str()))
@@ -69,7 +72,10 @@ impl Focus {
         }
         let mut rng = Rng::from_seed(0);
         let is_possible = (0..1000).any(|_| self.try_setup(&mut rng).is_some());
-        anyhow::ensure!(is_possible, "the choices of --with and --without contradict each other");
+        anyhow::ensure!(
+            is_possible,
+            "the choices of --with, --with-one-of and --without contradict each other"
+        );
         Ok(())
     }
 
@@ -81,6 +87,9 @@ impl Focus {
         }
         drawn.extend(CHANCES.iter().filter(|(_, percent)| rng.chance(*percent)).map(|row| row.0));
         let mut setup = self.with.clone();
+        if !self.with_one_of.is_empty() {
+            setup.insert(pick(rng, &self.with_one_of));
+        }
         for choice in drawn {
             if self.without.contains(&choice) || setup.iter().any(|it| it.excludes(choice)) {
                 continue;
@@ -351,12 +360,14 @@ mod tests {
     fn a_focus_holds_for_every_story() {
         let focus = Focus {
             with: [Choice::KeyCommand, Choice::TwoAndArbiter].into(),
+            with_one_of: vec![Choice::Backup, Choice::WalDir],
             without: [Choice::Auth].into(),
             without_steps: vec!["recover".to_owned(), "lag".to_owned()],
         };
         focus.check().unwrap();
         for story in stories(&focus) {
             assert!(story.setup.is_superset(&focus.with) && !story.setup.contains(&Choice::Auth));
+            assert!(focus.with_one_of.iter().any(|choice| story.setup.contains(choice)));
             assert!(story.steps.iter().all(|step| !["recover", "lag"].contains(&step.name())));
         }
     }

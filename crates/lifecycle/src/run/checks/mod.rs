@@ -101,11 +101,15 @@ impl Run {
         Ok(true)
     }
 
-    /// The end of each story: the cluster is repaired, all values are read, and it loses a member.
+    /// The end of each story: the cluster is repaired, all values are read, each voter leads, and one voter is killed.
     pub(super) async fn finish(&mut self) -> Outcome {
         self.repair().await?;
         self.until(PATIENCE, Run::check_values).await?;
         self.check_secrets().await;
+        match Box::pin(self.rotate_leadership()).await {
+            Err(Stop::Skipped(reason)) => self.log(format_args!("not each voter leads: {reason}")),
+            result => result?,
+        }
         let voters = self.slots(Host::has_vote);
         let victim = pick(&mut self.rng, &voters);
         if self.tolerates(&[victim]) {

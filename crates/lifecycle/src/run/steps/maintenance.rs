@@ -10,7 +10,7 @@ use crate::run::host::{Damage, Host};
 use crate::run::monitor::http_get;
 use crate::run::stop::{Answer, Outcome, require, unmet, violated};
 use crate::run::{PATIENCE, Run};
-use crate::story::{Choice, Kind, Pick, pick};
+use crate::story::{Choice, Kind, Pick, Program, pick};
 
 impl Run {
     /// The check after the step compares the sizes.
@@ -58,6 +58,21 @@ impl Run {
         let slot = self.choose(host, |host| host.is_working() && host.kind == Kind::Voter).await?;
         require(self.leader().await != Some(slot), "a member that does not lead yet")?;
         self.cover(Choice::MoveLeader);
+        self.transfer_leadership(slot).await
+    }
+
+    /// Makes each working voter the leader in turn, and requires that the cluster serves under it.
+    pub(in crate::run) async fn rotate_leadership(&mut self) -> Outcome {
+        // etcd 3.5.1 forgets promotions, and then refuses these members as transferees.
+        require(!self.has_host(|host| host.program == Program::Etcd35), "no etcd 3.5.1")?;
+        for slot in self.working_voters() {
+            self.transfer_leadership(slot).await?;
+            self.check().await?;
+        }
+        Ok(())
+    }
+
+    async fn transfer_leadership(&mut self, slot: usize) -> Outcome {
         self.until(PATIENCE, async |run| {
             require(run.must_serve() && run.hosts[slot].is_working(), "a quorum")?;
             let leader = run.leader().await.ok_or_else(|| unmet("there is no leader", ""))?;
