@@ -9,7 +9,7 @@ use retcd_checkers::Rng;
 use retcd_client::api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use retcd_client::api::etcdserverpb::{AuthUserAddRequest, AuthUserListRequest};
 use retcd_client::{
-    Client, Compact, Compare, DeleteRangeRequest, Error, PutRequest, RangeRequest, Txn, Watch,
+    Client, Compact, Compare, DeleteRangeRequest, Error, Get, PutRequest, RangeRequest, Txn, Watch,
     compare,
 };
 use tokio::task::JoinSet;
@@ -132,12 +132,14 @@ impl Requests {
             20 => {
                 let name =
                     format!("{}lock-{:x}", pick(&mut self.rng, DIRECTORIES), self.rng.number());
+                let lease = self.lease_for_lock(client, &name).await?;
                 let held = client.lock(name, lease).await?;
                 client.unlock(held.key).await?;
             }
             21 => {
                 let name =
                     format!("{}election-{:x}", pick(&mut self.rng, DIRECTORIES), self.rng.number());
+                let lease = self.lease_for_lock(client, &name).await?;
                 let won = client.campaign(name, lease, "value").await?;
                 client.resign(won.leader.unwrap_or_default()).await?;
             }
@@ -192,6 +194,16 @@ impl Requests {
     /// Sometimes one that does not exist.
     fn lease(&mut self) -> i64 {
         self.rng.below(LEASES.unsigned_abs()).cast_signed() + 1
+    }
+
+    /// A lock is a transaction with a put and ranges. Beside older etcd, its user must be allowed to read it, and its lease must
+    /// have no keys of other users.
+    async fn lease_for_lock(&mut self, client: &Client, name: &str) -> Result<i64, Error> {
+        if self.spares_older_etcd {
+            client.range(Get::key(name.to_owned())).await?;
+            return Ok(client.grant_lease(Duration::from_secs(LEASE_SECONDS)).await?.id.0);
+        }
+        Ok(self.lease())
     }
 
     fn put(&mut self) -> PutRequest {
