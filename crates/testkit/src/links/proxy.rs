@@ -55,17 +55,25 @@ async fn accept(proxy: Proxy, rules: Rules) {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let rules = rules.clone();
+        let (rules, accepted) = (rules.clone(), std::time::Instant::now());
         // An error has closed the connection on both sides, as a network would; nothing else is to do.
-        tokio::spawn(async move { serve(socket, proxy.member, proxy.peer_port, &rules).await });
+        tokio::spawn(async move {
+            serve(socket, accepted, proxy.member, proxy.peer_port, &rules).await
+        });
     }
 }
 
-async fn serve(mut client: TcpStream, to: usize, peer_port: u16, rules: &Rules) -> io::Result<()> {
+async fn serve(
+    mut client: TcpStream,
+    accepted: std::time::Instant,
+    to: usize,
+    peer_port: u16,
+    rules: &Rules,
+) -> io::Result<()> {
     let Some(head) = Head::read(&mut client).await? else { return Ok(()) };
     let connection = (client.peer_addr()?, client.local_addr()?);
     let named = head.names().find_map(|name| rules.member(name));
-    let from = named.or_else(|| rules.member_that_opened(connection));
+    let from = named.or_else(|| rules.member_that_opened(connection, accepted));
     if let Some(from) = from {
         let forward = rules.direction(from, to);
         let backward = rules.direction(to, from);

@@ -2,12 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use super::sockets::{Connection, has_opened};
+use super::sockets::{Connection, connections_of};
 use retcd_checkers::Rng;
+
+/// The process of each member, and the member of each connection as of the last scan.
+#[derive(Debug, Default)]
+struct Processes {
+    ids: BTreeMap<usize, u32>,
+    members: BTreeMap<Connection, usize>,
+    scanned: Option<Instant>,
+}
 
 /// A fault of one direction between two members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +90,7 @@ pub(super) struct Rules {
     /// Members by id in hex and by advertised URL.
     names: Arc<Mutex<BTreeMap<String, usize>>>,
     /// Process ids by member.
-    processes: Arc<Mutex<BTreeMap<usize, u32>>>,
+    processes: Arc<Mutex<Processes>>,
 }
 
 impl Default for Rules {
@@ -123,13 +131,32 @@ impl Rules {
     }
 
     pub(super) fn register_process(&self, process_id: u32, member: usize) {
-        self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(member, process_id);
+        self.processes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .ids
+            .insert(member, process_id);
     }
 
     /// The member whose registered process has opened a connection.
-    pub(super) fn member_that_opened(&self, connection: Connection) -> Option<usize> {
-        let processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
-        processes.iter().find(|(_, id)| has_opened(**id, connection)).map(|(member, _)| *member)
+    ///
+    /// One scan serves all connections that were accepted before it. With a scan for each, a busy machine never catches up with
+    /// members that time out and connect again.
+    pub(super) fn member_that_opened(
+        &self,
+        connection: Connection,
+        accepted: Instant,
+    ) -> Option<usize> {
+        let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
+        let Processes { ids, members, scanned } = &mut *processes;
+        if *scanned <= Some(accepted) {
+            *scanned = Some(Instant::now());
+            members.clear();
+            for (member, id) in ids {
+                members.extend(connections_of(*id).into_iter().map(|found| (found, *member)));
+            }
+        }
+        members.get(&connection).copied()
     }
 
     /// Subscribes to the fault of one direction.

@@ -1,4 +1,4 @@
-//! Finds out whether a process has opened a TCP connection.
+//! Finds the TCP connections of a process.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ pub(super) type Connection = (SocketAddr, SocketAddr);
 
 /// Inspects a copy of each descriptor of a child process. Reading `/proc/net/tcp` would take milliseconds per connection.
 #[cfg(target_os = "linux")]
-pub(super) fn has_opened(process_id: u32, connection: Connection) -> bool {
+pub(super) fn connections_of(process_id: u32) -> Vec<Connection> {
     use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
     let pid = i32::try_from(process_id).ok().and_then(Pid::from_raw);
@@ -15,7 +15,7 @@ pub(super) fn has_opened(process_id: u32, connection: Connection) -> bool {
     let (Some(process), Ok(descriptors)) =
         (process, std::fs::read_dir(format!("/proc/{process_id}/fd")))
     else {
-        return false;
+        return Vec::new();
     };
     let connection_of = |descriptor: std::fs::DirEntry| {
         // A copy of a file's descriptor would prolong the process's lock on that file.
@@ -25,12 +25,12 @@ pub(super) fn has_opened(process_id: u32, connection: Connection) -> bool {
         let socket = std::net::TcpStream::from(copy);
         Some((socket.local_addr().ok()?, socket.peer_addr().ok()?))
     };
-    descriptors.flatten().filter_map(connection_of).any(|found| found == connection)
+    descriptors.flatten().filter_map(connection_of).collect()
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn has_opened(_process_id: u32, _connection: Connection) -> bool {
-    false
+pub(super) fn connections_of(_process_id: u32) -> Vec<Connection> {
+    Vec::new()
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -49,7 +49,7 @@ mod tests {
         let connected = Process::spawn(Command::new("bash").args(["-c", &script]));
         let other = Process::spawn(Command::new("bash").args(["-c", "read line"]));
         let (_socket, from) = listener.accept().unwrap();
-        assert!(has_opened(connected.id(), (from, address)));
-        assert!(!has_opened(other.id(), (from, address)));
+        assert!(connections_of(connected.id()).contains(&(from, address)));
+        assert!(!connections_of(other.id()).contains(&(from, address)));
     }
 }
