@@ -150,9 +150,7 @@ pub(super) struct RotatedFile {
 impl RotatedFile {
     /// Goes on with the file that is there, or makes one, and the directory for it.
     pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
-        let dir = dir(path);
-        DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
-        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+        let file = open_to_append(path)?;
         let bytes = file.metadata()?.len();
         let cleaner = if rotation.needs_cleaner() {
             Some(Cleaner::start(path.to_owned(), rotation.clone())?)
@@ -163,6 +161,7 @@ impl RotatedFile {
     }
 
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        self.follow_path()?;
         let length = line.len() as u64;
         if self.bytes > 0 && self.bytes + length > self.rotation.max_bytes {
             // If this fails the line still goes to the old file, and the next one tries again.
@@ -170,6 +169,22 @@ impl RotatedFile {
         }
         self.file.write_all(line)?;
         self.bytes += length;
+        Ok(())
+    }
+
+    /// Notices that another program has renamed, deleted or truncated the file. Fails if lines would be lost.
+    fn follow_path(&mut self) -> io::Result<()> {
+        let open = self.file.metadata()?;
+        self.bytes = open.len();
+        if fs::metadata(&self.path).is_ok_and(|it| (it.dev(), it.ino()) == (open.dev(), open.ino()))
+        {
+            return Ok(());
+        }
+        match open_to_append(&self.path) {
+            Ok(file) => (self.bytes, self.file) = (file.metadata()?.len(), file),
+            Err(error) if open.nlink() == 0 => return Err(error),
+            Err(_) => {}
+        }
         Ok(())
     }
 
@@ -190,6 +205,11 @@ impl RotatedFile {
         }
         Ok(())
     }
+}
+
+fn open_to_append(path: &Path) -> io::Result<File> {
+    DirBuilder::new().recursive(true).mode(0o755).create(dir(path))?;
+    OpenOptions::new().create(true).append(true).mode(0o600).open(path)
 }
 
 /// The owner stays the same where this process may decide that.
@@ -499,10 +519,14 @@ mod tests {
         let path = dir.path().join("gone/etcd.log");
         let mut file = RotatedFile::open(&path, rotation("{\"maxsize\": 1}")).unwrap();
         file.write(&vec![b'x'; 1 << 20]).unwrap();
-        fs::remove_dir_all(path.parent().unwrap()).unwrap();
+        let moved = dir.path().join("moved");
+        fs::rename(path.parent().unwrap(), &moved).unwrap();
+        fs::write(path.parent().unwrap(), "not a directory").unwrap();
         file.write(b"more\n").unwrap();
         assert_eq!(file.file.metadata().unwrap().len(), (1 << 20) + 5);
-        fs::create_dir(path.parent().unwrap()).unwrap();
+        fs::remove_dir_all(moved).unwrap();
+        file.write(b"lost\n").unwrap_err();
+        fs::remove_file(path.parent().unwrap()).unwrap();
         file.write(b"new\n").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new\n");
     }

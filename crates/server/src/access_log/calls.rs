@@ -17,6 +17,8 @@ pub(super) struct Calls {
     heads: Vec<Head>,
     /// For each call its user, address, keys with their range ends, names and error message; each after its length in two bytes.
     texts: Vec<u8>,
+    /// Those of all transactions, one for each range.
+    operations: Vec<u8>,
 }
 
 /// A line without its texts.
@@ -26,6 +28,7 @@ struct Head {
     revision: i64,
     id: Option<(&'static str, u64)>,
     ranges: u32,
+    omitted: u32,
     names: u8,
     rpc: Rpc,
     succeeded: Option<bool>,
@@ -38,12 +41,13 @@ impl Calls {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.heads) + self.texts.len()
+        size_of_val(&*self.heads) + self.texts.len() + self.operations.len()
     }
 
     pub(super) fn clear(&mut self) {
         self.heads.clear();
         self.texts.clear();
+        self.operations.clear();
     }
 
     #[inline]
@@ -65,7 +69,20 @@ impl Calls {
             self.push_text(message);
         }
         let (id, succeeded, code) = (subject.id, subject.succeeded, error.map(|(code, _)| code));
-        self.heads.push(Head { started, took, revision, id, ranges, names, rpc, succeeded, code });
+        self.operations.extend_from_slice(&subject.operations);
+        let omitted = subject.omitted;
+        self.heads.push(Head {
+            started,
+            took,
+            revision,
+            id,
+            ranges,
+            omitted,
+            names,
+            rpc,
+            succeeded,
+            code,
+        });
         prefetch(self.heads.as_ptr_range().end.wrapping_add(1));
         prefetch(self.heads.as_ptr_range().end.wrapping_add(2));
         prefetch(self.texts.as_ptr_range().end.wrapping_add(64));
@@ -90,12 +107,17 @@ impl Calls {
             (text, rest) = after.split_at(u16::from_le_bytes(*len).into());
             text
         };
+        let mut operations = self.operations.iter();
         for head in &self.heads {
             let Head { started, took, revision, rpc, .. } = *head;
             let (user, address, mut subject) = (next(), next(), Subject::default());
             (0..head.ranges).for_each(|_| subject.add_range((next(), next())));
             (0..head.names).for_each(|_| subject.names.push(next()));
-            (subject.id, subject.succeeded) = (head.id, head.succeeded);
+            (subject.id, subject.succeeded, subject.omitted) =
+                (head.id, head.succeeded, head.omitted);
+            if rpc == Rpc::Txn {
+                subject.operations.extend(operations.by_ref().take(head.ranges as usize));
+            }
             let error = head.code.map(|code| (code, next()));
             take(&Line { started, took, user, address, rpc, subject: &subject, revision, error });
         }

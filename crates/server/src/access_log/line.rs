@@ -66,11 +66,20 @@ impl Line<'_> {
         out.extend_from_slice(b"\",\"method\":\"");
         out.extend_from_slice(self.rpc.method().as_bytes());
         out.extend_from_slice(b"\",\"keys\":");
-        let Subject { names, id, succeeded, .. } = self.subject;
+        let Subject { names, id, succeeded, operations, omitted, .. } = self.subject;
         push_list(out, self.subject.ranges().map(|(key, _)| key));
         if self.subject.ranges().any(|(_, end)| !end.is_empty()) {
             out.extend_from_slice(b",\"range_ends\":");
             push_list(out, self.subject.ranges().map(|(_, end)| end));
+        }
+        if !operations.is_empty() {
+            out.extend_from_slice(b",\"operations\":");
+            let name = |field: &u8| ["get", "put", "delete"][usize::from(*field) - 1].as_bytes();
+            push_list(out, operations.iter().map(name));
+        }
+        if *omitted > 0 {
+            out.extend_from_slice(b",\"omitted_keys\":");
+            push_number(out, (*omitted).into());
         }
         if !names.is_empty() {
             out.extend_from_slice(b",\"names\":");

@@ -31,6 +31,10 @@ use self::queue::Queue;
 use self::subject::{Class, Subject};
 use crate::services::{Answer, HeaderKind, Services, known_user};
 
+/// The keys of a line, before they are escaped. A call that has failed gets less, since anyone can make one.
+const KEYS_BYTES_MAX: usize = 32 << 10;
+const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
+
 pub(crate) struct AccessLog {
     settings: retcd_config::AccessLog,
     queue: Arc<Queue>,
@@ -110,10 +114,11 @@ impl<'a> Entry<'a> {
         self.is_ended = true;
         let Some(log) = &self.services.access_log else { return };
         let answer = outcome.ok().flatten();
-        let subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
+        let mut subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
         if !subject.concerns(&log.settings.prefixes) {
             return;
         }
+        subject.truncate(if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX });
         // A new token may have reached this member only during the call.
         let user = self.user.take().or_else(|| known_user(self.services, self.metadata));
         let origin = self.metadata.origin.as_deref();
@@ -161,20 +166,21 @@ pub(crate) fn note_watch(
 
 /// Has a call with a stream of responses logged at its end.
 pub(crate) fn wrap(
-    body: Body,
+    body: Result<Body, RpcError>,
     services: &Arc<Services>,
     rpc: Rpc,
     metadata: &Metadata,
     request: Bytes,
-) -> Body {
+) -> Result<Body, RpcError> {
     match body {
-        Body::Stream(stream)
+        Ok(Body::Stream(stream))
             if services.access_log.as_ref().is_some_and(|log| log.wants(rpc, &request)) =>
         {
             let (services, metadata, started) =
                 (services.clone(), metadata.clone(), Instant::now());
             let outcome = Err(RpcError::ContextCanceled);
-            Body::Stream(Box::new(LoggedStream {
+            Ok(Body::Stream(Box::new(LoggedStream {
+                user: known_user(&services, &metadata),
                 stream,
                 services,
                 rpc,
@@ -182,7 +188,14 @@ pub(crate) fn wrap(
                 request,
                 started,
                 outcome,
-            }))
+            })))
+        }
+        Err(error) => {
+            if let Some(mut entry) = Entry::begin(services, rpc, metadata, &request, Instant::now())
+            {
+                entry.end(Err(&error), Duration::ZERO);
+            }
+            Err(error)
         }
         body => body,
     }
@@ -195,6 +208,8 @@ struct LoggedStream {
     metadata: Metadata,
     request: Bytes,
     started: Instant,
+    /// As of the beginning: the token may end before the stream does.
+    user: Option<String>,
     outcome: Result<(), RpcError>,
 }
 
@@ -205,6 +220,10 @@ impl MessageStream for LoggedStream {
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
         let next = ready!(self.stream.poll_messages(context));
         match &next {
+            // A new token may have reached this member only now.
+            Some(Ok(_)) if self.user.is_none() => {
+                self.user = known_user(&self.services, &self.metadata);
+            }
             Some(Ok(_)) => {}
             Some(Err(error)) => self.outcome = Err(error.clone()),
             None => self.outcome = Ok(()),
@@ -215,8 +234,9 @@ impl MessageStream for LoggedStream {
 
 impl Drop for LoggedStream {
     fn drop(&mut self) {
-        let LoggedStream { services, rpc, metadata, request, started, outcome, .. } = &*self;
+        let LoggedStream { services, rpc, metadata, request, started, user, outcome, .. } = &*self;
         if let Some(mut entry) = Entry::begin(services, *rpc, metadata, request, *started) {
+            entry.user.clone_from(user);
             entry.end(outcome.as_ref().map(|()| None), started.elapsed());
         }
     }

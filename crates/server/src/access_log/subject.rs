@@ -6,6 +6,8 @@ use retcd_state_machine::mvcc::KeyRange;
 use retcd_telemetry::metrics::is_read_only_txn;
 use retcd_telemetry::rpc::Rpc;
 
+use super::line::TEXT_BYTES_MAX;
+
 /// Deeper transactions are refused before they are served.
 const TXN_LEVELS_MAX: usize = 64;
 
@@ -108,6 +110,10 @@ pub(super) struct Subject<'a> {
     pub(super) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
     pub(super) succeeded: Option<bool>,
+    /// What a transaction does with each range: the number of its field in `RequestOp`.
+    pub(super) operations: Vec<u8>,
+    /// How many ranges [`truncate`](Self::truncate) has removed.
+    pub(super) omitted: u32,
 }
 
 impl<'a> Subject<'a> {
@@ -134,7 +140,7 @@ impl<'a> Subject<'a> {
             Rpc::Txn => {
                 let mut subject =
                     Subject { succeeded: answer.map(|answer| number(answer, 2) != 0), ..none };
-                subject.add_txn(request, subject.succeeded, TXN_LEVELS_MAX);
+                subject.add_txn(request, answer, TXN_LEVELS_MAX);
                 subject
             }
             Rpc::LeaseGrant => {
@@ -176,23 +182,49 @@ impl<'a> Subject<'a> {
     }
 
     /// Adds the operations of the branch that was taken, or of both if that is not known.
-    fn add_txn(&mut self, txn: &'a [u8], succeeded: Option<bool>, levels: usize) {
+    fn add_txn(&mut self, txn: &'a [u8], answer: Option<&[u8]>, levels: usize) {
+        let succeeded = answer.map(|answer| number(answer, 2) != 0);
+        let mut responses = Fields(answer.unwrap_or_default()).filter_map(|field| match field {
+            (3, Value::Bytes(response)) => Some(response),
+            _ => None,
+        });
         for (field, op) in Fields(txn) {
             let is_taken =
                 field == 2 && succeeded != Some(false) || field == 3 && succeeded != Some(true);
             let (true, Value::Bytes(op)) = (is_taken, op) else { continue };
+            let response = responses.next();
             for (kind, request) in Fields(op) {
-                let range = match (kind, request) {
-                    (1 | 3, Value::Bytes(range)) => (bytes(range, 1), bytes(range, 2)),
-                    (2, Value::Bytes(put)) => (bytes(put, 1), &b""[..]),
-                    (4, Value::Bytes(nested)) if levels > 0 => {
-                        self.add_txn(nested, None, levels - 1);
+                let (Ok(kind), Value::Bytes(request)) = (u8::try_from(kind), request) else {
+                    continue;
+                };
+                let end = match kind {
+                    1 | 3 => bytes(request, 2),
+                    2 => b"",
+                    4 if levels > 0 => {
+                        self.add_txn(request, response.map(|it| bytes(it, 4)), levels - 1);
                         continue;
                     }
                     _ => continue,
                 };
-                self.add_range(range);
+                self.add_range((bytes(request, 1), end));
+                self.operations.push(kind);
             }
+        }
+    }
+
+    /// Keeps the first range, and as many others as fit into so many bytes.
+    pub(super) fn truncate(&mut self, bytes_max: usize) {
+        /// Quotes, commas and the operation.
+        const RANGE_BYTES: usize = 16;
+        let mut bytes = 0;
+        let is_over = |(key, end): &Range<'_>| {
+            bytes += RANGE_BYTES + key.len().min(TEXT_BYTES_MAX) + end.len().min(TEXT_BYTES_MAX);
+            bytes > bytes_max
+        };
+        if let Some(kept) = self.others.iter().position(is_over) {
+            self.omitted = u32::try_from(self.others.len() - kept).unwrap_or(u32::MAX);
+            self.others.truncate(kept);
+            self.operations.truncate(1 + kept);
         }
     }
 
@@ -321,6 +353,9 @@ mod tests {
         let taken = [Some(&b"\x10\x01"[..]), Some(b""), None]
             .map(|answer| keys(Rpc::Txn, &txn.encode_to_vec(), answer));
         assert_eq!(taken, ["ab", "c", "abc"]);
+        // A put's response, and that of a nested transaction that has succeeded.
+        let answer = b"\x10\x01\x1a\x02\x12\x00\x1a\x04\x22\x02\x10\x01";
+        assert_eq!(keys(Rpc::Txn, &txn.encode_to_vec(), Some(answer)), "a");
     }
 
     #[test]

@@ -158,8 +158,17 @@ pub(crate) fn server_stream(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Body, RpcError> {
+    let body = open_server_stream(rpc, services, metadata, message.clone());
+    access_log::wrap(body, services, rpc, metadata, message)
+}
+
+fn open_server_stream(
+    rpc: Rpc,
+    services: &Arc<Services>,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Body, RpcError> {
     guard::check_learner_stream(services, rpc)?;
-    let request = message.clone();
     let body = match rpc {
         Rpc::RangeStream => {
             Ok(Body::Stream(Box::new(kv::RangeStream::open(services, metadata, message)?)))
@@ -173,8 +182,7 @@ pub(crate) fn server_stream(
         }
         _ => Err(not_available(rpc)),
     }?;
-    let body = guard::RequireLeader::wrap(body, services, metadata);
-    Ok(access_log::wrap(body, services, rpc, metadata, request))
+    Ok(guard::RequireLeader::wrap(body, services, metadata))
 }
 
 pub(crate) fn bidi_stream(

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::{Cluster, Plan, skip};
 use serde_json::{Value, json};
 
-use crate::fixture::{enable_auth, etcdctl_of, get, is_ours, until};
+use crate::fixture::{client_of, enable_auth, etcdctl_of, get, is_ours, until};
 
 async fn start(log: &Path, flags: &[&str]) -> Cluster {
     let plan =
@@ -88,4 +89,43 @@ async fn calls_go_on_when_nothing_can_be_written() {
         get(&it.endpoint(0), "/metrics").1.contains("retcd_access_log_dropped_total 2\n")
     };
     until(&mut cluster, "dropped lines are counted", is_counted).await;
+}
+
+#[tokio::test]
+async fn a_transaction_has_its_operations_and_a_bounded_line() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("access.log");
+    let mut cluster = start(&log, &[]).await;
+    let client = client_of(&cluster, 0);
+    let huge = (0..1000).fold(Txn::new(), |txn, _| txn.put(Put::new(vec![1; 1000], "")));
+    client.txn(huge).await.unwrap_err();
+    let mixed =
+        Txn::new().put(Put::new("a", "")).delete_range(Delete::key("b")).range(Get::key("c"));
+    client.txn(mixed).await.unwrap();
+    cluster.stop(0).await;
+    let text = std::fs::read_to_string(&log).unwrap();
+    assert!(text.len() < 16_000 && text.contains(r#""omitted_keys":998"#), "{}", text.len());
+    assert!(text.contains(r#""keys":["a","b","c"],"operations":["put","delete","get"]"#));
+}
+
+#[tokio::test]
+async fn a_file_that_is_renamed_or_deleted_is_opened_again() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("logs/access.log");
+    let mut cluster = start(&log, &[]).await;
+    std::fs::rename(&log, log.with_extension("1")).unwrap();
+    for key in ["after-rename", "after-delete"] {
+        etcdctl_of(&cluster, 0).expect(&["put", key, ""]);
+        until(&mut cluster, key, async |_| {
+            std::fs::read_to_string(&log).is_ok_and(|text| text.contains(key))
+        })
+        .await;
+        std::fs::remove_dir_all(dir.path().join("logs")).unwrap();
+    }
 }
