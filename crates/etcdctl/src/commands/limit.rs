@@ -1,5 +1,8 @@
 //! `limit`: how much users and prefixes may use.
 
+use std::net::IpAddr;
+
+use retcd_api::etcdserverpb::AuthUserListRequest;
 use retcd_api::retcdpb::{Amounts, Limit, SetLimitResponse};
 use retcd_client::{Code, Error};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
@@ -15,16 +18,19 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("limit", EXTRA, Action::Group)
 };
 
+const FOR_USER: Flag =
+    Flag::text("for-user", "", "the user, certificate name or IP address that is limited");
 const PREFIX: Flag = Flag::text("prefix", "", "what the keys begin with");
 
 const SET: Command = Command {
-    operands: "(--user <name> | --prefix <prefix>) [options]",
+    operands: "(--for-user <name> | --prefix <prefix>) [options]",
     short: "Sets or changes a limit",
     long: "Sets or changes the limit of a user or a prefix. Amounts that are not named stay as they are, and 0 lifts one. Sizes may \
            have a unit: 500MB, 1.5GiB.\n\n\
-           Without --prefix, --user names whose limit it is: a user, or for clients without one the name in their certificate, else their \
-           IP address. To log in as well, give --user twice: `etcdctl --user root limit set --user ci --writes 200`.",
+           --for-user names a user, or for clients without one the name in their certificate, else their IP address. Without \
+           --for-user and --prefix, the last --user has that meaning, and an earlier one logs in.",
     flags: &[
+        FOR_USER,
         PREFIX,
         Flag::text("writes", "", "calls a second that write, in the whole cluster"),
         Flag::text("reads", "", "calls a second that read, at each member"),
@@ -42,9 +48,9 @@ const LIST: Command = Command {
 };
 
 const REMOVE: Command = Command {
-    operands: "(--user <name> | --prefix <prefix>)",
+    operands: "(--for-user <name> | --prefix <prefix>)",
     short: "Removes a limit",
-    flags: &[PREFIX],
+    flags: &[FOR_USER, PREFIX],
     ..Command::new("remove", "", Action::Run(remove))
 };
 
@@ -103,18 +109,48 @@ fn send(invocation: &Invocation, allowed: Amounts) -> Result<SetLimitResponse, F
         allowed: Some(allowed),
         ..Limit::default()
     };
-    if !flags.is_changed(PREFIX.name) {
+    let missing = || Failure::bad_args("a limit needs either --for-user or --prefix");
+    if flags.is_changed(FOR_USER.name) {
+        flags.text(FOR_USER.name).clone_into(&mut limit.user);
+        if limit.user.is_empty() || flags.is_changed(PREFIX.name) {
+            return Err(missing());
+        }
+    } else if !flags.is_changed(PREFIX.name) {
         // Of two, the first one logs in, unless only the second one has a password.
         let has_password = flags.is_changed("password");
         let user = flags.take("user", |first, second| {
             !has_password && !first.contains(':') && second.contains(':')
         });
-        let missing = || Failure::bad_args("a limit needs --user or --prefix");
         limit.user = user.filter(|user| !user.is_empty()).ok_or_else(missing)?;
     }
     let session = Session::open(&invocation)?;
+    if invocation.flags.is_changed("password") && session.user().is_none() {
+        // The only --user was meant as the login.
+        return Err(missing());
+    }
     session.printer.simple_only()?;
+    if allowed != Amounts::default() {
+        check_name(&session, &limit.user, invocation.flags.is_changed(FOR_USER.name))?;
+    }
     session.block_on(session.client().set_limit(limit)).map_err(|error| explained(&error))
+}
+
+/// Refuses `name:password`. IPv6 addresses have colons too, and so do names such as `system:node:a`.
+fn check_name(session: &Session, name: &str, is_explicit: bool) -> Result<(), Failure> {
+    let Some((first, _)) = name.split_once(':').filter(|_| name.parse::<IpAddr>().is_err()) else {
+        return Ok(());
+    };
+    let users = session
+        .block_on(session.client().user_list(AuthUserListRequest {}))
+        .unwrap_or_default()
+        .users;
+    let is_user = |name: &str| name == "root" || users.iter().any(|user| user == name);
+    if is_user(name) || is_explicit && !is_user(first) {
+        return Ok(());
+    }
+    Err(Failure::bad_args(format!(
+        "the name \"{first}:...\" seems to contain a password: name the limited user with --for-user, and log in with --user"
+    )))
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ use super::errors;
 const TOKENS_MAX: usize = 4096;
 /// Time to live of the lease under leasing keys, in seconds: that of sessions in etcd.
 const LEASING_TTL: i64 = 60;
+/// How often the user of a shared upstream watch is checked for a limit.
+pub(super) const LIMIT_POLL: Duration = Duration::from_secs(1);
 
 static USERS_MADE: AtomicU64 = AtomicU64::new(0);
 
@@ -33,6 +35,8 @@ pub(super) struct User {
     /// Never used twice.
     id: u64,
     has_token: bool,
+    is_limited: AtomicBool,
+    limit_checked: Mutex<Option<Instant>>,
     /// Has the token, the namespace and the order of reads.
     client: Client,
     /// For watches that begin in the past, so that theirs do not hold up the events of others.
@@ -90,6 +94,8 @@ impl User {
         User {
             id: USERS_MADE.fetch_add(1, Ordering::Relaxed),
             has_token,
+            is_limited: AtomicBool::new(false),
+            limit_checked: Mutex::default(),
             client,
             historian,
             leasing_prefix,
@@ -105,6 +111,32 @@ impl User {
     /// Whether the user has permissions, which may be taken away.
     pub(super) fn has_token(&self) -> bool {
         self.has_token
+    }
+
+    /// Whether the watches of `other` may share an upstream watch of this user. The cluster would apply this user's limit to both.
+    pub(super) fn shares_with(&self, other: &User) -> bool {
+        self.id == other.id
+            || [self, other].iter().all(|user| !user.is_limited.load(Ordering::Relaxed))
+    }
+
+    /// Asks the cluster in the background whether the user's throughput is limited. An administrator sees the limits of all users, and
+    /// counts as limited if any of them is.
+    pub(super) fn check_limit(self: &Arc<Self>, age_max: Duration) {
+        let mut checked = self.limit_checked.lock();
+        if checked.is_some_and(|at| at.elapsed() < age_max) {
+            return;
+        }
+        *checked = Some(Instant::now());
+        let user = self.clone();
+        tokio::spawn(async move {
+            let client = user.client(false, Some(10 * LIMIT_POLL));
+            let Ok(response) = client.inspection().limits().await else { return };
+            let mut limits = response.limits.into_iter().filter_map(|it| it.limit);
+            let is_limited = limits.any(|it| {
+                !it.user.is_empty() && it.allowed.is_some_and(|allowed| allowed.throughput > 0)
+            });
+            user.is_limited.store(is_limited, Ordering::Relaxed);
+        });
     }
 
     /// The client for calls.

@@ -15,11 +15,12 @@ use retcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ResignRequest,
 };
-use retcd_http_server::grpc::{Credentials, MessageStream, Metadata, push_message};
+use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_lock_queue::{Held, LockQueue, if_created_at, own_message, removal};
 
 use super::kv::{encoded, read_action};
 use super::lock_queue::{lease_or_new, without_code};
+use super::metering::{Throttle, admit_read};
 use super::watch::Subscription;
 use super::{Answer, HeaderKind, Services, decode, guard, kv, lock_queue};
 
@@ -108,12 +109,12 @@ pub(super) async fn leader(
     let request: LeaderRequest = decode(message)?;
     services.node.read_barrier().await.map_err(without_code)?;
     let queue = LockQueue::new(&request.name);
-    guard::authorize(services, metadata, read_action(&queue.first()))
-        .await
-        .map_err(without_code)?;
+    let (_, meters) =
+        admit_read(services, metadata, read_action(&queue.first())).await.map_err(without_code)?;
     let (revision, leader) = first(services, &queue).map_err(without_code)?;
     let kv = Some(leader.ok_or(RpcError::ElectionNoLeader)?);
-    Ok(Answer::message(HeaderKind::Full { revision }, &LeaderResponse { header: None, kv }))
+    let response = LeaderResponse { header: None, kv };
+    Ok(meters.counted(services, Answer::message(HeaderKind::Full { revision }, &response)))
 }
 
 /// Reads the current leader's key from this member. Also returns the revision of the read.
@@ -136,11 +137,15 @@ pub(super) struct Observe {
     /// is often older than the last proclamation of its predecessor.
     last_sent: Option<(Bytes, i64)>,
     state: State,
+    /// For the limits, which may delay the `output`.
+    author: Vec<u8>,
+    throttle: Throttle,
+    output: BytesMut,
 }
 
 enum State {
     /// Waits for the read barrier and for authorization.
-    Waiting(Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>),
+    Waiting(Pin<Box<dyn Future<Output = Result<Vec<u8>, RpcError>> + Send>>),
     /// Reads the current leader.
     Reading,
     Watching {
@@ -151,14 +156,15 @@ enum State {
     Done,
 }
 
-/// Authorizes the stream once at its start, as a watch.
+/// Authorizes the stream once at its start, as a watch. Returns its author.
 async fn authorize_observe(
     services: Arc<Services>,
-    credentials: Credentials,
+    metadata: Metadata,
     first: pb::RangeRequest,
-) -> Result<(), RpcError> {
+) -> Result<Vec<u8>, RpcError> {
     services.node.read_barrier().await?;
-    guard::authorize_with(&services, &credentials, read_action(&first)).await.map(drop)
+    let caller = guard::authorize(&services, &metadata, read_action(&first)).await?;
+    Ok(guard::author(metadata.origin.as_deref(), caller.as_ref()).name.to_vec())
 }
 
 impl Observe {
@@ -170,9 +176,17 @@ impl Observe {
         let request: LeaderRequest = decode(message)?;
         let queue = LockQueue::new(&request.name);
         let authorized =
-            Box::pin(authorize_observe(services.clone(), metadata.credentials(), queue.first()));
+            Box::pin(authorize_observe(services.clone(), metadata.clone(), queue.first()));
         let services = services.clone();
-        Ok(Observe { services, queue, last_sent: None, state: State::Waiting(authorized) })
+        Ok(Observe {
+            services,
+            queue,
+            last_sent: None,
+            state: State::Waiting(authorized),
+            author: Vec::new(),
+            throttle: Throttle::default(),
+            output: BytesMut::new(),
+        })
     }
 
     /// Advances the state by one step. Ready with `Ok` when it may be called again.
@@ -183,7 +197,7 @@ impl Observe {
     ) -> Poll<Result<(), RpcError>> {
         match &mut self.state {
             State::Waiting(authorized) => {
-                ready!(authorized.as_mut().poll(context))?;
+                self.author = ready!(authorized.as_mut().poll(context))?;
                 self.state = State::Reading;
             }
             State::Reading => self.read_leader(output)?,
@@ -269,7 +283,7 @@ impl MessageStream for Observe {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
-        let mut output = BytesMut::new();
+        let mut output = std::mem::take(&mut self.output);
         // Returns after each step with output, so that a slow client buffers no more than that.
         while output.is_empty() {
             match std::mem::replace(&mut self.state, State::Done) {
@@ -280,6 +294,11 @@ impl MessageStream for Observe {
             if let Err(error) = ready!(self.step(context, &mut output)) {
                 self.state = State::Failed(error);
             }
+        }
+        let subject = (&*self.author, &**self.queue.prefix());
+        if self.throttle.poll_send(context, &self.services, subject, output.len()).is_pending() {
+            self.output = output;
+            return Poll::Pending;
         }
         Poll::Ready(Some(Ok(output.freeze())))
     }

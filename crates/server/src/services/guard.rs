@@ -231,6 +231,26 @@ pub(super) async fn authorize_with(
     Ok(caller)
 }
 
+/// Keeps a denied write out of the log if an etcd member might apply it all the same: any with an empty range, since a stopped member
+/// may return as etcd, and in a mixed cluster any transaction, of which releases before 3.7 check only a part.
+pub(super) async fn check_before_proposal(
+    services: &Services,
+    caller: Option<&Identity>,
+    action: Action<'_>,
+) -> Result<(), RpcError> {
+    let reader = &services.reader;
+    let is_disputed = || {
+        action.has_empty_range()
+            || matches!(action, Action::Txn(_)) && reader.may_have_etcd_members()
+    };
+    if !reader.auth_is_enabled() || !is_disputed() || reader.permit(caller, action).is_ok() {
+        return Ok(());
+    }
+    // The permission may just have been granted through another member.
+    Box::pin(services.node.read_barrier()).await?;
+    reader.permit(caller, action).map_err(|rejection| RpcError::from(&rejection))
+}
+
 /// Fails a read if users or roles have changed since it was authorized, or authentication has been enabled.
 pub(super) fn check_auth_revision(
     services: &Services,

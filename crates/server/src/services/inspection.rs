@@ -17,6 +17,7 @@ use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
+use super::metering::{ResponseMeters, admit_read};
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
 
 pub(super) async fn children(
@@ -25,12 +26,12 @@ pub(super) async fn children(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::ChildrenRequest = decode(message)?;
-    let caller = authorize_prefix(services, metadata, &request.prefix).await?;
+    let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let is_long = services.reader.is_long_children(&request);
     let read = move |reader: &Reader| reader.children(&request);
     let children = services.large_answers.run(&services.reader, is_long, read).await?;
     guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(answer(services, &children))
+    Ok(meters.counted(services, answer(services, &children)))
 }
 
 pub(super) async fn usage(
@@ -39,12 +40,12 @@ pub(super) async fn usage(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::UsageRequest = decode(message)?;
-    let caller = authorize_prefix(services, metadata, &request.prefix).await?;
+    let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let is_long = services.reader.is_long_usage(&request);
     let read = move |reader: &Reader| reader.usage(&request);
     let usage = services.large_answers.run(&services.reader, is_long, read).await?;
     guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(answer(services, &usage))
+    Ok(meters.counted(services, answer(services, &usage)))
 }
 
 pub(super) async fn search(
@@ -53,11 +54,11 @@ pub(super) async fn search(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::SearchRequest = decode(message)?;
-    let caller = authorize_prefix(services, metadata, &request.prefix).await?;
+    let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let read = move |reader: &Reader| reader.search(&request);
     let found = services.large_answers.run(&services.reader, true, read).await?;
     guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(answer(services, &found))
+    Ok(meters.counted(services, answer(services, &found)))
 }
 
 pub(super) async fn history(
@@ -67,11 +68,11 @@ pub(super) async fn history(
 ) -> Result<Answer, RpcError> {
     let request: pb::HistoryRequest = decode(message)?;
     let read = Action::Read { key: &request.key, range_end: b"" };
-    let caller = guard::authorize(services, metadata, read).await?;
+    let (caller, meters) = admit_read(services, metadata, read).await?;
     let history =
         services.reader.history(&request).map_err(|error| services.node.read_error(error))?;
     guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(answer(services, &history))
+    Ok(meters.counted(services, answer(services, &history)))
 }
 
 pub(super) async fn locks(
@@ -80,11 +81,12 @@ pub(super) async fn locks(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::LocksRequest = decode(message)?;
-    let caller = authorize_prefix(services, metadata, &request.prefix).await?;
+    let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let read = move |reader: &Reader| reader.locks(&request);
     let locks = services.large_answers.run(&services.reader, true, read).await?;
     guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(answer(services, &locks.map_err(|error| services.node.read_error(error))?))
+    let locks = locks.map_err(|error| services.node.read_error(error))?;
+    Ok(meters.counted(services, answer(services, &locks)))
 }
 
 pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
@@ -149,14 +151,14 @@ pub(super) async fn redundancy(
     Ok(answer(services, &response))
 }
 
-async fn authorize_prefix(
+async fn admit_prefix(
     services: &Services,
     metadata: &Metadata,
     prefix: &[u8],
-) -> Result<Option<Identity>, RpcError> {
+) -> Result<(Option<Identity>, ResponseMeters), RpcError> {
     let (key, range_end) = prefix_range(prefix.to_vec());
     let read = Action::Read { key: &key, range_end: &range_end };
-    guard::authorize(services, metadata, read).await
+    admit_read(services, metadata, read).await
 }
 
 fn answer(services: &Services, message: &impl prost::Message) -> Answer {

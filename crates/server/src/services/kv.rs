@@ -19,7 +19,7 @@ use retcd_state_machine::mvcc::{self, Chunk};
 use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, check};
 
-use super::limits::{self, Demand, ReadMeters};
+use super::metering::{self, Demand, ResponseMeters, admit_read};
 use super::{Answer, HeaderKind, Services, decode, guard};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
@@ -32,10 +32,10 @@ pub(super) async fn put(
     let request: pb::PutRequest = decode(message.clone())?;
     guard::check_quota(services, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
-    let pending =
+    let (pending, meters) =
         propose(services, metadata, Action::Put(&request), Request::Put, &message).await?;
     drop(request);
-    pending.await.map(Answer::from)
+    Ok(meters.counted(services, pending.await?.into()))
 }
 
 /// Proposes a write of keys, if the limits allow it.
@@ -45,17 +45,13 @@ async fn propose(
     action: Action<'_>,
     request: Request,
     message: &[u8],
-) -> Result<Pending, RpcError> {
+) -> Result<(Pending, ResponseMeters), RpcError> {
     let caller = guard::authenticate(services, metadata).await?;
-    if caller.is_some() && action.has_empty_range() {
-        // The log gets no entry that etcd would judge otherwise, since a stopped member may return as etcd.
-        let verdict = services.reader.permit(caller.as_ref(), action);
-        verdict.map_err(|rejection| RpcError::from(&rejection))?;
-    }
+    guard::check_before_proposal(services, caller.as_ref(), action).await?;
     let demand =
         Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
-    limits::admit(services, demand).await?;
-    services.node.propose_by(demand.author, request, message, caller.as_ref())
+    let meters = metering::admit(services, demand).await?;
+    Ok((services.node.propose_by(demand.author, request, message, caller.as_ref())?, meters))
 }
 
 /// Gives up a lock or a leadership. No limit refuses that, since others wait for it.
@@ -72,19 +68,6 @@ pub(super) async fn release(
     Ok(Answer::at(response.revision, Bytes::new()))
 }
 
-/// Checks that a read is permitted, and within the limits. Returns its user, and what counts its answer.
-async fn admit_read(
-    services: &Services,
-    metadata: &Metadata,
-    action: Action<'_>,
-) -> Result<(Option<Identity>, ReadMeters), RpcError> {
-    let caller = guard::authorize(services, metadata, action).await?;
-    let demand = Demand::new(metadata, caller.as_ref(), Some(action), Call::Read);
-    limits::admit(services, demand).await?;
-    let meters = ReadMeters::of(services, &demand);
-    Ok((caller, meters))
-}
-
 pub(super) async fn delete_range(
     services: &Services,
     metadata: &Metadata,
@@ -92,11 +75,11 @@ pub(super) async fn delete_range(
 ) -> Result<Answer, RpcError> {
     let request: pb::DeleteRangeRequest = decode(message.clone())?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
-    let pending =
+    let (pending, meters) =
         propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &message)
             .await?;
     drop(request);
-    pending.await.map(Answer::from)
+    Ok(meters.counted(services, pending.await?.into()))
 }
 
 pub(super) async fn range(
@@ -153,10 +136,10 @@ pub(super) async fn txn(
         guard::check_auth_revision(services, caller.as_ref())?;
         return answer;
     }
-    let pending =
+    let (pending, meters) =
         propose(services, metadata, Action::Txn(&request), Request::Txn, &message).await?;
     drop(request);
-    pending.await.map(Answer::from)
+    Ok(meters.counted(services, pending.await?.into()))
 }
 
 pub(super) async fn compact(
@@ -191,7 +174,7 @@ enum State {
     Done,
 }
 
-type Admitted = (Option<Identity>, ReadMeters);
+type Admitted = (Option<Identity>, ResponseMeters);
 type Authorization = std::pin::Pin<Box<dyn Future<Output = Result<Admitted, RpcError>> + Send>>;
 
 /// Waits until the stream may read. Returns its user.

@@ -1,4 +1,4 @@
-//! [Limits](retcd_state_machine::limits) of users and prefixes: their check before a call is served, and their administration.
+//! Administration of the [limits](retcd_state_machine::limits) of users and prefixes. [`metering`](super::metering) enforces them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,139 +10,18 @@ use retcd_api::etcdserverpb::LimitsSetRequest;
 use retcd_api::retcdpb::{self as pb, Amounts, StoredLimits};
 use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
-use retcd_state_machine::auth::{Action, Identity};
-use retcd_state_machine::check::txn_keys;
-use retcd_state_machine::limits::{
-    Call, CallLimits, Exceeded, Limit, LimitTable, Subject, amounts,
-};
-use retcd_state_machine::stamps::Author;
+use retcd_state_machine::auth::Action;
+use retcd_state_machine::limits::{Limit, Subject, amounts};
 use retcd_telemetry::metrics::Metrics;
 
 use super::{Answer, HeaderKind, Services, decode, guard};
 
-/// How long a refusal is held back at most. Most clients repeat a call at once, and would keep a core busy with refusals.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
-/// The refusals of so many milliseconds leave together, with one wake-up of the thread and one write to each connection.
-const REFUSAL_GROUP_MILLIS: u32 = 10;
 /// All of them are one entry of the log.
 const LIMITS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 512;
 /// An amount that stays as it is.
 const KEPT: i64 = -1;
 const AGREEMENT_POLL: Duration = Duration::from_secs(1);
-
-/// A call, as limits see it.
-#[derive(Clone, Copy)]
-pub(super) struct Demand<'a> {
-    pub(super) author: Author<'a>,
-    pub(super) caller: Option<&'a Identity>,
-    /// `None` for a call without keys.
-    pub(super) action: Option<Action<'a>>,
-    pub(super) call: Call,
-}
-
-impl<'a> Demand<'a> {
-    pub(super) fn new(
-        metadata: &'a Metadata,
-        caller: Option<&'a Identity>,
-        action: Option<Action<'a>>,
-        call: Call,
-    ) -> Self {
-        Demand { author: guard::author(metadata.origin.as_deref(), caller), caller, action, call }
-    }
-
-    fn limits<'t>(&self, table: &'t LimitTable) -> CallLimits<'t> {
-        let author = self.author.name;
-        let key = match self.action.filter(|_| table.has_prefixes()) {
-            Some(Action::Put(put)) => Some(&*put.key),
-            Some(Action::DeleteRange(delete)) => Some(&*delete.key),
-            Some(Action::Read { key, .. }) => Some(key),
-            Some(Action::Txn(txn)) => {
-                return table.of_call(author, txn_keys(txn, self.call != Call::Read));
-            }
-            _ => None,
-        };
-        table.of_call(author, key)
-    }
-}
-
-/// Counts a call against its limits, or refuses it.
-pub(super) async fn admit(services: &Services, demand: Demand<'_>) -> Result<(), RpcError> {
-    if !services.reader.has_limits() {
-        return Ok(());
-    }
-    match check_rates(services, &demand) {
-        Ok(false) => Ok(()),
-        // Boxed, to keep the future of calls small.
-        checked => Box::pin(refuse_if_exceeded(services, &demand, checked.map(drop))).await,
-    }
-}
-
-/// Returns whether the call may exceed the keys or bytes of a prefix.
-fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
-    let reader = &services.reader;
-    // A write that will be denied must not use up what others may write. Reads are authorized before.
-    let is_permitted = match (demand.call, demand.action) {
-        (Call::Write(_), Some(action))
-            if reader.auth_is_enabled() && reader.limits().has_prefixes() =>
-        {
-            reader.permit(demand.caller, action).is_ok()
-        }
-        _ => true,
-    };
-    let table = reader.limits();
-    let limits =
-        Demand { action: demand.action.filter(|_| is_permitted), ..*demand }.limits(&table);
-    LimitTable::admit(&limits, demand.call, || services.node.about_now())?;
-    let (puts, bytes) = match (demand.action, demand.call) {
-        (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
-        (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
-        _ => return Ok(false),
-    };
-    Ok(limits
-        .iter()
-        .any(|limit| limit.is_near_capacity(puts, usize::try_from(bytes).unwrap_or(usize::MAX))))
-}
-
-/// Apply decides about keys and bytes. This keeps what cannot fit out of the log, and holds while the limits are not agreed.
-async fn refuse_if_exceeded(
-    services: &Services,
-    demand: &Demand<'_>,
-    mut checked: Result<(), Exceeded>,
-) -> Result<(), RpcError> {
-    let check_capacity = || match demand.action {
-        Some(Action::Put(put)) => services.reader.check_put_capacity(put),
-        Some(Action::Txn(txn)) => services.reader.check_txn_capacity(txn),
-        _ => Ok(()),
-    };
-    if checked.is_ok() && check_capacity().is_err() {
-        // Keys may just have been deleted through another member.
-        services.node.read_barrier().await?;
-        checked = check_capacity();
-    }
-    let Err(exceeded) = checked else { return Ok(()) };
-    services.reader.limits().count_refusal(&exceeded);
-    let into_group = services.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
-    tokio::time::sleep(REFUSAL_PAUSE.saturating_sub(Duration::from_nanos(into_group.into()))).await;
-    Err(exceeded.into())
-}
-
-/// The limits that count the bytes of a read's answer.
-pub(super) struct ReadMeters(Vec<Arc<Limit>>);
-
-impl ReadMeters {
-    pub(super) fn of(services: &Services, demand: &Demand<'_>) -> Self {
-        if !services.reader.has_limits() {
-            return ReadMeters(Vec::new());
-        }
-        let table = services.reader.limits();
-        ReadMeters(demand.limits(&table).into_iter().cloned().collect())
-    }
-
-    pub(super) fn add(&self, services: &Services, bytes: u64) {
-        self.0.iter().for_each(|limit| limit.add_read_bytes(bytes, services.node.about_now()));
-    }
-}
 
 pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     let caller = guard::require_authenticated(services, metadata).await?;
@@ -264,6 +143,10 @@ pub(super) fn sample(services: &Services, metrics: &Metrics) {
     metrics.limit_allowed.clear();
     metrics.limit_used.clear();
     metrics.limit_refused_total.clear();
+    // Metrics need no login, and `limit list` would show nothing without one.
+    if services.reader.auth_is_enabled() {
+        return;
+    }
     let table = services.reader.limits().clone();
     for limit in table.all() {
         let (scope, name) = match limit.subject() {

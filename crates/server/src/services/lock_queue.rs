@@ -14,7 +14,7 @@ use retcd_state_machine::limits::{Call, Exceeded};
 use retcd_state_machine::{Response, check};
 
 use super::kv::encoded;
-use super::limits::{self, Demand};
+use super::metering::{self, Demand};
 use super::watch::Subscription;
 use super::{Services, guard, lease};
 use crate::node::Request;
@@ -74,10 +74,11 @@ impl Member for LocalMember<'_> {
     ) -> Result<(Pending, Option<Identity>), RpcError> {
         guard::check_quota(self.services, check::charge::txn(request)).await?;
         let caller = guard::authenticate(self.services, self.metadata).await?;
+        guard::check_before_proposal(self.services, caller.as_ref(), Action::Txn(request)).await?;
         let message = encoded(request);
         let call = Call::Write(message.len() as u64);
         let demand = Demand::new(self.metadata, caller.as_ref(), Some(Action::Txn(request)), call);
-        limits::admit(self.services, demand).await?;
+        metering::admit(self.services, demand).await?;
         let pending = self.services.node.propose_by(
             demand.author,
             Request::Txn,

@@ -23,12 +23,14 @@ pub(crate) mod limits;
 mod lock;
 mod lock_queue;
 mod maintenance;
+mod metering;
 pub(crate) mod peer_requests;
 mod slow_calls;
 mod snapshot;
 mod values;
 pub(crate) mod watch;
 mod watch_counts;
+mod watch_throttle;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

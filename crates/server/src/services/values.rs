@@ -6,9 +6,11 @@ use retcd_api::error::RpcError;
 use retcd_api::retcdpb::decode_response::Format as ApiFormat;
 use retcd_api::retcdpb::{DecodeRequest, DecodeResponse};
 use retcd_http_server::grpc::Metadata;
+use retcd_state_machine::limits::Call;
 use retcd_state_machine::{Reader, mvcc};
 use retcd_values::{Format, Options, Readable};
 
+use super::metering::{self, Demand};
 use super::{Answer, Services, guard};
 
 pub(super) async fn decode(
@@ -17,14 +19,17 @@ pub(super) async fn decode(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: DecodeRequest = super::decode(message)?;
-    guard::require_authenticated(services, metadata).await?;
+    let caller = guard::require_authenticated(services, metadata).await?;
+    let demand = Demand::new(metadata, caller.as_ref(), None, Call::Read);
+    let meters = metering::admit(services, demand).await?;
+    meters.add(services, request.encoded_len() as u64);
     let permit = services.decoding.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
     let work = move |reader: &Reader, _| {
         let body = readable(&request).encode_to_vec();
         drop(permit);
         Ok(mvcc::Answer { revision: reader.revision(), body, rest: None })
     };
-    services.large_answers.read(&services.reader, true, work).await
+    Ok(meters.counted(services, services.large_answers.read(&services.reader, true, work).await?))
 }
 
 fn readable(request: &DecodeRequest) -> DecodeResponse {

@@ -26,6 +26,7 @@ use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId, Top
 use tokio::sync::Notify;
 
 use super::watch_counts::{WatchCounts, first_key};
+use super::watch_throttle::WatchThrottle;
 use super::{Services, decode, guard};
 use crate::access_log;
 use crate::node::NodeHandle;
@@ -204,12 +205,12 @@ impl LocalHub {
     }
 
     /// Output of a stream; an error when the member is stopping. `None`: no output yet.
-    fn take_output(&mut self, id: StreamId) -> Option<Result<Bytes, RpcError>> {
+    fn take_output(&mut self, id: StreamId, bytes_max: usize) -> Option<Result<Bytes, RpcError>> {
         // The hub may have skipped what it could not read.
         if self.store.node.failed().is_some() {
             return Some(Err(RpcError::Stopped));
         }
-        let Some(output) = self.hub.take_output(id, OUTPUT_BYTES_MAX) else {
+        let Some(output) = self.hub.take_output(id, bytes_max) else {
             return self.is_stopping.then_some(Err(RpcError::Stopped));
         };
         if self.hub.is_behind() {
@@ -377,7 +378,7 @@ impl Subscription {
     fn poll_output(&self, context: &mut Context<'_>) -> Poll<Result<Bytes, RpcError>> {
         let id = self.in_hub.0;
         LocalHub::with(|local| {
-            if let Some(output) = local.take_output(id) {
+            if let Some(output) = local.take_output(id, OUTPUT_BYTES_MAX) {
                 return Poll::Ready(output);
             }
             local.wakers.insert(id, context.waker().clone());
@@ -396,6 +397,7 @@ pub(super) struct Stream {
     authorization: Option<Authorization>,
     /// The client sends no more requests, but still receives events.
     is_half_closed: bool,
+    throttle: WatchThrottle,
 }
 
 struct Authorization {
@@ -425,6 +427,7 @@ impl Stream {
             requests,
             authorization: None,
             is_half_closed: false,
+            throttle: WatchThrottle::default(),
         }
     }
 
@@ -501,12 +504,23 @@ impl MessageStream for Stream {
                 if let Err(error) = self.read_requests(local, context) {
                     return Poll::Ready(Some(Err(error)));
                 }
-                if let Some(output) = local.take_output(self.in_hub.0) {
+                let id = self.in_hub.0;
+                let author =
+                    if self.services.reader.has_limits() { local.counts.author(id) } else { &[] };
+                let admitted = self.throttle.poll_take(
+                    context,
+                    &self.services,
+                    (&local.hub, id),
+                    author,
+                    OUTPUT_BYTES_MAX,
+                );
+                let bytes = if let Poll::Ready(bytes) = admitted { bytes } else { 0 };
+                if let Some(output) = local.take_output(id, bytes) {
                     return Poll::Ready(Some(output));
                 }
                 // Taking output has freed the buffer: read requests that were held back while it was full.
-                if self.is_half_closed || local.hub.accepts_requests(self.in_hub.0) {
-                    local.wakers.insert(self.in_hub.0, context.waker().clone());
+                if admitted.is_pending() || self.is_half_closed || local.hub.accepts_requests(id) {
+                    local.wakers.insert(id, context.waker().clone());
                     return Poll::Pending;
                 }
             }

@@ -47,6 +47,11 @@ impl WatchCounts {
             .inspect_err(|exceeded| self.table.count_refusal(exceeded))
     }
 
+    /// Empty before the first watcher of the stream.
+    pub(super) fn author(&self, stream: StreamId) -> &[u8] {
+        self.authors.get(&stream).map_or(&[], |author| author)
+    }
+
     /// The hub has refused a watcher that was admitted.
     pub(super) fn take_back(&self, author: &[u8], key: &[u8]) {
         self.table.count_watch(author, key, -1);

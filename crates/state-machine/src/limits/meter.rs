@@ -1,6 +1,14 @@
 //! [`Meter`]: the rates of one limit at this member.
 //!
 //! Each rate is a token bucket that holds one second's worth. It is kept as the time at which the bucket is full again.
+//!
+//! The size of a response is known only afterwards, so it can leave a long debt. Only calls that could repeat it wait for that:
+//!
+//! | bucket of the throughput | counts | refuses |
+//! |---|---|---|
+//! | `bytes` | all requests that write, and all responses | reads |
+//! | `written` | requests that write | writes |
+//! | `returned` | responses to writes | writes that ask for values |
 
 use std::time::Duration;
 
@@ -19,6 +27,8 @@ pub enum Call {
     Write(u64),
     /// Its bytes are known afterwards.
     Read,
+    /// The ranges and previous values that a write asks for. Their bytes are known afterwards.
+    ReadInWrite,
 }
 
 /// What was used lately.
@@ -27,6 +37,8 @@ pub(super) struct Meter {
     writes: Rate,
     reads: Rate,
     bytes: Rate,
+    written: Rate,
+    returned: Rate,
 }
 
 /// The rate that refuses a call.
@@ -60,32 +72,58 @@ impl Meter {
         for (rate, amount, per_second, _) in parts {
             rate.add(amount, per_second, now, u64::MAX);
         }
+        if let Call::Write(bytes) = call {
+            self.bytes.add(bytes, allowed.throughput, now, u64::MAX);
+        }
         Ok(())
     }
 
     /// Takes back a call that another limit has refused.
     pub(super) fn give_back(&mut self, allowed: &Amounts, call: Call) {
         for (rate, amount, per_second, _) in self.parts(allowed, call) {
-            rate.full_at = rate.full_at.saturating_sub(cost(amount, per_second));
-            rate.count = rate.count.saturating_sub(amount);
+            rate.take_back(amount, per_second);
+        }
+        if let Call::Write(bytes) = call {
+            self.bytes.take_back(bytes, allowed.throughput);
         }
     }
 
     /// Counts a write that another member has admitted.
     pub(super) fn add_remote(&mut self, allowed: &Amounts, bytes: u64, now: Duration) {
-        for (rate, amount, per_second, _) in self.parts(allowed, Call::Write(bytes)) {
+        for (rate, amount, per_second) in [
+            (&mut self.writes, 1, allowed.writes),
+            (&mut self.written, bytes, allowed.throughput),
+            (&mut self.bytes, bytes, allowed.throughput),
+        ] {
             let debt = DEBT_MAX.max(DEBT_CALLS_MAX.saturating_mul(cost(amount, per_second)));
             rate.add(amount, per_second, nanos(now), debt);
         }
     }
 
-    pub(super) fn add_read_bytes(&mut self, allowed: &Amounts, bytes: u64, now: Duration) {
+    pub(super) fn add_response(
+        &mut self,
+        allowed: &Amounts,
+        call: Call,
+        bytes: u64,
+        now: Duration,
+    ) {
         self.bytes.add(bytes, allowed.throughput, nanos(now), u64::MAX);
+        if call == Call::ReadInWrite {
+            self.returned.add(bytes, allowed.throughput, nanos(now), u64::MAX);
+        }
+    }
+
+    /// The time until the throughput allows another response.
+    pub(super) fn response_delay(&self, now: Duration) -> Duration {
+        Duration::from_nanos(self.bytes.full_at.saturating_sub(SECOND)).saturating_sub(now)
     }
 
     /// Debts were measured by the amounts that were allowed before.
     pub(super) fn forgive(&mut self) {
-        (self.writes.full_at, self.reads.full_at, self.bytes.full_at) = (0, 0, 0);
+        let Meter { writes, reads, bytes, written, returned } = self;
+        for rate in [writes, reads, bytes, written, returned] {
+            rate.full_at = 0;
+        }
     }
 
     /// Writes, reads and bytes in the last whole second.
@@ -94,14 +132,17 @@ impl Meter {
             .map(|rate| rate.in_second_before(now.as_secs()).cast_signed())
     }
 
-    /// The rates of a call: each with the amount, what is allowed, and its unit.
+    /// The rates that can refuse a call: each with the amount, what is allowed, and its unit.
     #[inline]
     fn parts(&mut self, allowed: &Amounts, call: Call) -> [(&mut Rate, u64, i64, &'static str); 2] {
-        let (calls, bytes) = match call {
-            Call::Write(bytes) => ((&mut self.writes, 1, allowed.writes, "writes"), bytes),
-            Call::Read => ((&mut self.reads, 1, allowed.reads, "reads"), 0),
+        let (calls, bucket, bytes) = match call {
+            Call::Write(bytes) => {
+                ((&mut self.writes, 1, allowed.writes, "writes"), &mut self.written, bytes)
+            }
+            Call::Read => ((&mut self.reads, 1, allowed.reads, "reads"), &mut self.bytes, 0),
+            Call::ReadInWrite => ((&mut self.reads, 0, 0, "reads"), &mut self.returned, 0),
         };
-        [calls, (&mut self.bytes, bytes, allowed.throughput, "bytes")]
+        [calls, (bucket, bytes, allowed.throughput, "bytes")]
     }
 }
 
@@ -125,6 +166,11 @@ impl Rate {
             (self.before, self.count, self.second) = (self.in_second_before(second), 0, second);
         }
         self.count += amount;
+    }
+
+    fn take_back(&mut self, amount: u64, per_second: i64) {
+        self.full_at = self.full_at.saturating_sub(cost(amount, per_second));
+        self.count = self.count.saturating_sub(amount);
     }
 
     fn in_second_before(&self, second: u64) -> u64 {
@@ -191,6 +237,20 @@ mod tests {
         let mut meter = Meter::default();
         (0..100_000).for_each(|_| meter.add_remote(&HUNDRED, 10, at(0)));
         assert_eq!(meter.take(&HUNDRED, WRITE, at(0)).unwrap_err().wait, at(260));
+    }
+
+    #[test]
+    fn a_large_response_refuses_only_the_calls_that_could_repeat_it() {
+        let allowed = Amounts { throughput: 1000, ..Amounts::default() };
+        for (call, passing) in
+            [(Call::Read, [false, true, true]), (Call::ReadInWrite, [false, false, true])]
+        {
+            let mut meter = Meter::default();
+            meter.add_response(&allowed, call, 200_000, at(0));
+            assert_eq!(meter.response_delay(at(0)), at(199_000));
+            let calls = [Call::Read, Call::ReadInWrite, WRITE];
+            assert_eq!(calls.map(|call| meter.take(&allowed, call, at(0)).is_ok()), passing);
+        }
     }
 
     #[test]

@@ -111,10 +111,16 @@ impl Limit {
         )
     }
 
-    pub fn add_read_bytes(&self, bytes: u64, now: Duration) {
+    /// Counts the response to a call in the throughput.
+    pub fn add_response(&self, call: Call, bytes: u64, now: Duration) {
         if let Some(mut meter) = self.meter() {
-            meter.add_read_bytes(&self.allowed, bytes, now);
+            meter.add_response(&self.allowed, call, bytes, now);
         }
+    }
+
+    /// The time until the throughput allows the next response of a stream.
+    pub fn response_delay(&self, now: Duration) -> Duration {
+        self.meter().map_or(Duration::ZERO, |meter| meter.response_delay(now))
     }
 
     pub(crate) fn add_remote_write(&self, bytes: u64, now: Duration) {
@@ -147,6 +153,7 @@ pub struct LimitTable {
     /// How many of them are prefixes.
     prefixes: usize,
     has_capacity: bool,
+    has_throughput: bool,
 }
 
 impl LimitTable {
@@ -177,6 +184,7 @@ impl LimitTable {
             }
             table.prefixes += usize::from(setting.user.is_empty());
             table.has_capacity |= limit.has_capacity();
+            table.has_throughput |= allowed.throughput > 0;
             table.limits.push(Arc::new(limit));
         }
         table
@@ -224,6 +232,11 @@ impl LimitTable {
     /// Whether the keys or bytes of some prefix are limited.
     pub fn has_capacity(&self) -> bool {
         self.has_capacity
+    }
+
+    /// Whether some throughput is limited.
+    pub fn has_throughput(&self) -> bool {
+        self.has_throughput
     }
 
     fn find(&self, subject: Subject<'_>) -> Option<&Limit> {

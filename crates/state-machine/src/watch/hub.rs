@@ -169,6 +169,11 @@ impl Hub {
         }
     }
 
+    /// The output of a stream that is not taken yet. It ends with a whole message.
+    pub fn output(&self, stream: StreamId) -> &[u8] {
+        self.find(stream).map_or(&[], |index| self.streams[index].output())
+    }
+
     /// Takes at most `max_bytes` of a stream's output: gRPC-framed `WatchResponse` messages, cut anywhere.
     /// `None` when there is none. Parked watchers of the stream may go on afterwards: see [`Hub::is_behind`].
     pub fn take_output(&mut self, stream: StreamId, max_bytes: usize) -> Option<Bytes> {

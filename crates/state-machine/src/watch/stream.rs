@@ -93,4 +93,8 @@ impl Stream {
         self.pending_events = 0;
         Some(std::mem::take(&mut self.output).freeze())
     }
+
+    pub(super) fn output(&self) -> &[u8] {
+        &self.output
+    }
 }

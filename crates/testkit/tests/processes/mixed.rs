@@ -32,6 +32,8 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+use crate::fixture::{enable_auth, etcdctl_of, until};
+
 /// The time between two polls of a state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time limit of one call, before it is repeated.
@@ -40,6 +42,24 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITES_PER_STEP: usize = 20;
 /// The prefix of the keys that are written once each.
 const PREFIX: &str = "writes/";
+
+/// An older etcd checks the permission for a transaction's range only at the client's member.
+#[tokio::test]
+async fn an_older_etcd_does_not_apply_a_transaction_that_was_denied() {
+    let Some(older) = older_etcd() else { return };
+    let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::of(&older.join("etcd"))]);
+    let mut cluster = Cluster::start(plan.with_args(&["--bcrypt-cost=4"])).await;
+    let ours = etcdctl_of(&cluster, 0);
+    until(&mut cluster, "etcd has published its URL", async |it| {
+        ours.expect(&["member", "list"]).contains(&it.endpoint(1))
+    })
+    .await;
+    let (_, ci) = enable_auth(&ours);
+    let denied = ci.run_with_input(&["txn"], b"\nput ci/a 1\nget other\n\n\n");
+    assert!(String::from_utf8_lossy(&denied.stderr).contains("permission denied"));
+    let at_etcd = etcdctl_of(&cluster, 1).with_env("ETCDCTL_USER", "root:root-password");
+    assert_eq!(at_etcd.expect(&["get", "ci/a"]), "");
+}
 
 #[tokio::test]
 async fn a_cluster_migrates_from_an_older_etcd_to_our_server() {

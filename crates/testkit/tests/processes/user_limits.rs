@@ -1,12 +1,12 @@
 //! Limits of users and prefixes in a cluster.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::{PutRequest, WatchCreateRequest};
-use retcd_client::Code;
-use retcd_testkit::{Cluster, MemberPlan, Plan, Tool, real_etcd, skip};
+use retcd_client::{Code, Delete, Get, Put, Txn, Watch, key};
+use retcd_testkit::{Cluster, GrpcProxy, MemberPlan, Plan, TIMEOUT, Tool, binary, real_etcd, skip};
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, get, is_ours, put, until};
+use crate::fixture::{client_of, enable_auth, etcdctl_of, get, in_time, is_ours, put, until};
 
 fn refusal(etcdctl: &Tool, arguments: &[&str]) -> String {
     let outcome = etcdctl.run(arguments);
@@ -47,11 +47,11 @@ async fn a_user_over_its_limit_is_refused_and_others_are_not() {
     let own = ci.expect(&["limit", "list"]);
     assert!(own.starts_with("user ci, ") && own.ends_with(" of 1 B/s, 2 refused\n"), "{own}");
     assert!(root.expect(&["top", "--count=1", "--no-keys"]).contains("2 refused"));
-    assert!(
-        get(&cluster.endpoint(0), "/metrics")
-            .1
-            .contains("retcd_limit_refused_total{name=\"ci\",scope=\"user\"} 2\n")
-    );
+    let metrics = || get(&cluster.endpoint(0), "/metrics").1;
+    assert!(!metrics().contains("name=\"ci\"") && !metrics().contains("other/"));
+    root.expect(&["auth", "disable"]);
+    assert!(metrics().contains("retcd_limit_refused_total{name=\"ci\",scope=\"user\"} 2\n"));
+    anyone.expect(&["auth", "enable"]);
     root.expect(&["limit", "remove", "--user", "ci"]);
     ci.expect(&["put", "ci/a", "v"]);
 }
@@ -175,4 +175,85 @@ async fn limits_outlast_a_member_of_etcd() {
     })
     .await;
     assert!(etcdctl.expect(&["limit", "list"]).contains("2 of 1 keys"));
+}
+
+#[tokio::test]
+async fn a_name_with_a_password_is_refused() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let cluster = Cluster::start(Plan::new(1)).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    for name in ["--user=ci:hunter2", "--for-user=root:hunter2"] {
+        let text = refusal(&etcdctl, &["limit", "set", name, "--writes=1"]);
+        assert!(text.contains("a password") && !text.contains("hunter2"), "{text}");
+    }
+    for name in ["--user=::1", "--for-user=system:node:a"] {
+        etcdctl.expect(&["limit", "set", name, "--writes=1"]);
+    }
+}
+
+#[tokio::test]
+async fn a_lock_is_released_over_the_limit() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let cluster = Cluster::start(Plan::new(1)).await;
+    let client = client_of(&cluster, 0);
+    let lease = client.grant_lease(Duration::from_secs(600)).await.unwrap().id;
+    for name in ["lock", "leader"] {
+        client.put(Put::new(name, "").lease(lease)).await.unwrap();
+    }
+    etcdctl_of(&cluster, 0).expect(&["limit", "set", "--for-user=127.0.0.1", "--throughput=1"]);
+    client.put(Put::new("work", vec![0; 1000])).await.unwrap();
+    client.delete_range(Delete::key("work")).await.unwrap_err();
+    assert_eq!(client.delete_range(Delete::key("lock")).await.unwrap().deleted, 1);
+    let resign = Txn::new().when(key("other").is_absent()).delete_range(Delete::key("leader"));
+    assert!(client.txn(resign).await.unwrap().succeeded);
+}
+
+#[tokio::test]
+async fn events_wait_for_the_throughput_of_their_prefix_and_writes_do_not() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let cluster = Cluster::start(Plan::new(1)).await;
+    let (etcdctl, client) = (etcdctl_of(&cluster, 0), client_of(&cluster, 0));
+    for name in ["slow/large", "free/large"] {
+        client.put(Put::new(name, vec![0; 500_000])).await.unwrap();
+    }
+    etcdctl.expect(&["limit", "set", "--prefix=slow/", "--throughput=1000"]);
+    let mut watcher = client.watcher();
+    for prefix in ["free/", "slow/", "free/"] {
+        watcher.create(Watch::prefix(prefix).from_revision(1)).await;
+        assert_eq!(in_time(watcher.next()).await.unwrap().events.len(), 1);
+    }
+    client.range(Get::key("slow/large")).await.unwrap_err();
+    client.put(put("slow/small", "")).await.unwrap();
+    let mut next = std::pin::pin!(watcher.next());
+    tokio::time::timeout(Duration::from_millis(300), &mut next).await.unwrap_err();
+    etcdctl.expect(&["limit", "remove", "--prefix=slow/"]);
+    assert_eq!(in_time(next).await.unwrap().events[0].kv.as_ref().unwrap().key, "slow/small");
+}
+
+#[tokio::test]
+async fn a_limited_user_does_not_delay_the_watches_of_others_at_a_proxy() {
+    if !is_ours() {
+        return skip("etcd has no limits");
+    }
+    let cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
+    let proxy = GrpcProxy::start(&binary("etcd"), &[cluster.endpoint(0)], &[]);
+    let (root, _) = enable_auth(&etcdctl_of(&cluster, 0));
+    root.expect(&["put", "ci/a", "first"]);
+    let [_limited, mut other] = ["ci:ci-password", "root:root-password"].map(|user| {
+        let mut watch =
+            proxy.etcdctl().with_env("ETCDCTL_USER", user).spawn(&["watch", "ci/a", "--rev=2"]);
+        watch.expect("first", TIMEOUT);
+        watch
+    });
+    root.expect(&["limit", "set", "--for-user=ci", "--throughput=1"]);
+    for value in [&"v".repeat(1000), "last"] {
+        root.expect(&["put", "ci/a", value]);
+        other.expect(value, TIMEOUT);
+    }
 }

@@ -10,6 +10,8 @@ use crate::limits::TEXT_BYTES_MAX;
 
 /// Fields that tell the items of a list in a Kubernetes object apart.
 const ITEM_NAMES: [&str; 2] = ["name", "type"];
+/// Each level parses all levels below it again, so a large value deep in a document would take seconds.
+const PARSED_BYTES_MAX: usize = 48 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sort {
@@ -20,9 +22,10 @@ pub(super) enum Sort {
     Secret,
 }
 
-/// Both documents are valid and not nested too deeply. `None` if the lines would be too long.
+/// Both documents are valid and not nested too deeply. `None` if the lines would be too long, or take too long.
 pub(super) fn between(old: &str, new: &str, sort: Sort) -> Option<Vec<String>> {
-    let mut walk = Walk { sort, lines: Vec::new(), bytes: 0, cells: lines::CELLS_MAX };
+    let mut walk =
+        Walk { sort, lines: Vec::new(), bytes: 0, parsed_bytes: 0, cells: lines::CELLS_MAX };
     walk.compare("", serde_json::from_str(old).ok(), serde_json::from_str(new).ok())?;
     Some(walk.lines)
 }
@@ -56,6 +59,7 @@ struct Walk {
     lines: Vec<String>,
     /// Of the lines and of the paths that were visited.
     bytes: usize,
+    parsed_bytes: usize,
     cells: usize,
 }
 
@@ -69,6 +73,10 @@ impl Walk {
         self.count(path.len())?;
         if old.map(RawValue::get) == new.map(RawValue::get) {
             return Some(());
+        }
+        self.parsed_bytes += old.iter().chain(&new).map(|it| it.get().len()).sum::<usize>();
+        if self.parsed_bytes > PARSED_BYTES_MAX {
+            return None;
         }
         let node = |value| match Node::new(value) {
             Node::Scalar("{}") if path.is_empty() => Node::Absent,

@@ -114,6 +114,11 @@ impl Watches {
         self.forget_if_idle(range, watched);
     }
 
+    fn separate_users(&self, range: &KeyRange, watched: &Mutex<Watched>, source: u64) {
+        self.counted(&mut watched.lock(), |state| state.separate_users(range, source));
+        self.forget_if_idle(range, watched);
+    }
+
     /// See [`Watched::resume`].
     fn resume(
         &self,

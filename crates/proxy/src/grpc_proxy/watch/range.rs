@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 
 use super::events::{Batch, Kept, Options};
 use super::outbox::Outbox;
-use crate::grpc_proxy::users::User;
+use crate::grpc_proxy::users::{LIMIT_POLL, User};
 
 /// What a source keeps for late comers.
 const TAIL_BYTES: usize = 256 << 10;
@@ -242,6 +242,25 @@ impl Watched {
         receivers
     }
 
+    /// Moves the receivers of other users away from a source, if they or its user are limited.
+    pub(super) fn separate_users(&mut self, range: &KeyRange, source: u64) {
+        let Some(source) = self.sources.iter_mut().find(|other| other.id == source) else { return };
+        let user = source.user.clone();
+        if source.receivers.values().any(|receiver| receiver.user.id() != user.id()) {
+            user.check_limit(LIMIT_POLL);
+            // They may be many, and their limits delay nobody else.
+            source
+                .receivers
+                .values()
+                .for_each(|receiver| receiver.user.check_limit(10 * LIMIT_POLL));
+            source.end(
+                |receiver| !user.shares_with(&receiver.user),
+                |receiver| receiver.clone().park(range),
+            );
+            self.drop_idle();
+        }
+    }
+
     /// Lets sources take over the receivers of others, as far as they can.
     fn merge(&mut self, range: &KeyRange) {
         let mut position = 0;
@@ -293,13 +312,17 @@ impl Source {
             Start::At(_) | Start::Again => receiver.next,
         };
         let is_soon = self.position >= self.behind_until || next - self.position <= SKIPPED_MAX;
-        self.tail_start <= next && is_soon && (self.prev_kv || !receiver.options.prev_kv)
+        self.user.shares_with(&receiver.user)
+            && self.tail_start <= next
+            && is_soon
+            && (self.prev_kv || !receiver.options.prev_kv)
     }
 
     /// Whether the receivers of another source can go on here.
     fn can_replace(&self, other: &Source) -> bool {
         self.tail_start <= other.position + 1
             && self.position >= other.position
+            && other.receivers.values().all(|receiver| self.user.shares_with(&receiver.user))
             && (self.prev_kv || other.receivers.values().all(|receiver| !receiver.options.prev_kv))
     }
 
@@ -401,6 +424,10 @@ impl Source {
                 self.end(is_of_user, |receiver| receiver.outbox.end(error.clone()));
             }
             RpcError::PermissionDenied => self.end(is_of_user, |receiver| receiver.cancel(error)),
+            // The user has too many watches.
+            error if error.code() == Code::ResourceExhausted => {
+                self.end(is_of_user, |receiver| receiver.cancel(error));
+            }
             error => self.end(|_| true, |receiver| receiver.cancel(error)),
         }
         if !self.receivers.values().any(is_of_user)

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::Watches;
 use super::range::{KeyRange, Order, Plan, Watched};
 use crate::grpc_proxy::errors;
+use crate::grpc_proxy::users::LIMIT_POLL;
 
 /// Between two questions whether a watch has caught up. The cluster answers only once it has.
 const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +37,16 @@ pub(super) async fn run(
         }
         let mut subscription = client.watch(request).await;
         let publish = |answer| watches.publish(&range, &watched, plan.id, answer);
-        let end = follow(&mut subscription, &mut orders, plan.is_behind, publish).await;
+        let separate_users = async {
+            loop {
+                tokio::time::sleep(LIMIT_POLL).await;
+                watches.separate_users(&range, &watched, plan.id);
+            }
+        };
+        let end = tokio::select! {
+            end = follow(&mut subscription, &mut orders, plan.is_behind, publish) => end,
+            never = separate_users => never,
+        };
         let error = match end {
             End::Unneeded => return,
             End::NeedsLeader => None,

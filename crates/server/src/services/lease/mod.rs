@@ -25,7 +25,7 @@ use self::attempts::Attempts;
 pub(super) use self::forwarder::Forwarder;
 pub(super) use self::keep_alive::KeepAlive;
 use super::kv::encoded;
-use super::limits::{self, Demand};
+use super::metering::{self, Demand, ResponseMeters};
 use super::{Answer, HeaderKind, Services, decode, guard};
 use crate::node::Request;
 
@@ -41,7 +41,7 @@ pub(super) async fn grant(
     }
     let caller = guard::require_authenticated(services, metadata).await?;
     let demand = Demand::new(metadata, caller.as_ref(), None, Call::Write(0));
-    limits::admit(services, demand).await?;
+    metering::admit(services, demand).await?;
     let is_id_generated = request.id == 0;
     loop {
         if is_id_generated {
@@ -85,12 +85,13 @@ pub(super) async fn time_to_live(
     let request: pb::LeaseTimeToLiveRequest = decode(message)?;
     let auth_revision = services.reader.auth_revision();
     guard::require_authenticated(services, metadata).await?;
+    let mut meters = ResponseMeters::default();
     if request.keys {
         // This member may not know yet which keys the lease has.
         if services.reader.auth_is_enabled() {
             services.node.read_barrier().await?;
         }
-        guard::authorize(services, metadata, Action::ReadLease(request.id)).await?;
+        meters = metering::admit_read(services, metadata, Action::ReadLease(request.id)).await?.1;
     }
     let (response, revision) = if services.node.is_leader() {
         services.node.read_barrier().await?;
@@ -105,7 +106,7 @@ pub(super) async fn time_to_live(
     {
         return Err(RpcError::AuthOldRevision);
     }
-    Ok(Answer::message(HeaderKind::Full { revision }, &response))
+    Ok(meters.counted(services, Answer::message(HeaderKind::Full { revision }, &response)))
 }
 
 /// Reads a lease from this member, with the revision of the read. Only the leader knows the remaining time.

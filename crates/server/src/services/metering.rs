@@ -1,0 +1,265 @@
+//! Enforcement of [limits](retcd_state_machine::limits): a call is checked before it is served, and its response is counted afterwards.
+//! Streams are slowed down instead of refused.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use prost::Message;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::{self as pb, request_op::Request};
+use retcd_http_server::grpc::Metadata;
+use retcd_state_machine::auth::{Action, Identity};
+use retcd_state_machine::check::txn_keys;
+use retcd_state_machine::limits::{Call, CallLimits, Exceeded, Limit, LimitTable};
+use retcd_state_machine::stamps::Author;
+use tokio::time::Sleep;
+
+use super::{Answer, Services, guard};
+
+/// How long a refusal is held back at most. Most clients repeat a call at once, and would keep a core busy with refusals.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
+/// The refusals of so many milliseconds leave together, with one wake-up of the thread and one write to each connection.
+const REFUSAL_GROUP_MILLIS: u32 = 10;
+/// How often a delayed stream checks whether its limit has changed.
+const DELAY_POLL: Duration = Duration::from_millis(500);
+
+/// A call, as limits see it.
+#[derive(Clone, Copy)]
+pub(super) struct Demand<'a> {
+    pub(super) author: Author<'a>,
+    pub(super) caller: Option<&'a Identity>,
+    /// `None` for a call without keys.
+    pub(super) action: Option<Action<'a>>,
+    pub(super) call: Call,
+}
+
+impl<'a> Demand<'a> {
+    pub(super) fn new(
+        metadata: &'a Metadata,
+        caller: Option<&'a Identity>,
+        action: Option<Action<'a>>,
+        call: Call,
+    ) -> Self {
+        Demand { author: guard::author(metadata.origin.as_deref(), caller), caller, action, call }
+    }
+
+    fn limits<'t>(&self, table: &'t LimitTable) -> CallLimits<'t> {
+        let author = self.author.name;
+        let key = match self.action.filter(|_| table.has_prefixes()) {
+            Some(Action::Put(put)) => Some(&*put.key),
+            Some(Action::DeleteRange(delete)) => Some(&*delete.key),
+            Some(Action::Read { key, .. }) => Some(key),
+            Some(Action::Txn(txn)) => {
+                return table.of_call(author, txn_keys(txn, self.call != Call::Read));
+            }
+            _ => None,
+        };
+        table.of_call(author, key)
+    }
+
+    /// The limits of the values that a write returns.
+    fn limits_of_returned<'t>(&self, table: &'t LimitTable) -> CallLimits<'t> {
+        let mut keys = Vec::new();
+        if let Some(action) =
+            self.action.filter(|_| self.call != Call::Read && table.has_throughput())
+        {
+            returned_keys(action, &mut keys);
+        }
+        if keys.is_empty() { CallLimits::new() } else { table.of_call(self.author.name, keys) }
+    }
+}
+
+/// Counts a call against its limits, or refuses it.
+pub(super) async fn admit(
+    services: &Services,
+    demand: Demand<'_>,
+) -> Result<ResponseMeters, RpcError> {
+    if !services.reader.has_limits() {
+        return Ok(ResponseMeters::default());
+    }
+    match check_rates(services, &demand) {
+        Ok(false) => {}
+        // Boxed, to keep the future of calls small.
+        checked => Box::pin(refuse_if_exceeded(services, &demand, checked.map(drop))).await?,
+    }
+    Ok(ResponseMeters::of(services, &demand))
+}
+
+/// Returns whether the call may exceed the keys or bytes of a prefix.
+fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
+    let reader = &services.reader;
+    // A write that will be denied must not use up what others may write. Reads are authorized before.
+    let is_permitted = match (demand.call, demand.action) {
+        (Call::Write(_), Some(action))
+            if reader.auth_is_enabled() && reader.limits().has_prefixes() =>
+        {
+            reader.permit(demand.caller, action).is_ok()
+        }
+        _ => true,
+    };
+    let table = reader.limits();
+    let permitted = Demand { action: demand.action.filter(|_| is_permitted), ..*demand };
+    let limits = permitted.limits(&table);
+    LimitTable::admit(&permitted.limits_of_returned(&table), Call::ReadInWrite, || {
+        services.node.about_now()
+    })?;
+    LimitTable::admit(&limits, demand.call, || services.node.about_now())?;
+    let (puts, bytes) = match (demand.action, demand.call) {
+        (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
+        (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
+        _ => return Ok(false),
+    };
+    Ok(limits
+        .iter()
+        .any(|limit| limit.is_near_capacity(puts, usize::try_from(bytes).unwrap_or(usize::MAX))))
+}
+
+/// Apply decides about keys and bytes. This keeps what cannot fit out of the log, and holds while the limits are not agreed.
+async fn refuse_if_exceeded(
+    services: &Services,
+    demand: &Demand<'_>,
+    mut checked: Result<(), Exceeded>,
+) -> Result<(), RpcError> {
+    let check_capacity = || match demand.action {
+        Some(Action::Put(put)) => services.reader.check_put_capacity(put),
+        Some(Action::Txn(txn)) => services.reader.check_txn_capacity(txn),
+        _ => Ok(()),
+    };
+    if checked.is_ok() && check_capacity().is_err() {
+        // Keys may just have been deleted through another member.
+        services.node.read_barrier().await?;
+        checked = check_capacity();
+    }
+    let Err(exceeded) = checked else { return Ok(()) };
+    let is_permitted = |action: &Action<'_>| services.reader.permit(demand.caller, *action).is_ok();
+    if is_release(services, demand.action.filter(is_permitted)).await {
+        return Ok(());
+    }
+    services.reader.limits().count_refusal(&exceeded);
+    let into_group = services.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
+    tokio::time::sleep(REFUSAL_PAUSE.saturating_sub(Duration::from_nanos(into_group.into()))).await;
+    Err(exceeded.into())
+}
+
+/// Whether a write only deletes one key that has a lease. That is how clients release a lock or a leadership, and they do not retry.
+async fn is_release(services: &Services, action: Option<Action<'_>>) -> bool {
+    let delete = match action {
+        Some(Action::DeleteRange(delete)) => delete,
+        Some(Action::Txn(txn)) => match (&txn.success[..], &txn.failure[..]) {
+            ([pb::RequestOp { request: Some(Request::RequestDeleteRange(delete)) }], []) => delete,
+            _ => return false,
+        },
+        _ => return false,
+    };
+    let has_lease = || {
+        let request = pb::RangeRequest { key: delete.key.clone(), ..Default::default() };
+        let found = services
+            .reader
+            .range(&request)
+            .ok()
+            .and_then(|it| pb::RangeResponse::decode(&*it.body).ok());
+        found.is_some_and(|found| found.kvs.iter().any(|kv| kv.lease != 0))
+    };
+    // The lock may just have been taken through another member.
+    delete.range_end.is_empty()
+        && (has_lease() || services.node.read_barrier().await.is_ok() && has_lease())
+}
+
+/// The first keys of the ranges and previous values that a write asks for.
+fn returned_keys<'a>(action: Action<'a>, keys: &mut Vec<&'a [u8]>) {
+    match action {
+        Action::Put(put) if put.prev_kv => keys.push(&put.key),
+        Action::DeleteRange(delete) if delete.prev_kv => keys.push(&delete.key),
+        Action::Txn(txn) => {
+            for request in
+                txn.success.iter().chain(&txn.failure).filter_map(|op| op.request.as_ref())
+            {
+                match request {
+                    Request::RequestRange(range) => keys.push(&range.key),
+                    Request::RequestPut(put) => returned_keys(Action::Put(put), keys),
+                    Request::RequestDeleteRange(delete) => {
+                        returned_keys(Action::DeleteRange(delete), keys);
+                    }
+                    Request::RequestTxn(nested) => returned_keys(Action::Txn(nested), keys),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Checks that a read is permitted, and within the limits. Returns its user, and the meters for its response.
+pub(super) async fn admit_read(
+    services: &Services,
+    metadata: &Metadata,
+    action: Action<'_>,
+) -> Result<(Option<Identity>, ResponseMeters), RpcError> {
+    let caller = guard::authorize(services, metadata, action).await?;
+    let meters =
+        admit(services, Demand::new(metadata, caller.as_ref(), Some(action), Call::Read)).await?;
+    Ok((caller, meters))
+}
+
+/// The limits that count the bytes of a response.
+#[derive(Default)]
+pub(super) struct ResponseMeters {
+    limits: Vec<Arc<Limit>>,
+    is_of_write: bool,
+}
+
+impl ResponseMeters {
+    fn of(services: &Services, demand: &Demand<'_>) -> Self {
+        let (table, is_of_write) = (services.reader.limits(), demand.call != Call::Read);
+        let limits =
+            if is_of_write { demand.limits_of_returned(&table) } else { demand.limits(&table) };
+        ResponseMeters { limits: limits.into_iter().cloned().collect(), is_of_write }
+    }
+
+    pub(super) fn add(&self, services: &Services, bytes: u64) {
+        let call = if self.is_of_write { Call::ReadInWrite } else { Call::Read };
+        for limit in &self.limits {
+            limit.add_response(call, bytes, services.node.about_now());
+        }
+    }
+
+    /// Counts a response, and returns it.
+    pub(super) fn counted(&self, services: &Services, answer: Answer) -> Answer {
+        self.add(services, answer.body_bytes());
+        answer
+    }
+}
+
+/// Delays the responses of a stream while a throughput is used up.
+#[derive(Default)]
+pub(super) struct Throttle(Option<Pin<Box<Sleep>>>);
+
+impl Throttle {
+    /// Ready when a response of so many bytes about `key` may be sent, which is then counted.
+    pub(super) fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        services: &Services,
+        (author, key): (&[u8], &[u8]),
+        bytes: usize,
+    ) -> Poll<()> {
+        loop {
+            if let Some(sleep) = &mut self.0 {
+                ready!(sleep.as_mut().poll(context));
+                self.0 = None;
+            }
+            let (table, now) = (services.reader.limits(), services.node.about_now());
+            let limits = table.of_call(author, [key]);
+            let delay =
+                limits.iter().map(|limit| limit.response_delay(now)).max().unwrap_or_default();
+            if delay.is_zero() {
+                for limit in limits {
+                    limit.add_response(Call::Read, bytes as u64, now);
+                }
+                return Poll::Ready(());
+            }
+            self.0 = Some(Box::pin(tokio::time::sleep(delay.min(DELAY_POLL))));
+        }
+    }
+}
