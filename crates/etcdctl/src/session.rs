@@ -364,11 +364,25 @@ fn log_in(
     if credentials.name.is_empty() || credentials.password.is_empty() {
         return Ok(client.clone());
     }
-    let user = client.with_credentials(&credentials.name, &credentials.password);
-    let limited = if timeout.is_zero() { user.clone() } else { user.with_timeout(timeout) };
-    let logged_in = runtime.block_on(limited.log_in_now());
-    logged_in.map_err(|error| failure::request_with(Exit::BadConnection, &error))?;
-    Ok(user)
+    let log_in_with = |password: &str| {
+        let user = client.with_credentials(&credentials.name, password);
+        let limited = if timeout.is_zero() { user.clone() } else { user.with_timeout(timeout) };
+        runtime.block_on(limited.log_in_now()).map(|()| user)
+    };
+    // Kubernetes puts the file of a Secret into a variable as it is.
+    let line = password_in_file(&credentials.password);
+    let user = match log_in_with(&credentials.password) {
+        Err(Error::Rpc(retcd_client::RpcError::AuthFailed)) if line != credentials.password => {
+            log_in_with(line)
+        }
+        user => user,
+    };
+    user.map_err(|error| failure::request_with(Exit::BadConnection, &error))
+}
+
+/// The content of a password file, without a byte order mark and trailing line breaks.
+pub(crate) fn password_in_file(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
 /// Adds the environment to the flags. Giving a flag both ways is an error.

@@ -75,10 +75,30 @@ fn users_and_roles_become_what_the_file_says() {
 }
 
 #[test]
+fn a_password_that_is_reported_works() {
+    let setting = Setting::new();
+    let content = "\u{feff}one\r\n\r\n";
+    setting.write("root", content);
+    setting.write("web", "two\n\n");
+    setting.tool().expect(&["user", "add", "web", "--no-password"]);
+    setting.tool().expect(&["auth", "apply", &setting.write("users.json", FIRST)]);
+    setting.login("web:two").expect(&["put", "app/a", "1"]);
+    // As the jobs of the Helm chart log in.
+    let root = setting.login("root").with_env("ETCDCTL_PASSWORD", content);
+    let file =
+        setting.write("users.json", r#"{"users": [{"name": "job", "passwordFile": "web"}]}"#);
+    assert!(
+        refusal(&root, &["auth", "apply", &file])
+            .contains("\"job\" was created without a password")
+    );
+}
+
+#[test]
 fn a_wrong_file_changes_nothing() {
     let setting = Setting::new();
     let tool = setting.tool();
     setting.write("empty", "\n");
+    setting.write("lines", "a\nb\n");
     let role = |permissions: &str| {
         format!(
             r#"{{"roles": [{{"name": "a"}}, {{"name": "b", "permissions": [{permissions}]}}]}}"#
@@ -101,6 +121,7 @@ fn a_wrong_file_changes_nothing() {
         (user(r#""roles": ["missing"]"#), "there is no role"),
         (user(r#""passwordFile": "missing""#), "No such file"),
         (user(r#""passwordFile": "empty""#), "1 to 72 bytes"),
+        (user(r#""passwordFile": "lines""#), "only one line"),
     ] {
         let error = refusal(&tool, &["auth", "apply", &setting.write("users.json", &content)]);
         assert!(error.contains(reason), "{content}: {error}");

@@ -91,7 +91,8 @@ impl Applier {
         let users = self.client.user_list(pb::AuthUserListRequest {}).await?.users;
         for user in &plan.users {
             if !users.contains(&user.name) {
-                self.add_user(user).await?;
+                let added = self.add_user(user).await;
+                self.note(added, &format!("User {} created", user.name))?;
             }
             self.set_roles(user).await?;
         }
@@ -137,15 +138,14 @@ impl Applier {
         Ok(())
     }
 
-    async fn add_user(&mut self, user: &User) -> Result<(), Error> {
+    async fn add_user(&self, user: &User) -> Result<(), Error> {
         let request = pb::AuthUserAddRequest {
             name: user.name.clone(),
             password: user.password.clone().unwrap_or_default(),
             options: Some(UserAddOptions { no_password: user.password.is_none() }),
             ..Default::default()
         };
-        let added = self.client.user_add(request).await;
-        self.note(added, &format!("User {} created", user.name))
+        self.client.user_add(request).await.map(drop)
     }
 
     async fn set_roles(&mut self, user: &User) -> Result<(), Error> {
@@ -165,20 +165,43 @@ impl Applier {
         Ok(())
     }
 
-    /// Only with authentication a login can tell whether the password is right already.
+    /// A user that was created without a password accepts a new one, and ignores it. Only a login shows that, and whether the
+    /// password is right already. So while authentication is off, the user is created again.
     async fn set_password(&mut self, user: &User, is_enabled: bool) -> Result<(), Error> {
         let Some(password) = user.password.clone() else { return Ok(()) };
         let name = user.name.clone();
-        if is_enabled {
-            let login = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
-            match self.client.authenticate(login).await {
-                Err(Error::Rpc(RpcError::AuthFailed)) => {}
-                answer => return answer.map(drop),
+        let line = format!("Password of user {name} updated");
+        if !is_enabled {
+            let created = self.create_again(user).await;
+            return self.note(created, &line);
+        }
+        let login = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
+        match self.client.authenticate(login).await {
+            Err(Error::Rpc(RpcError::AuthFailed)) => {}
+            Err(Error::Rpc(error @ RpcError::NoPasswordUser)) => {
+                let remedy =
+                    if name == ROOT { "disable authentication" } else { "delete the user" };
+                let text = format!(
+                    "user {name:?} was created without a password and cannot get one: {remedy}, and apply the file again"
+                );
+                return Err(Error::Rpc(RpcError::other(error.code(), text)));
             }
+            answer => return answer.map(drop),
         }
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         let changed = self.client.user_change_password(request).await;
-        self.note(changed, &format!("Password of user {} updated", user.name))
+        self.note(changed, &line)
+    }
+
+    async fn create_again(&self, user: &User) -> Result<(), Error> {
+        self.client.user_delete(pb::AuthUserDeleteRequest { name: user.name.clone() }).await?;
+        self.add_user(user).await?;
+        for role in &user.roles {
+            let request =
+                pb::AuthUserGrantRoleRequest { user: user.name.clone(), role: role.clone() };
+            self.client.user_grant_role(request).await?;
+        }
+        Ok(())
     }
 
     /// Reports a change. That another run has made it meanwhile is no error.

@@ -152,11 +152,16 @@ impl UserEntry {
     }
 }
 
-/// The content of the file, without the end of its line.
+/// The only line of the file.
 fn read_password(path: &Path) -> Result<String, Failure> {
     let text = read_text(path)?;
-    let line =
-        text.strip_suffix('\n').map_or(&*text, |line| line.strip_suffix('\r').unwrap_or(line));
+    let line = crate::session::password_in_file(&text);
+    if line.contains(['\r', '\n']) {
+        return Err(Failure::bad_args(format!(
+            "{}: a password file has only one line",
+            path.display()
+        )));
+    }
     if line.is_empty() || line.len() > PASSWORD_BYTES_MAX {
         let path = path.display();
         return Err(Failure::bad_args(format!(
