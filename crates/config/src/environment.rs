@@ -34,7 +34,7 @@ pub(super) fn read(
         };
         settings.set_stored(*known, value).map_err(|reason| Error::VariableValue {
             variable: name.clone(),
-            value: value.clone(),
+            value: shown(known.name(), value),
             reason,
         })?;
         settings

@@ -28,6 +28,8 @@ pub struct Flag {
     pub file_key: &'static str,
     /// `{zero}` stands for the field of that name.
     help: &'static str,
+    /// No log line, page or error shows the value.
+    pub is_secret: bool,
 }
 
 /// Heading in `--help`, in this order.
@@ -94,8 +96,8 @@ pub static FLAGS: &[Flag] = &[
     flag("discovery-cert", "", Text, Clustering, "discovery-config.client.secure.cert", "client certificate for discovery"),
     flag("discovery-key", "", Text, Clustering, "discovery-config.client.secure.key", "client key for discovery"),
     flag("discovery-cacert", "", Text, Clustering, "discovery-config.client.secure.cacert", "CA bundle for discovery"),
-    flag("discovery-user", "", Text, Clustering, "discovery-config.client.auth.username", "user[:password] at discovery"),
-    flag("discovery-password", "", Text, Clustering, "discovery-config.client.auth.password", "password at discovery"),
+    flag("discovery-user", "", Text, Clustering, "discovery-config.client.auth.username", "user[:password] at discovery").secret(),
+    flag("discovery-password", "", Text, Clustering, "discovery-config.client.auth.password", "password at discovery").secret(),
     flag("discovery-fallback", "exit", OneOf(&["exit", "proxy"]), Clustering, "", "only exit works; proxy is refused at start"),
     flag("discovery-srv", "", Text, Clustering, "discovery-srv", "DNS domain whose SRV records give initial-cluster"),
     flag("discovery-srv-name", "", Text, Clustering, "discovery-srv-name", "suffix \"-NAME\" on the queried SRV service names"),
@@ -172,7 +174,7 @@ pub static FLAGS: &[Flag] = &[
     flag("self-heal", "true", Bool, Own, "self-heal", "a member whose files are damaged sets them aside, joins the cluster again and gets all data from the others"),
     flag("join", "", Urls, Own, "join", "peer URLs of members; without data this member joins their cluster, or takes its former place in it. If they all have no data, and this member is among them, they bootstrap a cluster"),
     flag("cluster-id", "", Text, Own, "cluster-id", "pins this host to the cluster with this ID, or with `any` to the one that it finds: it never bootstraps a cluster, and runs in no other"),
-    flag("join-token", "", Text, Own, "join-token", "a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates"),
+    flag("join-token", "", Text, Own, "join-token", "a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates").secret(),
     flag("observer", "false", Bool, Own, "observer", "join as an observer, which serves clients and never votes"),
     flag("arbiter", "false", Bool, Own, "arbiter", "be an arbiter, which votes, keeps the newest part of the log and holds no keys"),
     flag("arbiter-log-bytes", "600000000", Uint, Own, "arbiter-log-bytes", "how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up"),
@@ -183,7 +185,7 @@ pub static FLAGS: &[Flag] = &[
     flag("access-log-reads", "false", Bool, Own, "access-log-reads", "the access log has reads and watches, too"),
     flag("access-log-prefixes", "", List, Own, "access-log-prefixes", "of the calls about keys, the access log has only those that concern these prefixes"),
     flag("encryption-key-file", "", Text, Own, "encryption-key-file", "file with keys of 32 bytes, one per line as hexadecimal digits or base64; the first one encrypts the data directory, or is `none`; read again while the member runs"),
-    flag("encryption-key-command", "", Text, Own, "encryption-key-command", "command that prints these keys, such as the client of a vault; run again every minute"),
+    flag("encryption-key-command", "", Text, Own, "encryption-key-command", "command that prints these keys, such as the client of a vault; run again every minute").secret(),
     flag("console", "read", OneOf(&["off", "read", "edit"]), Own, "console", "the pages for people under /console/: off, read, or edit, which allows changes"),
     flag("console-name", "", Text, Own, "console-name", "name of the cluster in the console's header; without it, the cluster's id"),
     flag("console-color", "", Text, Own, "console-color", "color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb"),
@@ -200,7 +202,7 @@ const fn flag(
     file_key: &'static str,
     help: &'static str,
 ) -> Flag {
-    Flag { name, default, zero: "", kind, category, file_key, help }
+    Flag { name, default, zero: "", kind, category, file_key, help, is_secret: false }
 }
 
 /// Flags whose use is discouraged, with etcd's warning.
@@ -359,6 +361,10 @@ impl Flag {
 
     const fn zero_is(self, zero: &'static str) -> Self {
         Self { zero, ..self }
+    }
+
+    const fn secret(self) -> Self {
+        Self { is_secret: true, ..self }
     }
 
     /// What 0 stands for, if not for itself.

@@ -17,10 +17,7 @@ pub(super) fn memory_bytes() -> u64 {
         .and_then(|text| mem_total(&text))
         // Without /proc assume a small machine.
         .unwrap_or(1 << 30);
-    std::fs::read_to_string("/sys/fs/cgroup/memory.max")
-        .ok()
-        .and_then(|text| text.trim().parse().ok())
-        .map_or(machine, |limit: u64| machine.min(limit))
+    crate::cgroup::memory_limit().map_or(machine, |limit| machine.min(limit))
 }
 
 fn mem_total(meminfo: &str) -> Option<u64> {

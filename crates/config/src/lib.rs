@@ -14,6 +14,7 @@
 //! is refused, never ignored.
 
 mod allow_list;
+mod cgroup;
 mod check;
 mod command_line;
 mod environment;
@@ -48,7 +49,7 @@ pub use member_config::{
 };
 pub use protection::{AccessLog, Encryption};
 pub use retcd_net::InitialCluster;
-pub use secrets::without_secrets;
+pub use secrets::{shown_arguments, without_secrets};
 pub use security::{Security, UrlKind};
 pub use value::{Kind, Value};
 pub use warnings::Warning;

@@ -1,17 +1,26 @@
-//! The flags whose values stay out of the log.
+//! Hides the values of [secret](crate::flags::Flag::is_secret) flags.
 
-const FLAGS: [&str; 4] =
-    ["discovery-password", "discovery-user", "encryption-key-command", "join-token"];
+use crate::flags::FLAGS;
+
 const HIDDEN: &str = "(hidden)";
 
 /// The value of a flag for the log.
 pub(super) fn shown(flag: &str, value: &str) -> String {
-    if FLAGS.contains(&flag) { HIDDEN } else { value }.to_owned()
+    if is_secret_flag(flag) { HIDDEN } else { value }.to_owned()
 }
 
-/// A command line for the log.
+/// The command line of this process, for the log and for pages.
+pub fn shown_arguments() -> Vec<String> {
+    without_secrets(std::env::args_os().map(|word| word.to_string_lossy().into_owned()))
+}
+
+fn is_secret_flag(name: &str) -> bool {
+    FLAGS.iter().any(|flag| flag.is_secret && flag.name == name)
+}
+
+/// A command line as it may be shown.
 pub fn without_secrets(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
-    let is_secret = |word: &str| word.starts_with('-') && FLAGS.contains(&word.trim_matches('-'));
+    let is_secret = |word: &str| word.starts_with('-') && is_secret_flag(word.trim_matches('-'));
     let mut follows_flag = false;
     let hide = |word: String| {
         if std::mem::replace(&mut follows_flag, is_secret(&word)) {

@@ -722,22 +722,31 @@ impl Node {
         self.write_journal();
     }
 
+    /// The messages are those of etcd's Raft library, which runbooks and alerts search for.
     fn log_change(&self, now: ElectionState) {
-        let id = self.id();
-        let member_id = format_args!("{id:x}");
-        if now.role != self.last_state.role {
-            tracing::info!(member_id, term = now.term, role = now.role.name(), "raft role changed");
+        let (id, term, before) = (self.id(), now.term, self.last_state);
+        if matches!(now.role, Role::PreCandidate | Role::Candidate) && before.role == Role::Follower
+        {
+            tracing::info!("{id:x} is starting a new election at term {}", before.term);
         }
-        if now.leader != self.last_state.leader {
-            let (old, new) =
-                (format_args!("{:x}", self.last_state.leader), format_args!("{:x}", now.leader));
-            tracing::info!(
-                member_id,
-                term = now.term,
-                old_leader = old,
-                new_leader = new,
-                "raft leader changed"
-            );
+        if now.role != before.role || term != before.term {
+            let role = match now.role {
+                Role::Follower => "follower",
+                Role::PreCandidate => "pre-candidate",
+                Role::Candidate => "candidate",
+                Role::Leader => "leader",
+            };
+            tracing::info!("{id:x} became {role} at term {term}");
+        }
+        match (before.leader, now.leader) {
+            (old, new) if old == new => {}
+            (0, new) => tracing::info!("raft.node: {id:x} elected leader {new:x} at term {term}"),
+            (old, 0) => tracing::info!("raft.node: {id:x} lost leader {old:x} at term {term}"),
+            (old, new) => {
+                tracing::info!(
+                    "raft.node: {id:x} changed leader from {old:x} to {new:x} at term {term}"
+                );
+            }
         }
     }
 

@@ -77,8 +77,7 @@ fn run(config: Config) -> ExitCode {
 }
 
 fn log_arguments() {
-    let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let arguments = config::without_secrets(arguments);
+    let arguments = config::shown_arguments();
     tracing::info!(args = %logging::strings(&arguments), "Running: ");
 }
 

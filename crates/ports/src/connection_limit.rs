@@ -3,23 +3,29 @@
 //! Every connection takes a descriptor. If clients had them all, the log could not open its next file, and the member would
 //! have to end. So the descriptors are divided at the start ([`Shares`]), and a listener takes a slot of its share before it
 //! accepts a connection. Without a free one, new connections wait in the kernel's queue until others end, as in etcd.
-//! Clients, members and the readers of metrics do not take each other's slots.
+//! Clients, members and the readers of metrics do not take each other's slots. On a metrics port nobody waits for long, since
+//! probes use it: a new connection [evicts](ConnectionLimit::slot_by_eviction) the oldest one.
 
+use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_net::descriptors;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 
 /// The member's own files: log, database, snapshots, log output, and its streams to other members.
 const OWN: usize = 48;
 /// Streams that other members keep open.
 const PEERS_MIN: usize = 32;
 /// Connections to `--listen-metrics-urls`. Probes must get an answer however many clients there are.
-const METRICS: usize = 8;
+const METRICS: RangeInclusive<usize> = 8..=1024;
+/// A connection is not evicted before it is this old. It is also the wait for an evicted one, before the next is evicted too.
+const EVICTION_PAUSE: Duration = Duration::from_millis(50);
 /// What a thread's runtime takes: its event queue, its waker and the pipe for signals.
 const PER_RUNTIME: usize = 4;
 /// Pause after an accept that has failed.
@@ -56,10 +62,11 @@ impl Shares {
         let forwards = forwards_max(limit);
         // Each of the others may forward as much to this member as this one to the leader.
         let peers = PEERS_MIN + 2 * forwards;
-        let kept = taken + OWN + forwards + METRICS + peers;
+        let metrics = (limit / 128).clamp(*METRICS.start(), *METRICS.end());
+        let kept = taken + OWN + forwards + metrics + peers;
         match limit.checked_sub(kept) {
             None | Some(0) => Err(TooLow(limit)),
-            Some(clients) => Ok(Shares { clients, metrics: METRICS, peers }),
+            Some(clients) => Ok(Shares { clients, metrics, peers }),
         }
     }
 }
@@ -77,12 +84,20 @@ pub struct ConnectionLimit {
     /// For the log.
     kind: &'static str,
     reports: Arc<Mutex<Reports>>,
+    /// The connections that may be evicted, oldest first.
+    evictable: Arc<Mutex<VecDeque<(Instant, CancellationToken)>>>,
 }
 
 impl ConnectionLimit {
     pub fn new(kind: &'static str, max: usize) -> Self {
         let max = max.min(Semaphore::MAX_PERMITS);
-        ConnectionLimit { slots: Arc::new(Semaphore::new(max)), max, kind, reports: Arc::default() }
+        ConnectionLimit {
+            slots: Arc::new(Semaphore::new(max)),
+            max,
+            kind,
+            reports: Arc::default(),
+            evictable: Arc::default(),
+        }
     }
 
     /// Waits until one more connection may be open. It counts until the slot is dropped.
@@ -99,6 +114,29 @@ impl ConnectionLimit {
             );
         }
         self.slots.clone().acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Takes a slot, from the oldest connection if none is free. `eviction` is cancelled when another connection needs this slot;
+    /// the caller cancels it when its connection ends.
+    pub async fn slot_by_eviction(&self, eviction: CancellationToken) -> OwnedSemaphorePermit {
+        loop {
+            {
+                let mut open = self.evictable.lock();
+                open.retain(|(_, eviction)| !eviction.is_cancelled());
+                if self.slots.available_permits() == 0
+                    && let Some((opened, oldest)) = open.front()
+                    && opened.elapsed() >= EVICTION_PAUSE
+                {
+                    oldest.cancel();
+                }
+            }
+            if let Ok(Ok(slot)) =
+                tokio::time::timeout(EVICTION_PAUSE, self.slots.clone().acquire_owned()).await
+            {
+                self.evictable.lock().push_back((Instant::now(), eviction));
+                return slot;
+            }
+        }
     }
 }
 
@@ -142,7 +180,7 @@ mod tests {
 
     #[test]
     fn descriptors_are_kept_back_for_the_member_and_its_peers() {
-        for (limit, clients) in [(200, 28), (1_024, 780), (524_288, 521_068)] {
+        for (limit, clients) in [(200, 28), (1_024, 780), (524_288, 520_052)] {
             let shares = Shares::of(limit, 60).unwrap();
             assert_eq!(shares.clients, clients, "{limit}");
             assert!(limit - 60 - shares.clients - shares.peers - shares.metrics >= OWN);

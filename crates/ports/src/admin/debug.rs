@@ -38,10 +38,8 @@ impl RaftVars {
 /// The JSON object of all variables. `memstats` has only the two fields of Go's that apply to any process.
 pub(super) fn vars(raft: &RaftVars) -> String {
     let (resident, reserved, fd_limit) = retcd_telemetry::metrics::memory_and_files();
-    let arguments: Vec<_> =
-        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let vars = json!({
-        "cmdline": arguments,
+        "cmdline": retcd_config::shown_arguments(),
         "file_descriptor_limit": fd_limit,
         "memstats": {"HeapInuse": resident, "Sys": reserved},
         "raft.status": raft.to_json(),

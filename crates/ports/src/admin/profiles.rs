@@ -40,8 +40,7 @@ fn unsupported(name: &str, why: &str) -> Response<Bytes> {
 
 /// The arguments of the process, separated by zero bytes.
 fn command_line() -> Vec<u8> {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    words.collect::<Vec<_>>().join("\0").into_bytes()
+    retcd_config::shown_arguments().join("\0").into_bytes()
 }
 
 #[cfg(not(feature = "profiles"))]

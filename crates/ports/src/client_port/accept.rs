@@ -1,12 +1,14 @@
 //! Accept loop of a client listener. Connections are assigned to the client threads in turn and stay there.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use retcd_config::UrlKind;
 use retcd_http_server::grpc::Origin;
 use retcd_net::Url;
 use retcd_net::listener::{Listener, Socket, Stream};
 use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -16,6 +18,9 @@ use super::http2_service::Context;
 use super::settings::{Client, Settings};
 use crate::connection_limit::{AcceptFailures, ConnectionLimit};
 use crate::listeners::{Scope, TlsMode};
+
+/// How long an evicted connection may finish its request.
+const EVICTION_GRACE: Duration = Duration::from_millis(500);
 
 /// The connections of one listener.
 pub struct Connections<B> {
@@ -49,7 +54,8 @@ impl<B: Backend> Connections<B> {
     pub async fn accept(mut self, listener: Listener, limit: ConnectionLimit) {
         let mut failures = AcceptFailures::default();
         loop {
-            let slot = limit.slot().await;
+            let slot =
+                if self.plain.scope == Scope::Metrics { None } else { Some(limit.slot().await) };
             let socket = match listener.accept().await {
                 Ok(socket) => socket,
                 Err(error) => {
@@ -59,22 +65,47 @@ impl<B: Backend> Connections<B> {
             };
             let thread = &self.threads[self.next];
             self.next = (self.next + 1) % self.threads.len();
-            let begun = Box::pin(self.begin(socket));
-            let serve = async move {
-                let _slot = slot;
-                let serving = begun.await;
-                if let Some(serving) = serving {
-                    serving.await;
+            if let Some(slot) = slot {
+                self.tracker.spawn_on(self.serve(socket, slot, self.stop.clone()), thread);
+                continue;
+            }
+            let eviction = self.stop.child_token();
+            let slot = limit.slot_by_eviction(eviction.clone()).await;
+            let serve = self.serve(socket, slot, eviction.clone());
+            let serve_until_evicted = async move {
+                let mut serve = std::pin::pin!(serve);
+                if eviction.run_until_cancelled(&mut serve).await.is_none() {
+                    let _ = tokio::time::timeout(EVICTION_GRACE, serve).await;
                 }
+                eviction.cancel();
             };
-            self.tracker.spawn_on(serve, thread);
+            self.tracker.spawn_on(serve_until_evicted, thread);
+        }
+    }
+
+    fn serve(
+        &self,
+        socket: Socket,
+        slot: OwnedSemaphorePermit,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + Send + use<B> {
+        let begun = Box::pin(self.begin(socket, stop));
+        async move {
+            let _slot = slot;
+            let serving = begun.await;
+            if let Some(serving) = serving {
+                serving.await;
+            }
         }
     }
 
     /// The handshake, if there is one, and the first bytes. What this needs is gone while the connection is served.
-    fn begin(&self, socket: Socket) -> impl Future<Output = Option<Serving>> + Send + use<B> {
-        let (backend, tls_mode, stop) =
-            (self.backend.clone(), self.tls_mode.clone(), self.stop.clone());
+    fn begin(
+        &self,
+        socket: Socket,
+        stop: CancellationToken,
+    ) -> impl Future<Output = Option<Serving>> + Send + use<B> {
+        let (backend, tls_mode) = (self.backend.clone(), self.tls_mode.clone());
         let (plain, encrypted) = (self.plain.clone(), self.encrypted.clone());
         async move {
             let remote = socket.remote_addr();
