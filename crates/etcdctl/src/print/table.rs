@@ -114,7 +114,7 @@ pub(super) fn status_rows(all: &[EndpointStatus]) -> Vec<Vec<String>> {
             size(reply.db_size_in_use),
             percent_not_in_use(reply.db_size, reply.db_size_in_use),
             size(reply.db_size_quota),
-            (reply.leader == id).to_string(),
+            (id != 0 && reply.leader == id).to_string(),
             reply.is_learner.to_string(),
             reply.raft_term.to_string(),
             reply.raft_index.to_string(),

@@ -12,6 +12,7 @@ use retcd_api::membershippb;
 use retcd_config::Config;
 use retcd_config::logging;
 use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Kind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::versions::set_own_version;
@@ -49,9 +50,24 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
         publish_timeout = %logging::took(config.request_timeout()),
         "published local member to cluster through raft"
     );
+    warn_of_other_kind(node, config);
     if node.is_sole_voter() && reader.cluster_version().is_none() {
         set_own_version(node).await;
     }
+}
+
+/// `--observer` does not change an existing member, and the host of an observer stays one without it.
+fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
+    let mismatch = match (node.kind() == Kind::Observer, config.joining.is_observer) {
+        (true, false) if !config.joining.urls.is_empty() => {
+            "this member is an observer and has no vote, although --observer is not set"
+        }
+        (false, true) => "this member is not an observer, although --observer is set",
+        _ => return,
+    };
+    tracing::warn!(
+        "{mismatch}; to change that, run `etcdctl member remove` and start it with an empty data directory"
+    );
 }
 
 /// Lets the cluster remember that the backup has a copy of the database, and whether its directory is a file system of its

@@ -238,7 +238,7 @@ impl Members {
 }
 
 pub(super) fn is_leader(status: &StatusResponse) -> bool {
-    status.header.is_some_and(|header| header.member_id == status.leader)
+    status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader)
 }
 
 impl State {
