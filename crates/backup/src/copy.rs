@@ -1,4 +1,6 @@
-//! Copies of the database: etcd's database file in parts. The object `complete` comes last.
+//! Copies of the database: a record stream in parts. The object `complete` comes last.
+//!
+//! Releases up to 0.2.1 wrote etcd's database file instead, which is still read.
 
 use std::fs::File;
 use std::io;
@@ -7,6 +9,9 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use retcd_conversion::{BboltFile, RecordReceiver, Replay};
+use retcd_storage::backend::Options;
+use retcd_storage::backend::stream::is_stream;
 use retcd_storage::encryption::{self, ScratchFile};
 use tokio_stream::{Stream, StreamExt};
 
@@ -30,7 +35,7 @@ pub struct Snapshot {
     pub revision: i64,
     /// When all of it was there, in milliseconds since 1970.
     pub time_ms: i64,
-    /// etcd's database file.
+    /// The record stream.
     pub file: Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>,
 }
 
@@ -132,20 +137,28 @@ fn part_name(part: u32) -> String {
     format!("{part:06}")
 }
 
-/// Writes a copy to a file.
-pub(crate) async fn read(
+/// Makes the database of a copy at `path`.
+pub(crate) async fn load(
     store: &Store,
     keys: Option<&Keys>,
     history: History,
     copy: &Copy,
-    to: &Path,
+    path: &Path,
     disk_keys: &encryption::Keys,
-) -> Result<ScratchFile, Error> {
+) -> Result<Replay, Error> {
+    if is_stream(&read_part(store, keys, history, copy, &part_name(0)).await?.1) {
+        let mut receiver = RecordReceiver::create(path, &Options::with_keys(disk_keys))?;
+        read_parts(store, keys, history, copy, &mut |part| Ok(receiver.push(&part)?)).await?;
+        return Ok(Replay::of_loaded(receiver.end()?.1, path, disk_keys)?);
+    }
+    let to = &path.with_file_name("copy");
     let file = File::options().read(true).write(true).create(true).truncate(true).open(to);
     let mut file = ScratchFile::new(file.map_err(Error::io("create", to))?, disk_keys);
     let mut append = |content: Vec<u8>| file.append(&content).map_err(Error::io("write", to));
     read_parts(store, keys, history, copy, &mut append).await?;
-    Ok(file)
+    let replay = Replay::of(&BboltFile::of(file)?, path, disk_keys)?;
+    std::fs::remove_file(to).map_err(Error::io("remove", to))?;
+    Ok(replay)
 }
 
 /// Reads a copy, part by part, and checks it.

@@ -1,7 +1,7 @@
 //! Continuous backup: full copies of the database, and the log's entries between them, in a directory or an object store.
 //!
 //! ```text
-//! <location>/<history>/copies/<state>/000000 …, complete    etcd's database file, in parts; the last object says that all are there
+//! <location>/<history>/copies/<state>/000000 …, complete    the record stream, in parts; the last object says that all are there
 //! <location>/<history>/log/<first>-<last>-<terms>           committed entries with the times at which they were applied
 //! ```
 //!

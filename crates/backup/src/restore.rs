@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use retcd_conversion::{BboltFile, Replay};
+use retcd_conversion::Replay;
 use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_storage::encryption;
 
@@ -288,11 +288,8 @@ impl<'a> Backup<'a> {
             let replay = Replay::of(&MemoryBackend::default(), &work.dir.join("db"), work.keys)?;
             return Ok(State { replay, time_ms: 0 });
         };
-        let file = work.dir.join("copy");
-        let read =
-            copy::read(self.store, self.keys, self.catalog.history, copy, &file, work.keys).await?;
-        let replay = Replay::of(&BboltFile::of(read)?, &work.dir.join("db"), work.keys)?;
-        std::fs::remove_file(&file).map_err(Error::io("remove", &file))?;
+        let (history, path) = (self.catalog.history, work.dir.join("db"));
+        let replay = copy::load(self.store, self.keys, history, copy, &path, work.keys).await?;
         Ok(State { replay, time_ms: copy.time_ms() })
     }
 

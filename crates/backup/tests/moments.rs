@@ -131,13 +131,20 @@ impl writer::Member for Member {
             self.reader.flushed(flush)?;
         }
         let pinned = self.backend.pin().unwrap();
-        let mut measuring = FileWriter::measuring(PageSize::DEFAULT);
-        retcd_conversion::write(&pinned, &mut measuring, Recipient::Client)?;
         let mut file = Vec::new();
-        let layout = measuring.finish().unwrap();
-        let mut writer = FileWriter::streaming(&mut file, layout).unwrap();
-        retcd_conversion::write(&pinned, &mut writer, Recipient::Client)?;
-        writer.finish().unwrap();
+        // Earlier releases wrote bbolt files, and a backup may have copies of both kinds.
+        if state.position.index.is_multiple_of(2) {
+            let mut measuring = FileWriter::measuring(PageSize::DEFAULT);
+            retcd_conversion::write(&pinned, &mut measuring, Recipient::Client)?;
+            let mut writer = FileWriter::streaming(&mut file, measuring.finish().unwrap()).unwrap();
+            retcd_conversion::write(&pinned, &mut writer, Recipient::Client)?;
+            writer.finish().unwrap();
+        } else {
+            retcd_conversion::write_records::<Error>(&pinned, &[], |piece| {
+                file.extend_from_slice(piece);
+                Ok(())
+            })?;
+        }
         let time_ms = state.past.last().map_or_else(writer::now_ms, |(_, time, _)| *time);
         Ok(Snapshot {
             index: state.position.index,

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use retcd_bbolt::{Sink, Writer};
-use retcd_state_machine::backend::Backend;
+use retcd_state_machine::backend::{Backend, Item};
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::backend::{Loader, Pinned};
 
@@ -18,8 +18,6 @@ const TRIM_BYTES: usize = 8 << 20;
 pub enum Recipient {
     /// It goes on with the same log.
     Member,
-    /// It applies the entries after it, so it needs the rules levels, too.
-    Backup,
     /// It gets what etcd's databases have, and the limits.
     Client,
 }
@@ -32,8 +30,7 @@ pub fn write<S: Sink>(
 ) -> Result<(), Error> {
     write_changed(state, writer, &|bucket, key| match recipient {
         Recipient::Client if is_own(bucket, key) && key != meta::LIMITS => Kept::Not,
-        Recipient::Backup if is_own(bucket, key) && key == meta::BACKUP => Kept::Not,
-        Recipient::Client | Recipient::Backup | Recipient::Member => Kept::AsItIs,
+        Recipient::Client | Recipient::Member => Kept::AsItIs,
     })
 }
 
@@ -102,38 +99,27 @@ pub(crate) fn load_some(
     loader: &mut Loader,
     is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
 ) -> Result<Found, Error> {
-    check_and_visit(
-        source,
-        is_wanted,
-        &mut |bucket, key, value| Ok(loader.put(bucket, key, value)?),
-    )
+    check_and_visit(source, is_wanted, &mut |item| Ok(loader.add(item)?))
 }
 
 /// Reads and checks every entry.
 pub(crate) fn verify(source: &dyn Backend) -> Result<Found, Error> {
-    check_and_visit(source, &|_, _| true, &mut |_, _, _| Ok(()))
+    check_and_visit(source, &|_, _| true, &mut |_| Ok(()))
 }
 
-type Visit<'a> = &'a mut dyn FnMut(Bucket, &[u8], &[u8]) -> Result<(), Error>;
+type Visit<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<(), Error>;
 
 fn check_and_visit(
     source: &dyn Backend,
     is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
     visit: Visit<'_>,
 ) -> Result<Found, Error> {
-    let mut checker = Checker::default();
-    for bucket in Bucket::ALL {
-        let mut outcome = Ok(());
-        source.scan(bucket, &[], &mut |key, value| {
-            if is_wanted(bucket, key) {
-                outcome = checker
-                    .entry(bucket, key, value)
-                    .map_err(|reason| Error::Entry { bucket: bucket.name(), reason })
-                    .and_then(|()| visit(bucket, key, value));
-            }
-            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        outcome?;
-    }
-    Ok(checker.found())
+    let (mut checker, mut outcome) = (Checker::default(), Ok(()));
+    source.stream(&mut |item| {
+        if !matches!(item, Item::Entry { bucket, key, .. } if !is_wanted(bucket, key)) {
+            outcome = checker.item(item).and_then(|()| visit(item));
+        }
+        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    outcome.map(|()| checker.found())
 }

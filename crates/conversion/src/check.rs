@@ -7,9 +7,12 @@ use prost::Message;
 use retcd_api::etcdserverpb::AlarmMember;
 use retcd_api::raftpb::ConfState;
 use retcd_api::{authpb, leasepb};
+use retcd_state_machine::backend::Item;
 use retcd_state_machine::cluster::{Downgrade, Member};
 use retcd_state_machine::mvcc::{KeyValue, RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, auth, cluster, meta};
+
+use crate::Error;
 
 /// The highest revision that is taken for one. Revisions grow by one for each write, so none comes near the end of the
 /// numbers, where the next write would find none.
@@ -42,8 +45,17 @@ impl Checker {
         self.found
     }
 
-    /// # Errors
-    /// What is wrong with it.
+    pub(crate) fn item(&mut self, item: Item<'_>) -> Result<(), Error> {
+        let (bucket, key, value) = match item {
+            Item::Dictionary(_) => return Ok(()),
+            Item::Entry { bucket, key, value } => (bucket, key, value),
+            Item::Compressed { key, head, .. } => (Bucket::Key, key, head),
+        };
+        self.entry(bucket, key, value)
+            .map_err(|reason| Error::Entry { bucket: bucket.name(), reason })
+    }
+
+    /// Returns what is wrong with an entry.
     pub(crate) fn entry(
         &mut self,
         bucket: Bucket,

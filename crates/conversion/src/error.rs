@@ -106,6 +106,14 @@ pub enum Error {
     Empty { path: PathBuf },
 
     #[error(
+        "etcd does not compress values, so its database needs {needed} bytes, but the quota is {quota}: raise the quota or compact the history"
+    )]
+    OverQuota { needed: u64, quota: u64 },
+
+    #[error("no space left for {}: etcd does not compress values, so its database needs {needed} bytes, but {free} are free", dir.display())]
+    NoSpace { dir: PathBuf, needed: u64, free: u64 },
+
+    #[error(
         "the log in {} begins behind entry {applied}, which is the last one in the database: start and stop the member once",
         dir.display()
     )]

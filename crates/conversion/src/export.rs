@@ -34,18 +34,22 @@ use crate::{Error, Membership, Version, durable_state};
 #[derive(Debug)]
 pub struct Exported {
     pub has_dropped_limits: bool,
+    /// The size of etcd's database, in which no value is compressed.
+    pub database_bytes: u64,
 }
 
 /// Exports the data dir `from` to `to`, whose directories are missing or empty. `target`: the version of etcd that will
 /// use it; for versions before 3.7 the cluster version is lowered to theirs. `keys`: those of `from`; etcd needs
-/// plain files.
+/// plain files. `quota_bytes`: the size that etcd's database may have.
 ///
 /// # Errors
-/// Nothing to export; an arbiter, an observer or a limit of keys or bytes in the cluster; damage; I/O. What was written is removed then.
+/// Nothing to export; an arbiter, an observer or a limit of keys or bytes in the cluster; too little space or quota; damage; I/O.
+/// What was written is removed then.
 pub fn export(
     from: &DataDir,
     to: &Layout,
     target: Version,
+    quota_bytes: u64,
     keys: &Keys,
 ) -> Result<Exported, Error> {
     let path = from.layout().backend_path();
@@ -60,6 +64,7 @@ pub fn export(
     let membership = Membership::read(&state)?;
     check_kinds(membership.members(), &log.entries)?;
     let has_dropped_limits = check_limits(&state, membership.members(), &log.entries)?;
+    let database_bytes = check_size(&state, to, quota_bytes)?;
 
     or_remove(to, || {
         let fs: Arc<dyn Fs> = Arc::new(RealFs);
@@ -70,7 +75,25 @@ pub fn export(
         let membership = membership.lowered_to(target);
         write_log(fs, to, &durable, &membership, &log)
     })?;
-    Ok(Exported { has_dropped_limits })
+    Ok(Exported { has_dropped_limits, database_bytes })
+}
+
+/// Returns the size of etcd's database, if it fits the quota and the disk.
+fn check_size(state: &Pinned, to: &Layout, quota: u64) -> Result<u64, Error> {
+    let mut writer = Writer::measuring(PageSize::DEFAULT);
+    crate::write(state, &mut writer, crate::Recipient::Client)?;
+    let needed = writer.finish()?.size_bytes();
+    if needed > quota {
+        return Err(Error::OverQuota { needed, quota });
+    }
+    let dir = to.data_dir();
+    let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or_else(|| Path::new("."));
+    let free = RealFs.free_bytes(existing).map_err(Error::io("inspect", existing))?;
+    if needed > free {
+        Err(Error::NoSpace { dir: dir.to_owned(), needed, free })
+    } else {
+        Ok(needed)
+    }
 }
 
 /// Refuses a cluster with an arbiter or an observer, also if only the log has its addition: etcd would treat it as a full member.

@@ -10,6 +10,7 @@
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
 //! | a snapshot from a member | a database of ours | [`convert()`] |
 //! | a database of ours | a snapshot for a member or a client | [`write()`] |
+//! | a database of ours | a record stream, and back | [`write_records`], [`RecordReceiver`] |
 //! | a database file of either format | a read-only backend | [`open_stored`] |
 //! | etcd's database file | the same without free pages | [`rewrite()`] |
 //! | databases and logs of members that are lost | the furthest state among them | [`recover()`] |
@@ -22,6 +23,7 @@ mod export;
 mod from_etcd;
 mod membership;
 mod meta;
+mod records;
 mod recover;
 mod replay;
 mod restore;
@@ -40,6 +42,7 @@ pub use export::{Exported, export};
 pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
 pub use membership::Membership;
 pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};
+pub use records::{RecordReceiver, write_records};
 pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};
 pub use replay::Replay;
 pub use restore::{NewCluster, restore};

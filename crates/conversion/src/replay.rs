@@ -31,6 +31,14 @@ impl Replay {
     pub fn of(from: &dyn Backend, path: &Path, keys: &Keys) -> Result<Self, Error> {
         let mut loader = Loader::create(path, &Options::with_keys(keys))?;
         load(from, &mut loader)?;
+        Replay::of_loaded(loader, path, keys)
+    }
+
+    /// Continues with the database that `loader` has written to `path`.
+    ///
+    /// # Errors
+    /// Damage; I/O.
+    pub fn of_loaded(loader: Loader, path: &Path, keys: &Keys) -> Result<Self, Error> {
         loader.finish()?;
         let backend = Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?);
         let config = Config { quota_bytes: None, learners_max: usize::MAX, ..Config::default() };

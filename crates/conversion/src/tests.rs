@@ -406,7 +406,9 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     let (root, layout) = our_dir();
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    export(&from, &to, Version::OWN, &Keys::default()).unwrap();
+    let refused = export(&from, &to, Version::OWN, 1000, &Keys::default());
+    assert!(matches!(refused, Err(Error::OverQuota { .. })) && !to.member_dir().exists());
+    export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap();
     assert_eq!(read(&BboltFile::open(&to.backend_path()).unwrap()), content());
 
     let snapshots = Snapshots::new(Arc::new(RealFs), &to.snap_dir());
@@ -437,7 +439,7 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
     let from = DataDir::open(layout).unwrap();
     let versions_in = |from: &DataDir, to: &str, target: Version| {
         let to = Layout::new(root.path().join(to), None);
-        export(from, &to, target, &Keys::default()).unwrap();
+        export(from, &to, target, u64::MAX, &Keys::default()).unwrap();
         let content = read(&BboltFile::open(&to.backend_path()).unwrap());
         let text = |bucket, key: &[u8]| {
             content[&bucket].get(key).map(|value| String::from_utf8_lossy(value).into_owned())
@@ -461,7 +463,7 @@ fn an_export_needs_a_database_of_ours() {
     let (root, layout) = dir_with(&bbolt_file(&content()));
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    let error = export(&from, &to, Version::OWN, &Keys::default()).unwrap_err();
+    let error = export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::NothingToExport { .. }), "{error}");
 }
 
@@ -474,7 +476,7 @@ fn an_export_that_fails_leaves_no_file() {
     std::fs::write(&file, b"").unwrap();
     // The log comes last, and there can be no directory for it.
     let to = Layout::new(target.path().join("etcd"), Some(file.join("wal")));
-    let error = export(&from, &to, Version::OWN, &Keys::default()).unwrap_err();
+    let error = export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::Wal(_)), "{error}");
     assert!(!to.member_dir().exists());
 }

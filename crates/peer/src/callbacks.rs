@@ -137,10 +137,20 @@ pub enum LeaseError {
     ApplyTimeout,
 }
 
+/// How a database is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encoding {
+    /// etcd's database file, which every member takes.
+    Bbolt,
+    /// A record stream, in which values stay compressed.
+    Records,
+}
+
 /// Opens the database that is sent with a snapshot message.
 pub trait SnapshotSource: Send + Sync + 'static {
     /// Opens the database for another member. `message` is Raft's; the returned one is sent.
-    fn open(&self, message: Message) -> BoxFuture<io::Result<OutgoingSnapshot>>;
+    fn open(&self, message: Message, encoding: Encoding)
+    -> BoxFuture<io::Result<OutgoingSnapshot>>;
 }
 
 /// A database on its way to another member.

@@ -6,8 +6,8 @@
 //!
 //! Nothing is converted, so this is as fast as disk and network are, and the leader has no work with it. A source keeps the file
 //! pinned for a while after the last read, and the receiver keeps what it has: after a break it opens the file again and goes on
-//! from there. If no source delivers, the leader sends a database as to a member of etcd. So it does if the files are not
-//! encrypted with the receiver's key.
+//! from there. If no source delivers, for example because the files are not encrypted with the receiver's key, the leader sends
+//! a record stream.
 //!
 //! An arbiter gets no file: the answer to "open" has all that it keeps.
 
@@ -82,7 +82,7 @@ pub(crate) async fn answer(
     let progress = progress.borrow().clone();
     match progress {
         Ok(_) if is_stopped => error(StatusCode::INTERNAL_SERVER_ERROR, "the transfer was stopped"),
-        Ok(progress) => encoded(&progress),
+        Ok(progress) => encoded(&own::Progress { takes_records: true, ..progress }),
         Err(reason) => error(StatusCode::INTERNAL_SERVER_ERROR, &reason),
     }
 }
@@ -244,7 +244,13 @@ impl Task {
         let download = self.files.download(id, bytes, index).await.map_err(Failed::Local)?;
         let Download { offset, sender, saved } = download;
         let stage = Stage::Running.into();
-        drop(self.progress.send_replace(Ok(own::Progress { stage, index, bytes, source })));
+        drop(self.progress.send_replace(Ok(own::Progress {
+            stage,
+            index,
+            bytes,
+            source,
+            ..Default::default()
+        })));
         tracing::info!(
             source_member_id = %format!("{source:x}"),
             incoming_snapshot_index = index,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use http::StatusCode;
 use retcd_api::raftpb::Message;
 
-use super::callbacks::DatabaseFiles;
+use super::callbacks::{DatabaseFiles, Encoding};
 use super::database_fetch::ANSWER_WAIT;
 use super::own_requests::{Caller, decoded};
 use super::pipeline::{self, Error};
@@ -19,14 +19,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// After a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns false if the member cannot fetch a database: it has to be sent one. `transfer` learns what it is fetching.
+/// If the member cannot fetch a database, returns the encoding in which to send one. `transfer` learns what it is fetching.
 pub(crate) async fn offer(
     shared: &Shared,
     files: &dyn DatabaseFiles,
     peer: &Peer,
     message: &Message,
     transfer: &mut Transfer,
-) -> Result<bool, Error> {
+) -> Result<Option<Encoding>, Error> {
     let lead = files.lead(message);
     let follower = |id| {
         let follower = shared.member(id).filter(|follower| follower.status.is_active())?;
@@ -53,10 +53,10 @@ pub(crate) async fn offer(
         };
         answered = Some(Instant::now());
         if answer.status() == StatusCode::NOT_FOUND {
-            return Ok(false);
+            return Ok(Some(Encoding::Bbolt));
         }
         let Ok(progress) = decoded::<own::Progress>(&answer) else {
-            return pipeline::check_answer(&url, &answer, true).map(|()| false);
+            return pipeline::check_answer(&url, &answer, true).map(|()| Some(Encoding::Bbolt));
         };
         if progress.bytes > 0 {
             transfer.begins(progress.index, progress.bytes, progress.source);
@@ -66,9 +66,10 @@ pub(crate) async fn offer(
             Stage::Running => return Err(Error::Deposed),
             Stage::Done => {
                 lead.complete();
-                return Ok(true);
+                return Ok(None);
             }
-            Stage::Unavailable => return Ok(false),
+            Stage::Unavailable if progress.takes_records => return Ok(Some(Encoding::Records)),
+            Stage::Unavailable => return Ok(Some(Encoding::Bbolt)),
         }
     }
 }

@@ -74,8 +74,8 @@ pub mod wire;
 mod tests;
 
 pub use callbacks::{
-    BoxFuture, Callbacks, DatabaseFiles, Download, Follower, Inbox, IncomingSnapshot, Lead,
-    LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource, Versions,
+    BoxFuture, Callbacks, DatabaseFiles, Download, Encoding, Follower, Inbox, IncomingSnapshot,
+    Lead, LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource, Versions,
 };
 pub use chunks::{ChunkSender, Chunks, chunks};
 pub use ids::Ids;

@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::callbacks::{IncomingSnapshot, OutgoingSnapshot};
+use super::callbacks::{Encoding, IncomingSnapshot, OutgoingSnapshot};
 use super::chunks::{ChunkSender, Chunks, chunks};
 use super::database_offer;
 use super::pipeline::{self, Error};
@@ -119,12 +119,12 @@ async fn deliver(
     message: Message,
     transfer: &mut Transfer,
 ) -> Result<(), SendError> {
-    if let Some(files) = &shared.callbacks().database_files
-        && database_offer::offer(shared, &**files, peer, &message, transfer).await?
-    {
-        return Ok(());
-    }
-    let opened = shared.callbacks().snapshot_source.open(message).await;
+    let encoding = match &shared.callbacks().database_files {
+        Some(files) => database_offer::offer(shared, &**files, peer, &message, transfer).await?,
+        None => Some(Encoding::Bbolt),
+    };
+    let Some(encoding) = encoding else { return Ok(()) };
+    let opened = shared.callbacks().snapshot_source.open(message, encoding).await;
     let snapshot = opened.map_err(SendError::Open)?;
     let bytes = snapshot.bytes;
     transfer.begins(snapshot_index(&snapshot.message), bytes, shared.identity.member);

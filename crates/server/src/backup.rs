@@ -12,7 +12,6 @@ use bytes::Bytes;
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{Error, Keys, Logged, Place, Tail};
 use retcd_config::{self as config, Config};
-use retcd_conversion::Recipient;
 use retcd_peer::Chunks;
 use retcd_ports::runtime;
 use retcd_state_machine::{DurableState, Reader};
@@ -24,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::background;
 use crate::node::NodeHandle;
-use crate::storage_thread::Export;
+use crate::storage_thread::{Destination, Export};
 
 /// Clients come first. Compression is most of what the thread does.
 const NICE: i32 = 10;
@@ -162,7 +161,7 @@ impl writer::Member for Member {
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let export = self.node.exporter().for_client(Recipient::Backup).await;
+        let export = self.node.exporter().for_client(Destination::Backup).await;
         let Export { state, chunks, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         let DurableState { index, term, .. } = state;

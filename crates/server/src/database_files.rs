@@ -199,7 +199,7 @@ impl DatabaseFiles for MemberFiles {
     }
 
     fn format_max(&self) -> u32 {
-        self.importer.format_max() as u32
+        Format::Protected as u32
     }
 
     fn key_id(&self) -> u32 {

@@ -6,9 +6,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::AlarmRequest;
 use retcd_config::Config;
 use retcd_storage::backend::{self, LmdbBackend};
@@ -20,10 +21,15 @@ use retcd_telemetry::metrics::Metrics;
 
 use crate::node::Request;
 use crate::services::{Services, inspection};
+use crate::waiting_ports::WaitingPorts;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// A vault may count the calls.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
+/// After the command has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a start repeats a command that fails: the vault or its agent may be starting, too.
+const START_PATIENCE: Duration = Duration::from_secs(20);
 /// Between two entries that let the log of an idle member move on.
 const ENTRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -43,6 +49,8 @@ pub enum Error {
 pub(crate) struct Encryption {
     pub(crate) keys: Keys,
     source: Option<Source>,
+    /// Why the last attempt to read the keys has failed.
+    pub(crate) problem: Mutex<Option<String>>,
     /// The keys other than the current one that files may have.
     former: Mutex<Vec<KeyId>>,
     /// How often the current key has changed. It may be the same again.
@@ -55,9 +63,16 @@ pub(crate) struct Encryption {
 
 impl Encryption {
     /// Reads the keys, and checks that they are all that the files need.
-    pub(crate) fn load(config: &Config, layout: &Layout) -> Result<Self, Error> {
+    pub(crate) async fn load(
+        config: &Config,
+        layout: &Layout,
+        ports: WaitingPorts<'_>,
+    ) -> Result<Self, Error> {
         let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
-        let keys = Keys::new(&source.as_ref().map(Source::read).transpose()?.unwrap_or_default());
+        let keys = match &source {
+            Some(source) => Keys::new(&read_at_start(source, ports).await?),
+            None => Keys::default(),
+        };
         let mut former = wal::check_keys(&RealFs, &layout.wal_dir(), &keys)?;
         former.extend(LmdbBackend::check_keys(&layout.backend_path(), &keys)?);
         let encryption = Encryption {
@@ -99,6 +114,7 @@ impl Encryption {
         former.retain(|id| *id != self.keys.current());
         former.sort_unstable();
         former.dedup();
+        self.keys.set_all_encrypted(self.is_on() && !former.contains(&KeyId::NONE));
     }
 
     /// All files have only the key that was [current](Self::current).
@@ -111,6 +127,7 @@ impl Encryption {
             tracing::info!(key_id = %id, "all files have the current key; former keys are not needed any more");
         }
         former.clear();
+        self.keys.set_all_encrypted(self.is_on());
         drop(former);
         for path in kept_files(layout).filter(|_| id != KeyId::NONE) {
             tracing::warn!(path = %path.display(), "this was kept from before, and may be plain or have a former key; remove it when it is not needed");
@@ -154,25 +171,52 @@ fn kept_files(layout: &Layout) -> impl Iterator<Item = PathBuf> {
     files.filter(move |file| is_kept(&file.file_name().to_string_lossy())).map(|file| file.path())
 }
 
-/// Follows the source of the keys. Runs until it is dropped.
-pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
-    let Some(source) = encryption.source.clone().filter(Source::can_be_read_again) else { return };
-    let interval = if matches!(source, Source::File(_)) { FILE_INTERVAL } else { COMMAND_INTERVAL };
-    let mut reported = None;
+async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyList, SourceError> {
+    let mut first_failure = None;
     loop {
-        tokio::time::sleep(interval).await;
+        match read(source).await {
+            Err(error)
+                if error.is_transient
+                    && first_failure.get_or_insert_with(Instant::now).elapsed()
+                        < START_PATIENCE =>
+            {
+                let reason = format!("waiting for the encryption keys: {error}");
+                tracing::warn!("{reason}");
+                ports.set_reason(&reason, RpcError::NoLeader);
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn read(source: &Source) -> Result<KeyList, SourceError> {
+    loop {
         let (source, (sender, read)) = (source.clone(), tokio::sync::oneshot::channel());
         // Not a task of the runtime, which would wait for a command that hangs at the member's stop.
         let _ = std::thread::Builder::new()
             .name("keys".to_owned())
             .spawn(move || drop(sender.send(source.read())));
-        let Ok(list) = read.await else { continue };
-        let error =
-            list.map_err(|error| error.to_string()).and_then(|list| encryption.take(&list)).err();
-        if let Some(error) = error.as_ref().filter(|_| error != reported) {
+        match read.await {
+            Ok(result) => return result,
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Follows the source of the keys. Runs until it is dropped.
+pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
+    let Some(source) = encryption.source.clone().filter(Source::can_be_read_again) else { return };
+    let interval = if matches!(source, Source::File(_)) { FILE_INTERVAL } else { COMMAND_INTERVAL };
+    loop {
+        tokio::time::sleep(interval).await;
+        let list = read(&source).await.map_err(|error| error.to_string());
+        let error = list.and_then(|list| encryption.take(&list)).err();
+        let mut problem = encryption.problem.lock();
+        if let Some(error) = error.as_ref().filter(|_| error != *problem) {
             tracing::error!(error, "the keys stay as they were; a restart would fail");
         }
-        reported = error;
+        *problem = error;
     }
 }
 

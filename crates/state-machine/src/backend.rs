@@ -77,6 +77,28 @@ pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 /// Called with the key of each record of a scan, its `KeyValue`, which may lack the value, and the length of the whole one.
 pub type VisitHead<'a> = &'a mut dyn FnMut(&[u8], &[u8], usize) -> ControlFlow<()>;
 
+/// An item of a *record stream*, which has all of a database: its dictionaries, and then each bucket in key order. Items are
+/// decrypted, but compressed records stay compressed, so a copy is no larger than its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Item<'a> {
+    /// The last one compresses new records.
+    Dictionary(&'a [u8]),
+    Entry {
+        bucket: Bucket,
+        key: &'a [u8],
+        value: &'a [u8],
+    },
+    /// A record of bucket `key`. `head` is its `KeyValue` without the value, and a part of `stored`.
+    Compressed {
+        key: &'a [u8],
+        head: &'a [u8],
+        stored: &'a [u8],
+    },
+}
+
+/// Called with each item of a record stream, until it returns `Break`.
+pub type VisitItem<'a> = &'a mut dyn FnMut(Item<'_>) -> ControlFlow<()>;
+
 /// Ordered buckets. Reads see the last committed batch; each call is one short read transaction.
 pub trait Backend: Send + Sync + 'static {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Failure>;
@@ -95,6 +117,20 @@ pub trait Backend: Send + Sync + 'static {
     /// The same for bucket `key` and a visitor that needs no values, which may cost less.
     fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
         self.scan(Bucket::Key, from, &mut |key, record| visit(key, record, record.len()))
+    }
+
+    /// Visits the record stream of a database that is not written meanwhile.
+    fn stream(&self, visit: VisitItem<'_>) -> Result<(), Failure> {
+        let mut flow = ControlFlow::Continue(());
+        for bucket in Bucket::ALL {
+            if flow.is_continue() {
+                self.scan(bucket, &[], &mut |key, value| {
+                    flow = visit(Item::Entry { bucket, key, value });
+                    flow
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Number of entries in a bucket, without visiting them.

@@ -105,6 +105,10 @@ pub(crate) fn free_bytes_beside(file: &File) -> io::Result<u64> {
 }
 
 fn free_in(found: &rustix::fs::StatVfs) -> u64 {
+    // A ramfs, or a tmpfs without a size, reports no blocks at all.
+    if found.f_blocks == 0 {
+        return u64::MAX;
+    }
     // The last blocks may be reserved for root.
     let is_root = rustix::process::geteuid().is_root();
     let blocks = if is_root { found.f_bfree } else { found.f_bavail };

@@ -175,7 +175,10 @@ impl Output {
                 Err(error) if is_first => return Err(refused(&error)),
                 Err(error) => return Err(broken(error.message().into_owned())),
             };
-            is_first = false;
+            if std::mem::take(&mut is_first) {
+                self.check_space(piece.blob.len() as u64 + piece.remaining_bytes)
+                    .map_err(broken)?;
+            }
             (&self.file).write_all(&piece.blob).map_err(|error| broken(error.to_string()))?;
             received.bytes += piece.blob.len() as u64;
             progress.set_total(received.bytes + piece.remaining_bytes);
@@ -189,6 +192,19 @@ impl Output {
             return Err(interrupted(format!("sha256 checksum not found [bytes: {bytes}]")));
         }
         Ok(received)
+    }
+
+    /// Refuses a snapshot before it fills the disk, which may be the member's own.
+    fn check_space(&self, needed: u64) -> Result<(), String> {
+        let disk = rustix::fs::fstatvfs(&self.file)
+            .ok()
+            .filter(|disk| self.part.is_some() && disk.f_blocks > 0);
+        match disk.map(|disk| disk.f_bfree.saturating_mul(disk.f_frsize)) {
+            Some(free) if free < needed => Err(format!(
+                "no space left on device: the snapshot has {needed} bytes, and {free} are free"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Makes a file durable and gives it its name.

@@ -13,6 +13,8 @@ use crate::file::{lock_member, require_exists};
 use crate::growth::Growth;
 use crate::{keys, log};
 
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
 pub(super) const COMMAND: Command = Command {
     short: "Makes a data directory that etcd starts on, out of one of ours",
     flags: &[
@@ -20,6 +22,7 @@ pub(super) const COMMAND: Command = Command {
         Flag::text("wal-dir", "", "the directory of its log, if that is elsewhere"),
         Flag::text("output-dir", "", "the directory to make").required(),
         Flag::text("target-version", "3.7", "the version of etcd that is going to use it"),
+        Flag::int("quota-backend-bytes", "the quota of that etcd; a larger database is refused"),
     ],
     ..Command::new("export", EXTRA, Action::Run(run))
 };
@@ -44,10 +47,19 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
     let growth = Growth::of("export", &to.snap_dir(), size);
-    let exported = export(&from, &to, target, &keys).map_err(|error| Failure::error(&error))?;
+    let quota = flags.int("quota-backend-bytes");
+    let quota_bytes = u64::try_from(quota).ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+    let exported =
+        export(&from, &to, target, quota_bytes, &keys).map_err(|error| Failure::error(&error))?;
     drop(growth);
     let data_dir = from.layout().data_dir().display().to_string();
     log::info("exported", &[("data-dir", &data_dir), ("output-dir", output_dir)]);
+    if quota == 0 && exported.database_bytes > DEFAULT_QUOTA_BYTES {
+        log::warn(
+            "the database exceeds etcd's default quota; start etcd with a larger --quota-backend-bytes",
+            &[("database-bytes", &exported.database_bytes.to_string())],
+        );
+    }
     if exported.has_dropped_limits {
         log::warn(
             "the limits are not exported, since etcd has none",

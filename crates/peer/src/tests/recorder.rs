@@ -128,7 +128,11 @@ impl Inbox for Recorder {
 }
 
 impl SnapshotSource for Recorder {
-    fn open(&self, message: Message) -> BoxFuture<io::Result<OutgoingSnapshot>> {
+    fn open(
+        &self,
+        message: Message,
+        _: crate::Encoding,
+    ) -> BoxFuture<io::Result<OutgoingSnapshot>> {
         let (database, breaks) = self.with(|state| (state.database.clone(), state.breaks_database));
         let (sender, chunks) = chunks();
         let bytes = database.iter().map(|piece| piece.len() as u64).sum();

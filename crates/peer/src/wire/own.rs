@@ -83,6 +83,9 @@ pub struct Progress {
     pub bytes: u64,
     #[prost(uint64, tag = "4")]
     pub source: u64,
+    /// Whether the leader may send a record stream in place of a bbolt file.
+    #[prost(bool, tag = "5")]
+    pub takes_records: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]

@@ -8,8 +8,11 @@ use retcd_config::Config;
 use retcd_consensus::InitialState;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_state_machine::StateMachine;
+use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal;
 
 use super::Error;
 use crate::bootstrap::{self, Boot, PeerAccess};
@@ -125,6 +128,12 @@ fn try_boot(
         }
         let machine =
             opened.skim(|| StateMachine::open(opened.clone(), state_machine_config(config)))?;
+        if opened.excludes_plain()? {
+            let (wal_dir, applied) =
+                (data_dir.layout().wal_dir(), machine.reader().applied_index());
+            wal::check_encrypted_after(&RealFs, &wal_dir, applied)
+                .map_err(|error| Failure::new(error.to_string()).with_damage(error.is_damage()))?;
+        }
         // The pages that the scan has read need not stay in this process's memory.
         opened.trim_resident()?;
         backend = Some(opened);
@@ -139,6 +148,8 @@ pub(super) fn backend_options(config: &Config, access: &PeerAccess<'_>) -> backe
     backend::Options {
         map_bytes: access.files.map_bytes,
         compresses: config.compresses_values(),
+        expands_up_to: (!config.compress_values)
+            .then(|| config.quota_backend_bytes.unwrap_or(u64::MAX)),
         keys: access.keys.clone(),
     }
 }

@@ -47,7 +47,9 @@ impl Member {
         lifeline.block_on(runtime, mounts::wait(&config, ports))?;
         let layout = arbiter::layout(&config)?;
         let data_dir = files::lock(&layout, files.waits_for_lock)?;
-        let encryption = Arc::new(Encryption::load(&config, &layout)?);
+        let ports = WaitingPorts::new(&config, &listeners.clients);
+        let load = async { Encryption::load(&config, &layout, ports).await.map_err(Error::from) };
+        let encryption = Arc::new(lifeline.block_on(runtime, load)?);
         let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
         let peer_access = PeerAccess {
             keys: &encryption.keys,

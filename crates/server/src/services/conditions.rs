@@ -20,6 +20,9 @@ pub(super) fn current(services: &Services) -> Vec<String> {
             "files of this member are damaged ({damage}); it serves what is intact until it is replaced"
         ));
     }
+    if let Some(problem) = &*services.encryption.problem.lock() {
+        conditions.push(format!("a restart of this member would fail: {problem}"));
+    }
     conditions.extend(services.waiting.lock().clone());
     if node.leader().is_some() && node.serving_leader().is_none() {
         conditions.push(

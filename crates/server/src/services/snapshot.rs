@@ -11,14 +11,13 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_conversion::Recipient;
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_peer::Chunks;
 use retcd_state_machine::auth::Action;
 use sha2::{Digest, Sha256};
 
 use super::{Services, decode, guard};
-use crate::storage_thread::Export;
+use crate::storage_thread::{Destination, Export};
 
 /// Bytes of the file in one message.
 const BLOB_BYTES: usize = 32 << 10;
@@ -44,10 +43,19 @@ impl Snapshot {
         let (services, credentials) = (services.clone(), metadata.credentials());
         let opening = async move {
             guard::authorize_with(&services, &credentials, Action::Administer).await?;
-            let export = services.node.exporter().for_client(Recipient::Client).await?;
+            let export = services.node.exporter().for_client(Destination::Client).await?;
             if services.encryption.is_on() {
                 tracing::warn!(
                     "a snapshot is sent to a client; unlike the data directory it is not encrypted"
+                );
+            }
+            if let Some(quota_bytes) =
+                services.config.quota_backend_bytes.filter(|quota| export.bytes > *quota)
+            {
+                tracing::warn!(
+                    snapshot_bytes = export.bytes,
+                    quota_bytes,
+                    "the snapshot exceeds the quota, since its values are not compressed; etcd needs a larger quota to run on it"
                 );
             }
             let header = services.header_message(services.reader.revision());

@@ -1,6 +1,6 @@
-//! [`Exporter`]: sends the database, as a bbolt file, to other members and to clients.
+//! [`Exporter`]: sends the database to other members, to clients and to the backup.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,12 +8,15 @@ use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::raftpb::{Message, Snapshot, SnapshotMetadata};
 use retcd_bbolt::{Layout, PageSize, Writer};
-use retcd_conversion::{Membership, Recipient, durable_state};
+use retcd_conversion::{Membership, Recipient, durable_state, write_records};
 use retcd_http_server::memory_budget::{Reservation, Use};
-use retcd_peer::{BoxFuture, ChunkSender, Chunks, OutgoingSnapshot, SnapshotSource, chunks};
+use retcd_peer::{
+    BoxFuture, ChunkSender, Chunks, Encoding, OutgoingSnapshot, SnapshotSource, chunks,
+};
 use retcd_replica::with_snapshot;
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::schema::meta;
 use retcd_storage::backend::Pinned;
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -35,6 +38,16 @@ pub(crate) struct Exporter {
     storage: StorageHandle,
     metrics: Arc<Metrics>,
     damage: damage::Reporter,
+}
+
+/// Who gets an export, which decides its form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Destination {
+    Member(Encoding),
+    /// Gets a bbolt file.
+    Client,
+    /// Gets a record stream.
+    Backup,
 }
 
 /// A database that is being sent.
@@ -65,11 +78,11 @@ impl Exporter {
     ///
     /// # Errors
     /// A failure of the disk; nothing to send yet; the member stops.
-    pub(crate) async fn for_member(&self) -> Result<Export, RpcError> {
+    pub(crate) async fn for_member(&self, encoding: Encoding) -> Result<Export, RpcError> {
         let permits = self.storage.exports().to_members.clone();
         let permit = permits.acquire_owned().await.map_err(|_| RpcError::Stopped)?;
         let memory = self.storage.memory().take(Use::Snapshots, EXPORT_BYTES);
-        self.export(permit, memory, Recipient::Member).await
+        self.export(permit, memory, Destination::Member(encoding)).await
     }
 
     /// Exports the present state, or a little later one, for a client or the backup.
@@ -78,37 +91,36 @@ impl Exporter {
     ///
     /// # Errors
     /// As [`for_member`](Self::for_member), and when there are too many exports to clients, or too little memory.
-    pub(crate) async fn for_client(&self, recipient: Recipient) -> Result<Export, RpcError> {
+    pub(crate) async fn for_client(&self, destination: Destination) -> Result<Export, RpcError> {
         let permits = self.storage.exports().to_clients.clone();
         let permit = permits.try_acquire_owned().map_err(|_| {
             RpcError::other(Code::ResourceExhausted, "too many snapshots are being taken")
         })?;
         let memory = self.storage.memory().reserve(Use::Snapshots, EXPORT_BYTES)?;
-        self.export(permit, memory, recipient).await
+        self.export(permit, memory, destination).await
     }
 
     async fn export(
         &self,
         permit: OwnedSemaphorePermit,
         memory: Reservation,
-        recipient: Recipient,
+        destination: Destination,
     ) -> Result<Export, RpcError> {
         let pinned = self.storage.pin().await?.map_err(|failure| unknown(&failure))?;
         let database = OpenDatabase::new(pinned, self.metrics.clone());
         let state = durable_state(&database.pinned).map_err(|failure| unknown(&failure))?;
         let state = state.ok_or_else(|| unknown(&Error::Empty))?;
-        let is_for_member = recipient == Recipient::Member;
+        let is_for_member = matches!(destination, Destination::Member(_));
         let hold = is_for_member.then(|| self.storage.exports().hold(state.index));
         let (opened, measured) = oneshot::channel();
         let (sender, chunks) = chunks();
         let damage = self.damage.clone();
         let task =
-            Task { database, recipient, sender, hold, damage, _permit: permit, _memory: memory };
+            Task { database, destination, sender, hold, damage, _permit: permit, _memory: memory };
         tokio::task::spawn_blocking(move || task.run(opened));
         let measured = measured.await.map_err(|_| RpcError::Stopped)?;
-        let Opened { membership, storage_version, layout } =
+        let Opened { membership, storage_version, bytes, .. } =
             measured.map_err(|error| unknown(&error))?;
-        let bytes = layout.size_bytes();
         Ok(Export { state, membership, storage_version, bytes, chunks })
     }
 }
@@ -137,11 +149,17 @@ fn unknown(error: &dyn std::error::Error) -> RpcError {
 }
 
 impl SnapshotSource for Exporter {
-    fn open(&self, message: Message) -> BoxFuture<io::Result<OutgoingSnapshot>> {
+    fn open(
+        &self,
+        message: Message,
+        encoding: Encoding,
+    ) -> BoxFuture<io::Result<OutgoingSnapshot>> {
         let exporter = self.clone();
         Box::pin(async move {
-            let export =
-                exporter.for_member().await.map_err(|error| io::Error::other(error.to_string()))?;
+            let export = exporter
+                .for_member(encoding)
+                .await
+                .map_err(|error| io::Error::other(error.to_string()))?;
             let Export { state, membership, bytes, chunks, .. } = export;
             let DurableState { index, term, conf_state } = state;
             let metadata = Some(SnapshotMetadata { conf_state: Some(conf_state), index, term });
@@ -157,7 +175,15 @@ impl SnapshotSource for Exporter {
 struct Opened {
     membership: Vec<u8>,
     storage_version: String,
-    layout: Layout,
+    bytes: u64,
+    form: Form,
+}
+
+#[derive(Clone, Copy)]
+enum Form {
+    Bbolt(Recipient, Layout),
+    /// Without these keys of bucket `meta`.
+    Records(&'static [&'static [u8]]),
 }
 
 /// A pinned state of the database, counted as an open read transaction.
@@ -182,7 +208,7 @@ impl Drop for OpenDatabase {
 /// One export, on a thread of its own.
 struct Task {
     database: OpenDatabase,
-    recipient: Recipient,
+    destination: Destination,
     sender: ChunkSender,
     /// Of an export to a member.
     hold: Option<Hold>,
@@ -202,12 +228,12 @@ impl Task {
                 return;
             }
         };
-        let layout = measured.layout;
+        let form = measured.form;
         if opened.send(Ok(measured)).is_err() {
             // The requester has gone.
             return;
         }
-        match self.stream(layout) {
+        match self.stream(form) {
             Ok(()) => {
                 if self.sender.blocking_finish().is_ok() {
                     self.hold.into_iter().for_each(Hold::complete);
@@ -235,22 +261,52 @@ impl Task {
     fn measure(&self) -> Result<Opened, Error> {
         let membership = Membership::read(&self.database.pinned)?.to_store_json();
         let storage_version = retcd_conversion::storage_version(&self.database.pinned)?;
-        let mut writer = Writer::measuring(PageSize::DEFAULT);
-        retcd_conversion::write(&self.database.pinned, &mut writer, self.recipient)?;
-        Ok(Opened { membership, storage_version, layout: writer.finish()? })
+        let (bytes, form) = match self.destination {
+            Destination::Member(Encoding::Bbolt) => self.measure_bbolt(Recipient::Member)?,
+            Destination::Client => self.measure_bbolt(Recipient::Client)?,
+            Destination::Member(Encoding::Records) => self.measure_records(&[])?,
+            Destination::Backup => self.measure_records(&[meta::BACKUP])?,
+        };
+        Ok(Opened { membership, storage_version, bytes, form })
     }
 
-    fn stream(&self, layout: Layout) -> Result<(), Error> {
-        let mut writer = Writer::streaming(ToChunks(&self.sender), layout)?;
-        retcd_conversion::write(&self.database.pinned, &mut writer, self.recipient)?;
-        writer.finish()?;
-        Ok(self.database.pinned.trim_resident()?)
+    fn measure_bbolt(&self, recipient: Recipient) -> Result<(u64, Form), Error> {
+        let mut writer = Writer::measuring(PageSize::DEFAULT);
+        retcd_conversion::write(&self.database.pinned, &mut writer, recipient)?;
+        let layout = writer.finish()?;
+        Ok((layout.size_bytes(), Form::Bbolt(recipient, layout)))
+    }
+
+    fn measure_records(&self, omitted: &'static [&'static [u8]]) -> Result<(u64, Form), Error> {
+        let mut bytes = 0;
+        write_records::<Error>(&self.database.pinned, omitted, |piece| {
+            bytes += piece.len() as u64;
+            Ok(())
+        })?;
+        Ok((bytes, Form::Records(omitted)))
+    }
+
+    fn stream(&self, form: Form) -> Result<(), Error> {
+        let (state, mut output) = (&self.database.pinned, ToChunks(&self.sender));
+        match form {
+            Form::Bbolt(recipient, layout) => {
+                let mut writer = Writer::streaming(output, layout)?;
+                retcd_conversion::write(state, &mut writer, recipient)?;
+                writer.finish()?;
+            }
+            Form::Records(omitted) => {
+                write_records(state, omitted, |piece| {
+                    output.write_all(piece).map_err(Error::BreaksOff)
+                })?;
+            }
+        }
+        Ok(state.trim_resident()?)
     }
 }
 
 struct ToChunks<'a>(&'a ChunkSender);
 
-impl io::Write for ToChunks<'_> {
+impl Write for ToChunks<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES_MAX)];
         self.0.blocking_send(Bytes::copy_from_slice(piece))?;

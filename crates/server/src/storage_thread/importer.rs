@@ -1,14 +1,16 @@
-//! [`Importer`]: receives a database from another member: converts one in etcd's form, and checks one in ours.
+//! [`Importer`]: receives a database from another member: converts a bbolt file, loads a record stream, or checks an LMDB file.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use retcd_conversion::{BboltFile, History};
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_peer::wire::own::Row;
-use retcd_peer::{BoxFuture, Chunks, Download, IncomingSnapshot, SnapshotReceiver, chunks};
-use retcd_storage::backend::{Format, LmdbBackend, Options};
+use retcd_peer::{BoxFuture, Download, IncomingSnapshot, SnapshotReceiver, chunks};
+use retcd_storage::backend::stream::is_stream;
+use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::{KeyId, Keys, ScratchFile};
 use retcd_telemetry::metrics::Metrics;
@@ -17,7 +19,7 @@ use super::error::Error;
 use super::received::{Received, Temporary};
 
 /// Memory that an import takes: a batch of entries, and the pages that it changes.
-const IMPORT_BYTES: usize = 16 << 20;
+const IMPORT_BYTES: usize = 32 << 20;
 /// Delay of the answer that there is no room: the sender retries at once, and reads its whole database again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
@@ -56,12 +58,7 @@ impl Importer {
         paused(tokio::task::spawn_blocking(move || self.received.load(&rows, index)).await?).await
     }
 
-    /// The newest format of a file that this member takes as it is.
-    pub(crate) fn format_max(&self) -> Format {
-        if self.received.options.compresses { Format::Protected } else { Format::Sums }
-    }
-
-    /// The key of such a file.
+    /// The key of a file that this member takes as it is.
     pub(crate) fn key_id(&self) -> KeyId {
         self.received.options.keys.current()
     }
@@ -110,19 +107,28 @@ impl Importer {
     pub(super) fn receive_blocking(&self, snapshot: IncomingSnapshot) -> Result<(), Error> {
         let started = Instant::now();
         let _memory = self.memory.take(Use::Snapshots, IMPORT_BYTES);
-        let IncomingSnapshot { message, bytes, chunks } = snapshot;
-        let snapshot = message.snapshot.unwrap_or_default();
-        if snapshot.metadata.as_ref().is_none_or(|metadata| metadata.index == 0) {
+        let IncomingSnapshot { message, bytes, mut chunks } = snapshot;
+        let (snapshot, bytes) = (message.snapshot.unwrap_or_default(), bytes.unwrap_or_default());
+        let index = snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index);
+        if index == 0 {
             return Err(Error::NoIndex);
         }
         self.received.remove_parts(true)?;
-        // As it is sent, and converted.
-        self.received.check_room(bytes.unwrap_or_default().saturating_mul(2))?;
-        // Never synced, and removed when this returns: only the converted database is kept.
-        let temporary = self.received.temporary("snap.db");
-        let file = save(&temporary, chunks, &self.received.options.keys)?;
-        let sync_took =
-            self.received.convert(&BboltFile::of(file)?, &History { snapshot, entries: &[] })?;
+        self.received.check_room(bytes)?;
+        let pieces =
+            std::iter::from_fn(|| chunks.blocking_next().map_err(Error::BreaksOff).transpose());
+        let mut pieces =
+            pieces.filter(|piece| !piece.as_ref().is_ok_and(Bytes::is_empty)).peekable();
+        let sync_took = if matches!(pieces.peek(), Some(Ok(first)) if is_stream(first)) {
+            self.received.load_records(pieces, index)?
+        } else {
+            // As it is sent, and converted.
+            self.received.check_room(bytes.saturating_mul(2))?;
+            // Never synced, and removed when this returns: only the converted database is kept.
+            let temporary = self.received.temporary("snap.db");
+            let file = save(&temporary, pieces, &self.received.options.keys)?;
+            self.received.convert(&BboltFile::of(file)?, &History { snapshot, entries: &[] })?
+        };
         self.note_saved(started, sync_took);
         Ok(())
     }
@@ -157,10 +163,14 @@ async fn paused<T>(result: Result<T, Error>) -> io::Result<T> {
     result.map_err(io::Error::from)
 }
 
-fn save(temporary: &Temporary, mut chunks: Chunks, keys: &Keys) -> Result<ScratchFile, Error> {
+fn save(
+    temporary: &Temporary,
+    pieces: impl Iterator<Item = Result<Bytes, Error>>,
+    keys: &Keys,
+) -> Result<ScratchFile, Error> {
     let mut file = ScratchFile::new(temporary.create()?, keys);
-    while let Some(piece) = chunks.blocking_next().map_err(Error::BreaksOff)? {
-        file.append(&piece).map_err(Error::io("write", temporary.path()))?;
+    for piece in pieces {
+        file.append(&piece?).map_err(Error::io("write", temporary.path()))?;
     }
     Ok(file)
 }

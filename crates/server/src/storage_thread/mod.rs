@@ -5,9 +5,9 @@
 //! segments of the log can be removed, and answers requests about storage itself. No put and no range waits for it.
 //!
 //! # Sending and receiving databases
-//! The database on disk is LMDB. Our own members fetch that file as it is ([`database_files`](crate::database_files)), and
-//! check it in place of a conversion. Other members and clients get a bbolt file, which etcd's tools can read. The
-//! buckets are the same, so both directions are plain loops ([`retcd_bbolt`], [`retcd_conversion`]).
+//! The database on disk is LMDB. retcd members with the same key fetch that file as it is
+//! ([`database_files`](crate::database_files)). Other retcd members and the backup get a record stream, which is loaded while it
+//! arrives. etcd members, older releases and clients get a bbolt file ([`retcd_bbolt`], [`retcd_conversion`]).
 //!
 //! ```text
 //!  storage thread        a thread per export                             connection
@@ -59,7 +59,7 @@ mod storage_loop;
 mod tests;
 
 pub(crate) use defragment::defragment_at_start;
-pub(crate) use exporter::{Export, Exporter, snapshot_of};
+pub(crate) use exporter::{Destination, Export, Exporter, snapshot_of};
 pub(crate) use exports::Hold;
 pub(crate) use handle::{StorageHandle, channel};
 pub(crate) use importer::Importer;

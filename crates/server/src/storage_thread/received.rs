@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use retcd_api::walpb;
 use retcd_consensus::InitialState;
-use retcd_conversion::{BboltFile, History};
+use retcd_conversion::{BboltFile, Found, History, RecordReceiver};
 use retcd_peer::Chunks;
 use retcd_peer::wire::own::Row;
 use retcd_replica::start::{Databases, open_database};
@@ -123,13 +124,38 @@ impl Received {
         let temporary = self.temporary("snap.lmdb");
         let mut loader = Loader::create(temporary.path(), &self.options)?;
         let found = retcd_conversion::convert(database, history, &mut loader)?;
-        let snapshot = history.snapshot.metadata.clone().unwrap_or_default();
-        if found.index < snapshot.index {
-            return Err(Error::Old { found: found.index, announced: snapshot.index });
+        let index = history.snapshot.metadata.as_ref().map_or(0, |metadata| metadata.index);
+        self.finish(temporary, loader, &found, index)
+    }
+
+    /// As [`convert`](Self::convert), for the pieces of a record stream and the snapshot at `index`.
+    pub(super) fn load_records(
+        &self,
+        pieces: impl Iterator<Item = Result<Bytes, Error>>,
+        index: u64,
+    ) -> Result<Duration, Error> {
+        let temporary = self.temporary("snap.lmdb");
+        let mut receiver = RecordReceiver::create(temporary.path(), &self.options)?;
+        for piece in pieces {
+            receiver.push(&piece?)?;
+        }
+        let (found, loader) = receiver.end()?;
+        self.finish(temporary, loader, &found, index)
+    }
+
+    fn finish(
+        &self,
+        temporary: Temporary,
+        loader: Loader,
+        found: &Found,
+        index: u64,
+    ) -> Result<Duration, Error> {
+        if found.index < index {
+            return Err(Error::Old { found: found.index, announced: index });
         }
         let started = Instant::now();
         loader.finish()?;
-        temporary.rename(&self.converted_path(snapshot.index))?;
+        temporary.rename(&self.converted_path(index))?;
         Ok(started.elapsed())
     }
 

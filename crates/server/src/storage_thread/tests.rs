@@ -90,7 +90,9 @@ fn the_snapshot_message_agrees_with_the_database() {
     let mut member = Fixture::start(&full_batch(3));
     member.put("not", "flushed yet");
     let asked = message(2, 0);
-    let sent = member.run(SnapshotSource::open(&member.exporter(), asked.clone())).unwrap();
+    let sent = member
+        .run(SnapshotSource::open(&member.exporter(), asked.clone(), retcd_peer::Encoding::Bbolt))
+        .unwrap();
     let snapshot = sent.message.snapshot.clone().unwrap();
     assert_eq!(Message { snapshot: asked.snapshot.clone(), ..sent.message }, asked);
     let metadata = snapshot.metadata.unwrap();
@@ -111,7 +113,11 @@ fn the_snapshot_message_agrees_with_the_database() {
     let index = (meta::CONSISTENT_INDEX.to_vec(), 6_u64.to_be_bytes().to_vec());
     assert!(content["meta"].contains(&index), "{content:?}");
 
-    let newer = member.run(SnapshotSource::open(&member.exporter(), message(7, 0)));
+    let newer = member.run(SnapshotSource::open(
+        &member.exporter(),
+        message(7, 0),
+        retcd_peer::Encoding::Bbolt,
+    ));
     let error = newer.err().expect("nothing is exported").to_string();
     assert!(error.contains("at index 6") && error.contains("index 7"), "{error}");
 }
@@ -120,8 +126,7 @@ fn the_snapshot_message_agrees_with_the_database() {
 fn the_log_is_kept_for_members_but_not_for_clients() {
     let member = Fixture::start(&full_batch(4000));
     let exports = member.storage.exports();
-    let for_client =
-        member.run(member.exporter().for_client(retcd_conversion::Recipient::Client)).unwrap();
+    let for_client = member.run(member.exporter().for_client(Destination::Client)).unwrap();
     assert_eq!(exports.lowest_index(), None);
     drop(for_client);
     let export = member.export();
@@ -138,7 +143,7 @@ fn the_log_is_kept_for_members_but_not_for_clients() {
 #[test]
 fn exports_to_clients_are_limited_and_counted() {
     let member = Fixture::start(&full_batch(4000));
-    let open = || member.run(member.exporter().for_client(retcd_conversion::Recipient::Client));
+    let open = || member.run(member.exporter().for_client(Destination::Client));
     let served: Vec<_> = (0..16).map(|_| open().unwrap()).collect();
     let refused = open().err().expect("one too many");
     assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -155,7 +160,7 @@ fn exports_to_clients_are_limited_and_counted() {
 fn nothing_is_exported_before_there_is_a_state() {
     let member = Fixture::start(&Batch::default());
     let error = member
-        .run(member.exporter().for_client(retcd_conversion::Recipient::Client))
+        .run(member.exporter().for_client(Destination::Client))
         .err()
         .expect("nothing is exported");
     assert!(error.message().contains("nothing to export"), "{error}");
@@ -449,7 +454,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
         let refused = member.run(member.storage.defragment()).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
         assert!(
-            member.run(member.exporter().for_client(retcd_conversion::Recipient::Client)).is_ok(),
+            member.run(member.exporter().for_client(Destination::Client)).is_ok(),
             "an older state"
         );
 
@@ -622,7 +627,7 @@ impl Fixture {
     }
 
     fn export(&self) -> Export {
-        self.run(self.exporter().for_member()).unwrap()
+        self.run(self.exporter().for_member(retcd_peer::Encoding::Bbolt)).unwrap()
     }
 
     fn put(&mut self, key: &str, value: &str) {

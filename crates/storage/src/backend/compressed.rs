@@ -12,6 +12,7 @@ use std::fmt;
 use std::num::NonZeroU32;
 
 use prost::encoding::{encode_varint, encoded_len_varint};
+use retcd_state_machine::backend::Item;
 use retcd_state_machine::mvcc::KeyValue;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
@@ -151,6 +152,11 @@ impl<'a> Compressed<'a> {
         let split = Some(usize::from(u16::from_le_bytes(*split))).filter(|at| *at <= head.len())?;
         let value_len = u32::try_from(zstd_safe::get_frame_content_size(frame).ok()??).ok()?;
         Some(Compressed { head, split, frame, value_len: value_len as usize })
+    }
+
+    /// The item of a record stream for a stored record.
+    pub(super) fn item(key: &'a [u8], stored: &'a [u8]) -> Option<Item<'a>> {
+        Some(Item::Compressed { key, head: Compressed::decode(stored)?.head, stored })
     }
 
     pub(super) fn dictionary_id(&self) -> Option<NonZeroU32> {

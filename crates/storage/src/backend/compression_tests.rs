@@ -20,7 +20,7 @@ pub(super) const MANY: i64 = 2500;
 
 pub(super) type Records = Vec<(RecordKey, Encoded)>;
 
-fn hash(seed: impl std::fmt::Debug) -> [u8; 32] {
+pub(super) fn hash(seed: impl std::fmt::Debug) -> [u8; 32] {
     Sha256::digest(format!("{seed:?}")).into()
 }
 
@@ -37,7 +37,7 @@ fn object(kind: &str, number: i64) -> Vec<u8> {
     text.into_bytes()
 }
 
-fn record(main: i64, value: &[u8]) -> (RecordKey, Encoded) {
+pub(super) fn record(main: i64, value: &[u8]) -> (RecordKey, Encoded) {
     let name = format!("/registry/things/{main}");
     let (create_revision, mod_revision, lease) = (main, main, main % 3);
     let kv =
@@ -122,7 +122,7 @@ fn encrypted_values_are_left_alone() {
 }
 
 #[test]
-fn another_kind_of_values_gets_another_dictionary_and_a_defragmentation_keeps_one() {
+fn another_kind_of_values_gets_another_dictionary() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
     let backend = open(&path);
@@ -153,7 +153,14 @@ fn without_compression_a_defragmentation_restores_the_older_format() {
     let path = dir.path().join("db");
     let records = objects("pod", 2..MANY);
     write(&open(&path), &records);
-    let backend = LmdbBackend::open(&path, Options { compresses: false, ..options() }).unwrap();
+    let open_with = |expands_up_to| {
+        LmdbBackend::open(&path, Options { compresses: false, expands_up_to, ..options() }).unwrap()
+    };
+    for too_little in [None, Some(bytes_of(&records) as u64)] {
+        let sizes = open_with(too_little).defragment().unwrap();
+        assert!(sizes.after_bytes <= sizes.before_bytes, "{sizes:?}");
+    }
+    let backend = open_with(Some(2 * bytes_of(&records) as u64));
     assert_has(&backend, &records);
     backend.defragment().unwrap();
     assert_eq!((backend.format(), backend.is_outdated()), (Format::Sums, false));

@@ -2,7 +2,7 @@
 //!
 //! Objects of one kind differ little, so a dictionary shrinks them several times more than compressing each by itself does. The
 //! first one is learnt from the newest records when the database has [`DATABASE_BYTES_MIN`]. Later ones are tried at growing
-//! intervals, and taken if they are clearly better. Old ones stay until the file is defragmented.
+//! intervals, and taken if they are clearly better. A defragmentation removes those that no record uses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) const DATABASE_BYTES_MIN: u64 = 16 << 20;
 /// Bytes of compressible values between two tries; each interval is four times the one before.
 const INTERVAL_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
 /// Each takes twice its size in memory.
-const DICTIONARIES_MAX: usize = 64;
+pub(super) const DICTIONARIES_MAX: usize = 64;
 const DICTIONARY_BYTES: usize = 64 << 10;
 /// Learning from so much takes a tenth of a second or two.
 const SAMPLES_BYTES: usize = 2 << 20;
@@ -67,7 +67,7 @@ impl Dictionaries {
         self.all.read().clone()
     }
 
-    pub(super) fn newest(&self) -> Option<Arc<Dictionary>> {
+    fn newest(&self) -> Option<Arc<Dictionary>> {
         self.all.read().last().cloned()
     }
 
@@ -127,20 +127,6 @@ pub(super) fn prepare_for(
     learnt.map_or(Ok(()), |dictionary| add(env, path, Arc::new(dictionary)))
 }
 
-/// Gives an empty file the dictionary for the records of `from`, if they are to be compressed.
-pub(super) fn prepare_copy(from: &Env, to: &Env, path: &Path) -> Result<(), Error> {
-    if let Some(newest) = from.dictionaries.newest() {
-        return add(to, path, newest);
-    }
-    let size = from.size().map_err(|source| files::database_error("measure", path, source))?;
-    if size.in_use_bytes < DATABASE_BYTES_MIN {
-        return Ok(());
-    }
-    let mut samples = Samples::default();
-    samples.add_newest(from, path)?;
-    samples.learn(None).map_or(Ok(()), |dictionary| add(to, path, Arc::new(dictionary)))
-}
-
 /// Stores a dictionary in a commit of its own, so that none is used that the file may not have.
 fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error> {
     if env.dictionaries.all.read().iter().any(|other| other.id == dictionary.id) {
@@ -160,7 +146,7 @@ fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error>
 }
 
 #[derive(Default)]
-struct Samples {
+pub(super) struct Samples {
     /// To learn from, one after the other.
     bytes: Vec<u8>,
     lengths: Vec<usize>,
@@ -172,11 +158,16 @@ impl Samples {
         self.bytes.len() >= SAMPLES_BYTES
     }
 
-    fn add(&mut self, value: &[u8]) {
+    /// The part of a value that a sample has.
+    pub(super) fn part_of(value: &[u8]) -> &[u8] {
+        &value[..value.len().min(SAMPLE_BYTES_MAX)]
+    }
+
+    pub(super) fn add(&mut self, value: &[u8]) {
         if self.is_full() {
             return;
         }
-        let sample = &value[..value.len().min(SAMPLE_BYTES_MAX)];
+        let sample = Samples::part_of(value);
         if (self.lengths.len() + self.tests.len()).is_multiple_of(TEST_EVERY) {
             self.tests.push(sample.to_vec());
         } else {
@@ -205,7 +196,7 @@ impl Samples {
     }
 
     /// A dictionary that leaves a tenth less of the tests than `present` does, if there is one.
-    fn learn(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
+    pub(super) fn learn(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
         let learnt = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
         let dictionary = Dictionary::new(learnt.ok()?)?;
         let before = self.size_of_tests(present);

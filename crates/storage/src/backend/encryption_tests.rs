@@ -145,3 +145,25 @@ fn older_releases_refuse_a_file_only_while_it_has_limits() {
     drop(backend);
     assert_eq!(open(&path, &Keys::default()).unwrap().format(), Format::Sums);
 }
+
+#[test]
+fn only_the_owner_of_the_key_can_allow_plain_entries_again() {
+    for is_owner in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, keys) = (dir.path().join("db"), Keys::new(&list(&[1])));
+        keys.set_all_encrypted(true);
+        change(&open(&path, &keys).unwrap(), Bucket::Meta, meta::CONSISTENT_INDEX, Some(b"7"));
+        assert!(open(&path, &keys).unwrap().excludes_plain().unwrap());
+        if is_owner {
+            open(&path, &Keys::new(&list(&[0, 1]))).unwrap().use_current_key().unwrap();
+        } else {
+            let options = Options { keys: keys.clone(), ..options() };
+            let env = super::env::Env::open(&path, &options, Format::Protected).unwrap();
+            let mut writer = super::write::Writer::begin(&env).unwrap();
+            writer.description.key_ids.push(KeyId::NONE);
+            writer.commit().unwrap();
+        }
+        let read = open(&path, &keys).unwrap().get(Bucket::Meta, meta::CONSISTENT_INDEX);
+        assert_eq!(read.err().map(|error| error.is_damage), (!is_owner).then_some(true));
+    }
+}

@@ -22,7 +22,7 @@ use super::compressed::{Compressed, Dictionary};
 use super::dictionaries::Dictionaries;
 use super::format::{
     self, DICTIONARY_PREFIX, Description, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY,
-    MAY_COMPRESS_KEY,
+    MAY_COMPRESS_KEY, PLAIN_PERMIT_KEY,
 };
 use super::reserve::Reserve;
 use super::sums::{self, Checked, Content, KeySum, Start};
@@ -60,6 +60,9 @@ pub(super) struct Env {
     pub(super) sealer: Mutex<Option<Sealer>>,
     /// Whether an entry that is not encrypted can be one of ours. Once true, it stays so.
     pub(super) may_be_plain: AtomicBool,
+    /// The list of keys allows plain entries without a [permit](PLAIN_PERMIT_KEY). That is right only for a file that is being
+    /// encrypted for the first time, in which no envelope [excludes](Opener::excludes_plain) them.
+    lacks_plain_permit: bool,
     /// Each pinned state has a clone.
     pub(super) pins: Arc<()>,
     pub(super) dictionaries: Dictionaries,
@@ -158,6 +161,7 @@ impl Env {
             }),
             keys: options.keys.clone(),
             sealer: Mutex::new(sealer),
+            lacks_plain_permit: false,
             pins: Arc::default(),
             dictionaries: Dictionaries::new(Vec::new()),
             compresses: options.compresses && may_compress,
@@ -165,6 +169,9 @@ impl Env {
             reserve: Reserve::new(inner_file, env.info().map_size as u64),
             inner: env,
         };
+        env.lacks_plain_permit = options.keys.current() != KeyId::NONE
+            && env.key_ids().contains(&KeyId::NONE)
+            && !env.has_plain_permit(path).map_err(failed)?;
         env.dictionaries = Dictionaries::new(env.read_dictionaries(path)?);
         env.description.get_mut().has_dictionaries = env.dictionaries.count() > 0;
         if format.is_some_and(|format| format != env.format()) {
@@ -172,6 +179,24 @@ impl Env {
             return Err(Error::Damaged { path: path.to_path_buf(), reason });
         }
         Ok(env)
+    }
+
+    fn has_plain_permit(&self, path: &Path) -> heed::Result<bool> {
+        let (txn, key) = (self.inner.read_txn()?, PLAIN_PERMIT_KEY);
+        Ok(self.file.get(&txn, key)?.is_some_and(|stored| {
+            self.checked(path, FILE_DATABASE, key, stored).is_ok_and(|entry| entry.is_encrypted)
+                && self
+                    .content_in(path, FILE_DATABASE, key, stored, &mut Decryption::default())
+                    .is_ok()
+        }))
+    }
+
+    pub(super) fn put_plain_permit(
+        &self,
+        txn: &mut RwTxn<'_>,
+        sealer: Option<&mut Sealer>,
+    ) -> heed::Result<()> {
+        put_sealed(self.file, txn, PLAIN_PERMIT_KEY, &[], sealer)
     }
 
     fn read_dictionaries(&self, path: &Path) -> Result<Vec<Arc<Dictionary>>, Error> {
@@ -236,6 +261,10 @@ impl Env {
         decryption: &'a mut Decryption,
     ) -> Result<Content<'a>, Error> {
         let Checked { content, is_encrypted } = self.checked(path, bucket, key, stored)?;
+        if self.lacks_plain_permit && is_encrypted && Opener::excludes_plain(content.bytes()) {
+            let reason = "its list of keys was altered to allow plain entries".to_owned();
+            return Err(Error::Damaged { path: path.to_owned(), reason });
+        }
         let Decryption { opener, content: out } = decryption;
         let opened = if is_encrypted {
             sums::with_place(bucket, key, content, |place| {
@@ -300,6 +329,9 @@ impl Env {
         if *description != *self.description.read() {
             for key in self.format().sum_key().into_iter().chain([KEY_IDS_KEY]) {
                 self.file.delete(txn, key)?;
+            }
+            if description.key_ids.len() == 1 {
+                self.file.delete(txn, PLAIN_PERMIT_KEY)?;
             }
             put_description(self.file, txn, description)?;
         }

@@ -25,6 +25,8 @@ pub(super) const MAY_COMPRESS_KEY: &[u8] = b"may compress";
 pub(super) const DICTIONARY_PREFIX: &[u8] = b"dictionary/";
 /// See [`Description::key_ids`]: four bytes for each, highest first. Absent if nothing is encrypted.
 pub(super) const KEY_IDS_KEY: &[u8] = b"key ids";
+/// An empty envelope, written when encryption is switched off. It proves that the owner of the key has listed [`KeyId::NONE`].
+pub(super) const PLAIN_PERMIT_KEY: &[u8] = b"plain permit";
 
 /// A new one, if older programs cannot read the file any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,23 +1,24 @@
 //! [`LmdbBackend`]: reads, durable commits, and the replacement of its file.
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use retcd_failpoints::hit;
-use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitHead};
+use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit, VisitHead, VisitItem};
 use retcd_state_machine::mvcc::RecordKey;
-use retcd_state_machine::schema::Bucket;
+use retcd_state_machine::schema::{Bucket, meta};
 
 use super::defragment::{self, Copy};
 use super::dictionaries::DATABASE_BYTES_MIN;
 use super::env::Env;
 use super::files::{copy_path, database_error, inspect_error, io_error};
-use super::read::View;
+use super::read::{Resident, View};
 use super::rekey::{self, Rekeyed};
-use super::{Error, Format, Pinned, PinnedFile, check, files, write};
-use crate::encryption::{KeyId, Keys};
+use super::{Error, Format, Pinned, PinnedFile, check, files, key, write};
+use crate::encryption::{KeyId, Keys, Opener};
 use crate::{data_dir, sys};
 
 /// Address space of the memory map, which is the maximum size of the file, in bytes. Costs nothing until it is used.
@@ -38,13 +39,20 @@ pub struct Options {
     pub map_bytes: usize,
     /// Whether values are compressed once the database is large. Those that are compressed are read in any case.
     pub compresses: bool,
+    /// If set, a defragmentation decompresses all values, provided that the file then has at most so many bytes.
+    pub expands_up_to: Option<u64>,
     /// A new file gets the current one, an existing file by [`LmdbBackend::use_current_key`].
     pub keys: Keys,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { map_bytes: MAP_BYTES, compresses: true, keys: Keys::default() }
+        Options {
+            map_bytes: MAP_BYTES,
+            compresses: true,
+            expands_up_to: None,
+            keys: Keys::default(),
+        }
     }
 }
 
@@ -197,6 +205,21 @@ impl LmdbBackend {
         self.env().key_ids()
     }
 
+    /// Whether all of the member's data was encrypted at the last commit, and encryption has not been switched off since.
+    ///
+    /// # Errors
+    /// Damage; I/O.
+    pub fn excludes_plain(&self) -> Result<bool, Error> {
+        if self.options.keys.current() == KeyId::NONE || self.key_ids().contains(&KeyId::NONE) {
+            return Ok(false);
+        }
+        let key = key::stored(Bucket::Meta, meta::CONSISTENT_INDEX)?;
+        self.read(|env| {
+            let txn = env.read_txn()?;
+            Ok(env.bucket(Bucket::Meta).get(&txn, &key)?.is_some_and(Opener::excludes_plain))
+        })
+    }
+
     /// Gives new entries the current key from now on, as the next commit would. Older releases refuse a file with a key.
     ///
     /// # Errors
@@ -279,27 +302,52 @@ impl LmdbBackend {
             let path = self.path_of_copy()?;
             fail("defragOpenFileError", &path)?;
             hit("defragBeforeCopy");
-            let (options, format) = (with_room(&self.path, &self.options), env.format());
+            let (mut options, format) = (with_room(&self.path, &self.options), env.format());
+            if !self.can_expand(&env)? {
+                options.expands_up_to = None;
+            }
             let is_small = self.size.lock().in_use_bytes <= defragment::STEP_BYTES as u64;
-            let keeps_format =
-                format != Format::Plain && (env.compresses || env.dictionaries.count() == 0);
+            let keeps_format = format != Format::Plain && options.expands_up_to.is_none();
             if is_small && keeps_format && env.key_ids() == [options.keys.current()] {
                 let copied = defragment::copy_whole(&env, &path).map_err(failed);
                 let opened = copied.and_then(|()| Env::open(&path, &options, format));
                 let new = opened.inspect_err(|_| defragment::remove(&path))?;
                 return self.finish_defragment(&path, new).map(Some);
             }
-            let new =
-                Env::create_open(&path, &options).inspect_err(|_| defragment::remove(&path))?;
-            Copy::new(path, new, &env, &self.path)?
+            Copy::create(&path, &options)?
         };
-        if copy.step(&env, &self.path)? {
+        if self.view(|view| copy.step(view))? {
             *writer = Some(copy);
             return Ok(None);
         }
-        let path = copy.path.clone();
-        let new = copy.finish(&env, &self.path)?;
+        let (path, new) = copy.finish()?;
         self.finish_defragment(&path, new).map(Some)
+    }
+
+    /// Whether values are to be decompressed, and the result fits the quota and the disk.
+    fn can_expand(&self, env: &Env) -> Result<bool, Error> {
+        let quota_bytes = self.options.expands_up_to.filter(|_| env.dictionaries.count() > 0);
+        let Some(quota_bytes) = quota_bytes else { return Ok(false) };
+        let page_bytes = env.inner.unnamed_database_stat().page_size as usize;
+        let mut needed_bytes = 0;
+        self.view(|view| {
+            view.scan_heads(&[], &mut |_, _, len| {
+                needed_bytes += defragment::space_for_record(len, page_bytes) as u64;
+                ControlFlow::Continue(())
+            })
+        })?;
+        let free_bytes = sys::free_bytes(&self.path)
+            .map_err(|source| io_error("inspect", &self.path, source))?;
+        let fits = needed_bytes <= quota_bytes.min(free_bytes);
+        if !fits {
+            tracing::warn!(
+                needed_bytes,
+                quota_bytes,
+                free_bytes,
+                "values stay compressed, since the database would exceed the quota or the free space"
+            );
+        }
+        Ok(fits)
     }
 
     fn finish_defragment(&self, path: &Path, new: Env) -> Result<Defragmented, Error> {
@@ -448,7 +496,7 @@ impl Backend for LmdbBackend {
 
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view(|view| {
-            let mut resident = Resident::default();
+            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX);
             view.scan(bucket, from, &mut |key, value| {
                 resident.add(key.len() + value.len(), view.env);
                 visit(key, value)
@@ -458,12 +506,16 @@ impl Backend for LmdbBackend {
 
     fn scan_heads(&self, from: &[u8], visit: VisitHead<'_>) -> Result<(), Failure> {
         Ok(self.view(|view| {
-            let mut resident = Resident::default();
+            let mut resident = Resident::up_to(RESIDENT_BYTES_MAX);
             view.scan_heads(from, &mut |key, head, len| {
                 resident.add(key.len() + len, view.env);
                 visit(key, head, len)
             })
         })?)
+    }
+
+    fn stream(&self, visit: VisitItem<'_>) -> Result<(), Failure> {
+        Ok(self.view(|view| view.stream(&[], visit))?)
     }
 
     fn commit(&self, batch: &Batch) -> Result<(), Failure> {
@@ -511,21 +563,6 @@ fn with_room(path: &Path, options: &Options) -> Options {
     let file_bytes = path.metadata().map_or(0, |metadata| metadata.len());
     let doubled = usize::try_from((2 * file_bytes).next_multiple_of(MAP_UNIT)).unwrap_or(0);
     Options { map_bytes: doubled.max(options.map_bytes), ..options.clone() }
-}
-
-/// Of the pages that a long scan reads, only the last ones stay resident.
-#[derive(Default)]
-struct Resident(usize);
-
-impl Resident {
-    fn add(&mut self, bytes: usize, env: &Env) {
-        self.0 += bytes;
-        if self.0 > RESIDENT_BYTES_MAX {
-            self.0 = 0;
-            // It costs memory if this fails, and nothing else.
-            let _ = env.trim();
-        }
-    }
 }
 
 /// Creates the file with a temporary name first, so that a file with the final name is always complete.

@@ -1,85 +1,186 @@
-//! [`Loader`]: fills a new database file with the entries of another database.
+//! [`Loader`]: fills a new database file from a record stream, and encrypts it with the current key.
 
 use std::fs::File;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use retcd_state_machine::backend::{Batch, Change};
+use retcd_state_machine::backend::Item;
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
+use super::compressed::promising_value;
+use super::copy_compression::CopyCompression;
+use super::dictionaries::{DATABASE_BYTES_MIN, Dictionaries};
 use super::env::Env;
-use super::{Error, Options, files, write};
+use super::sums::Content;
+use super::write::Writer;
+use super::{Error, Options, files};
 
-/// Size of a batch, which limits the memory. LMDB keeps the changed pages of a transaction in memory as well.
-const BATCH_BYTES: usize = 4 << 20;
+/// Size of a transaction, which limits the memory: LMDB keeps its changed pages there.
+const BATCH_BYTES: usize = 8 << 20;
+/// The records of so many bytes are compressed with the same dictionary. One that is learnt from much less is several times worse.
+const GROUP_BYTES: usize = BATCH_BYTES / 3;
 
-/// Fills a new database file, without syncs until the end. The file is removed if this is dropped before
-/// [`finish`](Self::finish).
+/// Fills a new database file. The file is removed if this is dropped before [`finish`](Self::finish).
+#[derive(Debug)]
 pub struct Loader {
     path: PathBuf,
     /// `None` once finished.
     env: Option<Env>,
-    batch: Batch,
-    batch_bytes: usize,
+    compression: CopyCompression,
+    /// The entries that are not written yet, and their keys and values.
+    pending: Vec<Pending>,
+    bytes: Vec<u8>,
+    dropped: Vec<RecordKey>,
+    /// Whether the database is large enough to be compressed. Nothing is written until that is known.
+    is_large: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    bucket: Bucket,
+    is_compressed: bool,
+    key: Range<usize>,
+    value_end: usize,
 }
 
 impl Loader {
-    /// Creates the file, mode 0600. An existing one, left by a crash, is replaced.
+    /// Creates the file, mode 0600, which is not synced until the end. An existing one, left by a crash, is replaced.
     ///
     /// # Errors
     /// I/O.
     pub fn create(path: &Path, options: &Options) -> Result<Self, Error> {
         files::remove_database(path)?;
-        let env = Env::create_unsynced(path, options)?;
-        let path = path.to_path_buf();
-        Ok(Loader { path, env: Some(env), batch: Batch::default(), batch_bytes: 0 })
+        let options = Options { expands_up_to: None, ..options.clone() };
+        Ok(Loader::new(path, Env::create_unsynced(path, &options)?, &options))
     }
 
-    /// Adds or replaces an entry. Keys of bucket `key` should come in order: then they are appended, which is faster.
+    /// `env`: an empty file at `path`.
+    pub(super) fn new(path: &Path, env: Env, options: &Options) -> Self {
+        Loader {
+            path: path.to_path_buf(),
+            env: Some(env),
+            compression: CopyCompression::new(options),
+            pending: Vec::new(),
+            bytes: Vec::new(),
+            dropped: Vec::new(),
+            is_large: false,
+        }
+    }
+
+    /// Adds or replaces an entry.
     ///
     /// # Errors
-    /// A key of bucket `key` that is no revision; I/O.
+    /// As [`add`](Self::add).
     pub fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        if bucket == Bucket::Key {
-            let Some((revision, is_tombstone)) = RecordKey::decode(key) else {
-                return Err(Error::RecordKey { len: key.len() });
-            };
-            self.batch.records.push((RecordKey::new(revision, is_tombstone), value.into()));
-        } else {
-            let (key, value) = (key.to_vec(), Some(value.to_vec()));
-            self.batch.changes.push(Change { bucket, key, value });
+        self.add(Item::Entry { bucket, key, value })
+    }
+
+    /// Adds an item. Records should come in order: then they are appended, which is faster and fills the pages.
+    ///
+    /// # Errors
+    /// A key of bucket `key` that is no revision; a compressed record before its dictionary; I/O.
+    pub fn add(&mut self, item: Item<'_>) -> Result<(), Error> {
+        let (bucket, key, content) = match item {
+            Item::Dictionary(bytes) => {
+                self.is_large = true;
+                return self.compression.inherit(bytes);
+            }
+            Item::Entry { bucket, key, value } => (bucket, key, Content::Plain(value)),
+            Item::Compressed { key, stored, .. } => {
+                (Bucket::Key, key, self.compression.carry(stored)?)
+            }
+        };
+        if bucket == Bucket::Key && RecordKey::decode(key).is_none() {
+            return Err(Error::RecordKey { len: key.len() });
         }
-        self.batch_bytes += key.len() + value.len();
-        if self.batch_bytes >= BATCH_BYTES { self.write_batch() } else { Ok(()) }
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(content.bytes());
+        self.pending.push(Pending {
+            bucket,
+            is_compressed: matches!(content, Content::Compressed(_)),
+            key: start..start + key.len(),
+            value_end: self.bytes.len(),
+        });
+        let held_bytes = self.bytes.len() + size_of_val(&*self.pending);
+        self.is_large |= held_bytes as u64 >= DATABASE_BYTES_MIN;
+        if self.is_large && held_bytes >= BATCH_BYTES { self.write_pending(false) } else { Ok(()) }
+    }
+
+    /// Deletes records that were added.
+    pub(super) fn drop_records<'a>(&mut self, keys: impl Iterator<Item = &'a RecordKey>) {
+        self.dropped.extend(keys);
     }
 
     /// Writes the last batch and syncs the file, but not its name: the caller renames the file and syncs the directory.
     ///
     /// # Errors
     /// I/O; the file is removed then.
-    pub fn finish(mut self) -> Result<(), Error> {
-        self.write_batch()?;
-        let env = self.env.take().expect("taken here only");
+    pub fn finish(self) -> Result<(), Error> {
+        let (path, env) = self.into_env()?;
         let synced = env.inner.force_sync();
         drop(env);
         let finish = || -> Result<(), Error> {
-            synced.map_err(|source| files::database_error("sync", &self.path, source))?;
-            files::remove_lock_file(&self.path)?;
-            File::open(&self.path)
+            synced.map_err(|source| files::database_error("sync", &path, source))?;
+            files::remove_lock_file(&path)?;
+            File::open(&path)
                 .and_then(|file| file.sync_all())
-                .map_err(|source| files::io_error("sync", &self.path, source))
+                .map_err(|source| files::io_error("sync", &path, source))
         };
         finish().inspect_err(|_| {
             // The first error is returned.
-            let _ = files::remove_database(&self.path);
+            let _ = files::remove_database(&path);
         })
     }
 
-    fn write_batch(&mut self) -> Result<(), Error> {
-        let batch = std::mem::take(&mut self.batch);
-        self.batch_bytes = 0;
-        let env = self.env.as_ref().expect("taken by finish only");
-        write::batch(env, &self.path, &batch)
+    /// Writes the last batch, and returns the open file.
+    pub(super) fn into_env(mut self) -> Result<(PathBuf, Env), Error> {
+        self.write_pending(true)?;
+        let mut env = self.env.take().expect("taken here only");
+        env.dictionaries = Dictionaries::new(self.compression.needed());
+        Ok((self.path.clone(), env))
+    }
+
+    /// The last batch has the dictionaries, since only then it is known which ones are needed.
+    fn write_pending(&mut self, is_last: bool) -> Result<(), Error> {
+        let Loader { path, env, compression, pending, bytes, dropped, is_large } = self;
+        let env = env.as_ref().expect("taken at the end only");
+        let failed = |source| files::database_error("write", path, env.explain(source));
+        let value = |entry: &Pending| &bytes[entry.key.end..entry.value_end];
+        let mut writer = Writer::begin(env).map_err(failed)?;
+        let mut last = writer.last_record_key().map_err(failed)?;
+        for group in pending.chunk_by(|a, b| a.key.start / GROUP_BYTES == b.key.start / GROUP_BYTES)
+        {
+            if *is_large {
+                let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
+                compression.prepare_for(plain.filter_map(|entry| promising_value(value(entry))));
+            }
+            for entry in group {
+                let (key, value) = (&bytes[entry.key.clone()], value(entry));
+                if entry.bucket == Bucket::Key {
+                    let content = if entry.is_compressed {
+                        Content::Compressed(value)
+                    } else {
+                        compression.compress(value)
+                    };
+                    writer.put_record(&mut last, key, content).map_err(failed)?;
+                } else {
+                    writer.change(path, entry.bucket, key, Some(value))?;
+                }
+            }
+        }
+        for key in dropped.drain(..) {
+            writer.delete(Bucket::Key, key.as_bytes()).map_err(failed)?;
+        }
+        if is_last {
+            for (number, dictionary) in compression.needed().iter().enumerate() {
+                writer.put_dictionary(number, &dictionary.bytes).map_err(failed)?;
+            }
+        }
+        pending.clear();
+        bytes.clear();
+        writer.commit().map_err(failed)
     }
 }
 

@@ -17,6 +17,8 @@
 //! In a large database the values of keys are compressed (`compressed.rs`, `dictionaries.rs`). Callers never see that,
 //! nor that entries are encrypted (`rekey.rs`).
 //!
+//! A database is copied as a record stream: `read.rs` makes it, [`stream`] encodes it, and a [`Loader`] writes the copy.
+//!
 //! An additional LMDB database (`retcd`) has the version of the file format (`format.rs`), so that newer and foreign files are
 //! refused. etcd's own database is a bbolt file, which is recognised and not changed (the crate `conversion` converts
 //! it); etcd does not start on an LMDB file.
@@ -28,6 +30,7 @@
 
 mod check;
 mod compressed;
+mod copy_compression;
 mod defragment;
 mod dictionaries;
 mod env;
@@ -41,11 +44,14 @@ mod pinned_file;
 mod read;
 mod rekey;
 mod reserve;
+pub mod stream;
 mod sums;
 mod write;
 
 #[cfg(test)]
 mod compression_tests;
+#[cfg(test)]
+mod copy_tests;
 #[cfg(test)]
 mod encryption_tests;
 #[cfg(test)]
@@ -107,6 +113,9 @@ pub enum Error {
 
     #[error("backend: {} holds a long key that cannot be read", path.display())]
     LongKey { path: PathBuf },
+
+    #[error("backend: the copy of a database cannot be read: {0}")]
+    Stream(&'static str),
 }
 
 impl Error {
@@ -124,7 +133,7 @@ impl Error {
     pub fn is_damage(&self) -> bool {
         use heed::MdbError::{Corrupted, Invalid, PageNotFound, Panic};
         match self {
-            Error::Damaged { .. } | Error::LongKey { .. } => true,
+            Error::Damaged { .. } | Error::LongKey { .. } | Error::Stream(_) => true,
             // A sector that cannot be read any more.
             Error::Io { operation: "read", source, .. } => source.raw_os_error() == Some(libc::EIO),
             Error::Database { source: heed::Error::Mdb(error), .. } => {
@@ -155,7 +164,8 @@ impl Error {
             | Error::Damaged { .. }
             | Error::Closed { .. }
             | Error::RecordKey { .. }
-            | Error::LongKey { .. } => false,
+            | Error::LongKey { .. }
+            | Error::Stream(_) => false,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use heed::{RoTxn, WithoutTls};
-use retcd_state_machine::backend::{Failure, Visit};
+use retcd_state_machine::backend::{Failure, Visit, VisitItem};
 use retcd_state_machine::schema::Bucket;
 
 use super::Error;
@@ -44,6 +44,14 @@ impl Pinned {
     /// A fault of the disk or of the data.
     pub fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view().scan(bucket, from, visit)?)
+    }
+
+    /// Visits the record stream.
+    ///
+    /// # Errors
+    /// A fault of the disk or of the data.
+    pub fn stream(&self, visit: VisitItem<'_>) -> Result<(), Failure> {
+        Ok(self.view().stream(&[], visit)?)
     }
 
     /// Releases the resident memory of pages that were read; they stay in the page cache. A visitor may call it: the

@@ -4,7 +4,7 @@ use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 
 use heed::{RoTxn, WithoutTls};
-use retcd_state_machine::backend::{Visit, VisitHead};
+use retcd_state_machine::backend::{Item, Visit, VisitHead, VisitItem};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
@@ -13,6 +13,9 @@ use super::compressed::Compressed;
 use super::env::{Buffers, Decryption, Env};
 use super::key::{self, Stored};
 use super::sums::Content;
+
+/// Bytes of a record stream after which the resident memory of its pages is released.
+const TRIM_BYTES: usize = 8 << 20;
 
 /// Key and value, as they are in the file.
 type StoredEntry<'a> = (&'a [u8], &'a [u8]);
@@ -111,6 +114,39 @@ impl View<'_> {
         Ok(())
     }
 
+    /// Visits the record stream. A copy in steps continues with the record at `from`. The other buckets come last, so that they
+    /// are from its last step.
+    pub(super) fn stream(&self, from: &[u8], visit: VisitItem<'_>) -> Result<(), Error> {
+        let dictionaries = self.env.dictionaries.all();
+        if dictionaries.iter().try_for_each(|it| visit(Item::Dictionary(&it.bytes))).is_break() {
+            return Ok(());
+        }
+        let (mut decryption, mut resident) = (Decryption::default(), Resident::up_to(TRIM_BYTES));
+        for entry in self.entries(Bucket::Key, from)? {
+            let (key, stored) = entry?;
+            resident.add(key.len() + stored.len(), self.env);
+            let item =
+                match self.env.content(self.path, Bucket::Key, key, stored, &mut decryption)? {
+                    Content::Plain(value) => Item::Entry { bucket: Bucket::Key, key, value },
+                    Content::Compressed(stored) => Compressed::item(key, stored)
+                        .ok_or_else(|| Error::not_decompressed(self.path, key))?,
+                };
+            if visit(item).is_break() {
+                return Ok(());
+            }
+        }
+        let mut flow = ControlFlow::Continue(());
+        for bucket in Bucket::ALL {
+            if bucket != Bucket::Key && flow.is_continue() {
+                self.scan(bucket, &[], &mut |key, value| {
+                    flow = visit(Item::Entry { bucket, key, value });
+                    flow
+                })?;
+            }
+        }
+        Ok(())
+    }
+
     /// The stored keys and values of a bucket, from a stored key on.
     pub(super) fn entries(
         &self,
@@ -157,6 +193,27 @@ impl View<'_> {
 
     fn long_key(&self) -> Error {
         Error::LongKey { path: self.path.to_path_buf() }
+    }
+}
+
+/// Of the pages that a long scan reads, only the last ones stay resident.
+pub(super) struct Resident {
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Resident {
+    pub(super) fn up_to(bytes_max: usize) -> Self {
+        Resident { bytes: 0, bytes_max }
+    }
+
+    pub(super) fn add(&mut self, bytes: usize, env: &Env) {
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max {
+            self.bytes = 0;
+            // It costs memory if this fails, and nothing else.
+            let _ = env.trim();
+        }
     }
 }
 

@@ -48,6 +48,9 @@ pub(super) fn begin(env: &Env, path: &Path, id: KeyId) -> Result<(), Error> {
     let txn = env.read_txn().map_err(failed)?;
     let view = View { env, txn: &txn, path };
     let mut writer = Writer::begin(env).map_err(failed)?;
+    if id == KeyId::NONE {
+        writer.permit_plain().map_err(failed)?;
+    }
     writer.use_key(id);
     for bucket in Bucket::ALL.into_iter().filter(|bucket| key::has_names(*bucket)) {
         for entry in view.entries(bucket, &[])? {

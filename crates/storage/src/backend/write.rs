@@ -82,6 +82,15 @@ impl<'a> Writer<'a> {
             self.description.key_ids.insert(0, id);
             self.env.may_be_plain.fetch_or(id == KeyId::NONE, Ordering::Release);
         }
+        if let Some(sealer) = &mut *self.sealer {
+            sealer.excludes_plain = self.env.keys.is_all_encrypted()
+                && !self.description.key_ids.contains(&KeyId::NONE);
+        }
+    }
+
+    /// Records with the file's present key that plain entries may follow.
+    pub(super) fn permit_plain(&mut self) -> heed::Result<()> {
+        self.env.put_plain_permit(&mut self.txn, self.sealer.as_mut())
     }
 
     /// Puts or deletes an entry by its key as callers know it. `path`: of the database, for errors.
@@ -101,8 +110,10 @@ impl<'a> Writer<'a> {
         }
         let changed = match value {
             None => self.delete(bucket, &stored),
-            Some(value) if is_long => self.put(bucket, &stored, &key::long_value(key, value)),
-            Some(value) => self.put(bucket, &stored, value),
+            Some(value) if is_long => {
+                self.put(bucket, &stored, Content::Plain(&key::long_value(key, value)))
+            }
+            Some(value) => self.put(bucket, &stored, Content::Plain(value)),
         };
         changed.map_err(|source| files::database_error("write", path, self.env.explain(source)))
     }
@@ -122,44 +133,44 @@ impl<'a> Writer<'a> {
         self.env.put_dictionary(&mut self.txn, number, bytes, self.sealer.as_mut())
     }
 
-    /// Puts records, which are sorted and normally above the existing ones: then they are appended, which fills pages
-    /// completely.
     fn put_records(&mut self, records: &[(RecordKey, Encoded)]) -> heed::Result<()> {
-        let last = self.env.bucket(Bucket::Key).last(&self.txn)?;
-        let mut last = last.map(|(key, _)| key.to_vec()).unwrap_or_default();
+        let mut last = self.last_record_key()?;
         for (key, value) in records {
-            let key = key.as_bytes();
-            if key > &last[..] {
-                self.append(Bucket::Key, key, Content::Plain(value))?;
-                last.clear();
-                last.extend_from_slice(key);
-            } else {
-                self.put(Bucket::Key, key, value)?;
-            }
+            self.put_record(&mut last, key.as_bytes(), Content::Plain(value))?;
         }
         Ok(())
     }
 
-    pub(super) fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> heed::Result<()> {
+    /// Empty if there is no record.
+    pub(super) fn last_record_key(&self) -> heed::Result<Vec<u8>> {
+        let last = self.env.bucket(Bucket::Key).last(&self.txn)?;
+        Ok(last.map(|(key, _)| key.to_vec()).unwrap_or_default())
+    }
+
+    /// Puts a record, and updates the `last` key. A record after all others is appended, which fills pages completely.
+    pub(super) fn put_record(
+        &mut self,
+        last: &mut Vec<u8>,
+        key: &[u8],
+        content: Content<'_>,
+    ) -> heed::Result<()> {
+        if key <= &last[..] {
+            return self.put(Bucket::Key, key, content);
+        }
+        key.clone_into(last);
+        if let Some(sum) = &mut self.sum {
+            sum.add(Bucket::Key.name(), key);
+        }
+        self.write(Bucket::Key, key, content, PutFlags::APPEND)
+    }
+
+    fn put(&mut self, bucket: Bucket, key: &[u8], content: Content<'_>) -> heed::Result<()> {
         if let Some(sum) = &mut self.sum
             && self.env.bucket(bucket).get(&self.txn, key)?.is_none()
         {
             sum.add(bucket.name(), key);
         }
-        self.write(bucket, key, Content::Plain(value), PutFlags::empty())
-    }
-
-    /// Puts an entry whose key comes after all others. The file must have the dictionary of a compressed one.
-    pub(super) fn append(
-        &mut self,
-        bucket: Bucket,
-        key: &[u8],
-        content: Content<'_>,
-    ) -> heed::Result<()> {
-        if let Some(sum) = &mut self.sum {
-            sum.add(bucket.name(), key);
-        }
-        self.write(bucket, key, content, PutFlags::APPEND)
+        self.write(bucket, key, content, PutFlags::empty())
     }
 
     fn write(

@@ -13,6 +13,9 @@ const TAG_BYTES: usize = 16;
 pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
 /// A new salt is drawn after so many bytes of envelopes. AES-GCM allows far more for a key, and the count cannot overflow before.
 const BYTES_PER_SALT: u64 = 64 << 30;
+/// A bit of the count, and so of the nonce, that no count reaches. See [`Opener::excludes_plain`].
+const EXCLUDES_PLAIN: u32 = 1 << 31;
+const _: () = assert!(BYTES_PER_SALT / (OVERHEAD_BYTES as u64) < EXCLUDES_PLAIN as u64);
 
 /// Encrypts with one key.
 pub struct Sealer {
@@ -23,6 +26,8 @@ pub struct Sealer {
     cipher: LessSafeKey,
     count: u32,
     bytes: u64,
+    /// See [`Opener::excludes_plain`].
+    pub(crate) excludes_plain: bool,
 }
 
 impl Sealer {
@@ -36,7 +41,16 @@ impl Sealer {
         }
         let (key, salt) = (keys.key(id)?, keys.new_salt());
         let cipher = cipher(&key, &salt);
-        Ok(Some(Sealer { keys: keys.clone(), id, key, salt, cipher, count: 0, bytes: 0 }))
+        Ok(Some(Sealer {
+            keys: keys.clone(),
+            id,
+            key,
+            salt,
+            cipher,
+            count: 0,
+            bytes: 0,
+            excludes_plain: false,
+        }))
     }
 
     /// With the current key; `None` while nothing is to be encrypted.
@@ -55,7 +69,8 @@ impl Sealer {
             self.salt = self.keys.new_salt();
             (self.cipher, self.count, self.bytes) = (cipher(&self.key, &self.salt), 0, 0);
         }
-        let count = self.count.to_be_bytes();
+        let count =
+            (self.count | if self.excludes_plain { EXCLUDES_PLAIN } else { 0 }).to_be_bytes();
         self.count += 1;
         self.bytes += (OVERHEAD_BYTES + content.len()) as u64;
         out.reserve(OVERHEAD_BYTES + content.len());
@@ -99,6 +114,11 @@ impl Opener {
     /// The key that an envelope names.
     pub fn key_of(envelope: &[u8]) -> Option<KeyId> {
         envelope.first_chunk().map(|id| KeyId(u32::from_be_bytes(*id)))
+    }
+
+    /// Whether all of the member's data was encrypted when the envelope was sealed. Nobody can change that without the key.
+    pub fn excludes_plain(envelope: &[u8]) -> bool {
+        split(envelope).is_some_and(|(_, count, _)| u32::from_be_bytes(count) & EXCLUDES_PLAIN != 0)
     }
 
     /// Replaces what `out` has by the content of an envelope.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
@@ -88,6 +88,7 @@ pub(super) type Derivation = (KeyId, [u8; SALT_BYTES]);
 #[derive(Default)]
 struct Ring {
     current: AtomicU32,
+    is_all_encrypted: AtomicBool,
     /// None is ever removed: a reader may still need it.
     all: RwLock<BTreeMap<KeyId, [u8; KEY_BYTES]>>,
     derived: RwLock<BTreeMap<Derivation, Arc<LessSafeKey>>>,
@@ -116,7 +117,17 @@ impl Keys {
     /// Adds these keys, and takes their current one.
     pub fn set(&self, list: &KeyList) {
         self.0.all.write().extend(list.keys.iter().map(|key| (KeyId::of(key), *key)));
+        self.0.is_all_encrypted.fetch_and(list.current() != KeyId::NONE, Ordering::AcqRel);
         self.0.current.store(list.current().0, Ordering::Release);
+    }
+
+    /// Says whether the member's log and database have no plain entry. New envelopes [record](super::Opener::excludes_plain) that.
+    pub fn set_all_encrypted(&self, is_all_encrypted: bool) {
+        self.0.is_all_encrypted.store(is_all_encrypted, Ordering::Release);
+    }
+
+    pub(crate) fn is_all_encrypted(&self) -> bool {
+        self.0.is_all_encrypted.load(Ordering::Acquire)
     }
 
     /// The key for new data.

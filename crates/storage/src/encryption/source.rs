@@ -1,6 +1,7 @@
 //! [`Source`]: the file or the command that gives the keys.
 
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::{KEY_BYTES, KeyList};
 
@@ -33,6 +35,8 @@ pub enum Source {
 pub struct SourceError {
     origin: String,
     problem: String,
+    /// The command has failed, and may succeed later.
+    pub is_transient: bool,
 }
 
 impl Source {
@@ -69,7 +73,8 @@ impl Source {
         let content = match self {
             Source::File(path) => (std::fs::File::open(path).and_then(read_some))
                 .map_err(|error| format!("cannot be read: {error}")),
-            Source::Command(command) => run(command),
+            Source::Command(command) => Ok(run(command)
+                .map_err(|problem| SourceError { is_transient: true, ..self.error(problem) })?),
         };
         let list = content.and_then(|content| {
             parse_keys(&content).ok_or_else(|| {
@@ -82,10 +87,15 @@ impl Source {
 
     fn error(&self, problem: String) -> SourceError {
         let origin = match self {
+            Source::File(path)
+                if path.is_relative() && path.to_str().and_then(parse_line).is_some() =>
+            {
+                "--encryption-key-file, whose value looks like a key,".to_owned()
+            }
             Source::File(path) => format!("--encryption-key-file {}", path.display()),
             Source::Command(_) => "--encryption-key-command".to_owned(),
         };
-        SourceError { origin, problem }
+        SourceError { origin, problem, is_transient: false }
     }
 }
 
@@ -106,6 +116,10 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     let (program, arguments) = words.split_first().ok_or("is empty")?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
+    // A command that asks for a passphrase must stay in the terminal's foreground group.
+    if !io::stdin().is_terminal() {
+        command.process_group(0);
+    }
     let failed = |error: io::Error| format!("has failed: {error}");
     let mut child = command.spawn().map_err(failed)?;
     let deadline = Instant::now() + COMMAND_TIMEOUT;
@@ -120,8 +134,11 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // It has ended, unless it is late.
-    let _ = child.kill();
+    // A command that has succeeded may leave an agent behind on purpose.
+    if !matches!((&output, child.try_wait()), (Ok(Ok(_)), Ok(Some(status))) if status.success()) {
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        let _ = child.kill();
+    }
     match (output, child.wait().map_err(failed)?) {
         (Ok(Ok(output)), status) if status.success() => Ok(output),
         (Ok(Err(error)), _) => Err(failed(error)),
@@ -185,6 +202,23 @@ mod tests {
         assert_eq!((off.keys.len(), off.encrypts), (1, false));
         for text in ["", "# nothing", "password", &hex[1..], &format!("{hex}\nnone")] {
             assert_eq!(parse_keys(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_children_of_a_failed_command_are_killed() {
+        if io::stdin().is_terminal() {
+            return;
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        run(&format!("sleep 60 >/dev/null & echo $! >{}; exit 1", file.path().display()))
+            .unwrap_err();
+        let path = format!("/proc/{}/cmdline", std::fs::read_to_string(&file).unwrap().trim());
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        while !std::fs::read(&path).unwrap_or_default().is_empty() {
+            assert!(Instant::now() < deadline);
+            std::thread::yield_now();
         }
     }
 

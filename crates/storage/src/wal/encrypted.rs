@@ -8,7 +8,7 @@ use retcd_api::raftpb::Entry;
 
 use super::error::Error;
 use super::reader::Reader;
-use super::record::EntryRef;
+use super::record::{EntryRef, Kind, decode_entry};
 use super::segment::{self, SegmentName};
 use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
 use crate::fs::Fs;
@@ -81,8 +81,34 @@ pub fn purge_former_keys(
     }
 }
 
+/// Checks that all entries after `index` are encrypted.
+///
+/// # Errors
+/// [`Error::Damaged`]; I/O.
+pub fn check_encrypted_after(fs: &dyn Fs, dir: &Path, index: u64) -> Result<(), Error> {
+    let segments = segment_keys(fs, dir).into_iter();
+    for (name, _) in segments.filter(|(_, key)| matches!(key, Ok(Some(KeyId::NONE)))) {
+        let mut reader = Reader::of(fs, dir, &[name])?;
+        while let Some(item) = reader.next_item()? {
+            if item.kind == Kind::Entry
+                && decode_entry(&item.data)
+                    .is_some_and(|it| it.index > index && !it.data.is_empty())
+            {
+                let reason = "an entry is not encrypted; if encryption was being switched off, start with `none` as the first key";
+                return Err(Error::damaged(&item.file, item.offset, reason));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a stored entry has the key of its segment. The first one with data sets that key.
+pub(super) fn has_segment_key(entry: &Entry, segment_key: &mut Option<KeyId>) -> bool {
+    key_of(entry).is_none_or(|key| key == *segment_key.get_or_insert(key))
+}
+
 /// The key of an entry as it is stored; `None` without data.
-pub(super) fn key_of(entry: &Entry) -> Option<KeyId> {
+fn key_of(entry: &Entry) -> Option<KeyId> {
     match entry.data.strip_prefix(MARK) {
         Some(envelope) => Opener::key_of(envelope),
         None => (!entry.data.is_empty()).then_some(KeyId::NONE),
@@ -108,4 +134,35 @@ pub(super) fn decrypt(keys: &Keys, stored: Entry) -> Result<Entry, OpenError> {
 fn place(entry: &EntryRef<'_>) -> [u8; 16] {
     let index = entry.index ^ (entry.entry_type as u64) << 56;
     (u128::from(entry.term) << 64 | u128::from(index)).to_be_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::Encoder;
+    use super::*;
+    use crate::encryption::KeyList;
+    use crate::fs::RealFs;
+
+    #[test]
+    fn a_plain_entry_in_an_encrypted_segment_is_damage_and_is_not_salvaged() {
+        let keys = Keys::new(&KeyList { keys: vec![[1; 32]], encrypts: true });
+        let [first, second] =
+            [1, 2].map(|index| Entry { term: 2, index, data: "put".into(), ..Entry::default() });
+        let (mut encoder, mut bytes, mut sealed) = (Encoder::new(0), Vec::new(), Vec::new());
+        encrypt(&mut Sealer::current(&keys).unwrap(), &EntryRef::from(&first), &mut sealed);
+        encoder.crc(&mut bytes);
+        encoder.metadata(&mut bytes, b"ids");
+        encoder.entry(&mut bytes, &EntryRef { data: &sealed, ..EntryRef::from(&first) });
+        encoder.entry(&mut bytes, &EntryRef::from(&second));
+        bytes.resize(4096, 0);
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(SegmentName { sequence: 0, first_index: 0 }.path(dir.path()), bytes)
+            .unwrap();
+        let salvaged = super::super::salvage(&RealFs, dir.path(), 0, &keys).unwrap();
+        assert!(salvaged.damage.unwrap().to_string().contains("not encrypted like the others"));
+        assert_eq!(
+            salvaged.fragments.into_iter().flat_map(|it| it.entries).collect::<Vec<_>>(),
+            [first]
+        );
+    }
 }

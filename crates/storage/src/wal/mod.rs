@@ -35,6 +35,7 @@
 
 mod direct;
 mod encrypted;
+mod end_mark;
 mod error;
 mod excerpt;
 mod preparation;
@@ -44,7 +45,7 @@ mod salvage;
 mod segment;
 mod writer;
 
-pub use encrypted::{FormerKeys, check_keys, purge_former_keys};
+pub use encrypted::{FormerKeys, check_encrypted_after, check_keys, purge_former_keys};
 pub use error::{Error, Operation};
 pub use excerpt::{Excerpt, ExcerptReader};
 pub use preparation::Shortage;

@@ -182,12 +182,9 @@ pub(super) fn prepare(
     }
 }
 
-/// The size of a segment that fits into the free room, and leaves as much if it is not of full size.
-fn fitting(full_bytes: u64, free_bytes: u64) -> Option<u64> {
-    if free_bytes >= full_bytes {
-        return Some(full_bytes);
-    }
-    (1..=HALVINGS_MAX).map(|halvings| full_bytes >> halvings).find(|size| free_bytes / 2 >= *size)
+/// The size of a segment that leaves as much free space for the database as it takes.
+pub(super) fn fitting(full_bytes: u64, free_bytes: u64) -> Option<u64> {
+    (0..=HALVINGS_MAX).map(|halvings| full_bytes >> halvings).find(|size| free_bytes / 2 >= *size)
 }
 
 /// Creates a locked file that is filled with zeros, durably. It has `size_bytes`, or fewer if the disk is small.

@@ -189,7 +189,7 @@ impl Reader {
     /// When there is no log, a segment is missing in between or cannot be opened.
     pub fn open(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
         let names = segment::list(fs, dir)?;
-        segment::contiguous(dir, &names)?;
+        segment::check_complete(fs, dir, &names)?;
         Reader::of(fs, dir, &names)
     }
 
@@ -285,11 +285,16 @@ impl Reader {
         }
         let frame = match self.record(length)? {
             Ok(item) => {
+                if item.kind == Kind::Entry
+                    && decode_entry(&item.data)
+                        .is_some_and(|entry| !encrypted::has_segment_key(&entry, &mut self.key))
+                {
+                    return Err(
+                        self.damaged("an entry is not encrypted like the others of its segment")
+                    );
+                }
                 self.offset += length.whole();
                 self.records += 1;
-                if self.key.is_none() && item.kind == Kind::Entry {
-                    self.key = decode_entry(&item.data).as_ref().and_then(encrypted::key_of);
-                }
                 Frame::Record(item)
             }
             Err(_)

@@ -14,7 +14,7 @@ use super::error::{Error, Operation};
 use super::record::{Kind, Record, decode_entry, decode_length_field, decode_record, decode_state};
 use super::segment;
 use super::{Reader, encrypted};
-use crate::encryption::Keys;
+use crate::encryption::{KeyId, Keys};
 use crate::fs::{Access, Fs, is_zero};
 
 /// Bytes of the length field in front of a record.
@@ -112,6 +112,7 @@ enum End {
 struct Salvage {
     from: u64,
     keys: Keys,
+    segment_key: Option<KeyId>,
     salvaged: Salvaged,
     before: Option<(u64, u64)>,
     entries: Vec<Entry>,
@@ -119,6 +120,7 @@ struct Salvage {
 
 impl Salvage {
     fn segment(&mut self, bytes: &Bytes) -> End {
+        self.segment_key = None;
         // A segment names the sum that it continues from.
         let mut crc = None;
         let mut before = None;
@@ -169,7 +171,11 @@ impl Salvage {
             Kind::Crc => {}
             Kind::Metadata => self.salvaged.metadata = data,
             Kind::State => self.salvaged.hard_state = decode_state(&data)?,
-            Kind::Entry => self.entry(encrypted::decrypt(&self.keys, decode_entry(&data)?).ok()?),
+            Kind::Entry => {
+                let stored = decode_entry(&data)
+                    .filter(|entry| encrypted::has_segment_key(entry, &mut self.segment_key))?;
+                self.entry(encrypted::decrypt(&self.keys, stored).ok()?);
+            }
             Kind::Snapshot => {
                 let snapshot = walpb::Snapshot::decode(data).ok()?;
                 let is_known =

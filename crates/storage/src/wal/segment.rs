@@ -35,7 +35,7 @@ impl std::fmt::Display for SegmentName {
     }
 }
 
-fn hex(digits: &str) -> Option<u64> {
+pub(super) fn hex(digits: &str) -> Option<u64> {
     let is_plain = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_plain.then(|| u64::from_str_radix(digits, 16).ok())?
 }
@@ -75,8 +75,14 @@ pub(super) fn from_index(fs: &dyn Fs, dir: &Path, index: u64) -> Result<Vec<Segm
         .rposition(|name| name.first_index <= index)
         .ok_or_else(|| Error::SnapshotNotFound { dir: dir.to_path_buf(), index })?;
     names.drain(..first);
-    contiguous(dir, &names)?;
+    check_complete(fs, dir, &names)?;
     Ok(names)
+}
+
+/// Checks that no segment is missing between or after these.
+pub(super) fn check_complete(fs: &dyn Fs, dir: &Path, names: &[SegmentName]) -> Result<(), Error> {
+    contiguous(dir, names)?;
+    super::end_mark::check(fs, dir, names)
 }
 
 pub(super) fn contiguous(dir: &Path, names: &[SegmentName]) -> Result<(), Error> {

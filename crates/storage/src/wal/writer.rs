@@ -12,12 +12,12 @@ use retcd_api::walpb;
 use retcd_mutants::{Mutant, is_on};
 
 use super::direct::DirectSegment;
-use super::encrypted;
 use super::error::{Error, Operation};
 use super::preparation::{self, Preparation, Shortage};
 use super::reader::{Reader, Replayed, Segment, replay};
 use super::record::{Encoder, EntryRef};
 use super::segment::{self, SEGMENT_BYTES, SegmentName};
+use super::{encrypted, end_mark};
 use crate::encryption::{Keys, Sealer};
 use crate::fs::{self, Access, File, Fs};
 
@@ -115,6 +115,7 @@ impl Wal {
             return Err(Error::AlreadyExists { dir: dir.to_path_buf() });
         }
         fs.create_dir_all(dir).map_err(|error| Error::io(Operation::Open, dir, 0, error))?;
+        end_mark::set(fs.as_ref(), dir, 0)?;
         let mut wal = Wal {
             fs,
             dir: dir.to_path_buf(),
@@ -497,7 +498,10 @@ impl Wal {
         if self.hard_state != HardState::default() {
             self.encoder.state(&mut self.buffer, &self.hard_state);
         }
-        self.start_segment(SegmentName { sequence, first_index: self.last_index + 1 }, file)
+        self.start_segment(SegmentName { sequence, first_index: self.last_index + 1 }, file)?;
+        // On a full disk the log keeps the former mark.
+        end_mark::set(self.fs.as_ref(), &self.dir, sequence)
+            .or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })
     }
 
     /// Writes the buffer, which has the header, to a new segment, and renames it only then: a segment with its final
@@ -592,7 +596,9 @@ impl Wal {
             }
             offset = end;
         }
-        let full_size = offset.max(self.options.segment_bytes);
+        let space = self.fs.free_bytes(&self.dir).map_err(failed)?.saturating_add(offset);
+        let full_size =
+            offset.max(preparation::fitting(self.options.segment_bytes, space).unwrap_or(0));
         self.allocated = match fs::write_zeros(tail.file.as_ref(), offset, full_size) {
             Err(error) if fs::is_shortage(&error) => {
                 tracing::warn!(%error, file = %tail.path.display(), "no room to extend the segment");

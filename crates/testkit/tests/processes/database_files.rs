@@ -120,7 +120,7 @@ async fn a_compressed_database_comes_from_a_follower_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_member_that_does_not_compress_is_sent_a_database_in_etcds_form() {
+async fn a_member_that_does_not_compress_expands_a_received_database_only_when_it_defragments() {
     if !is_ours() {
         return skip("etcd does not compress");
     }
@@ -137,10 +137,11 @@ async fn a_member_that_does_not_compress_is_sent_a_database_in_etcds_form() {
             .unwrap();
     }
     cluster.start_again(2);
-    cluster.process(2).expect("does not take a database of format 3", CLUSTER_TIMEOUT);
     cluster.process(2).expect("applied snapshot", CLUSTER_TIMEOUT);
     expect_equal(&mut cluster).await;
     let file = cluster.data_dir(2).join("member/snap/db");
+    assert!(file.metadata().unwrap().len() < (PUTS * text(0).len() / 2) as u64);
+    crate::fixture::etcdctl_of(&cluster, 2).expect(&["defrag", "--command-timeout=60s"]);
     assert!(file.metadata().unwrap().len() > (PUTS * text(0).len()) as u64);
 }
 

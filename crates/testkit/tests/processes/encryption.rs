@@ -2,7 +2,12 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 
+use retcd_api::raftpb::Entry;
+use retcd_storage::encryption::{Keys, parse_keys};
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal::{self, EntryRef, Wal};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, Tool, binary, files_with, skip,
 };
@@ -91,6 +96,9 @@ async fn a_running_member_switches_encryption_on_changes_its_key_and_switches_it
 
     file.set(&["2"]);
     cluster.process(0).expect("is missing, but files still have it", TIMEOUT);
+    assert!(
+        etcdctl.expect(&["endpoint", "status"]).contains("a restart of this member would fail")
+    );
     change_keys(&mut cluster, &[0], &file, &["2", "1"]).await;
     cluster.kill(0);
     let before = fingerprint(&dir);
@@ -250,4 +258,42 @@ async fn etcdutl_reads_and_makes_encrypted_directories() {
         assert_secrets(&etcdctl);
         cluster.kill(0);
     }
+}
+
+#[tokio::test]
+async fn a_key_command_that_fails_at_first_is_repeated() {
+    if !is_ours() {
+        return skip("etcd encrypts nothing");
+    }
+    let file = KeyFile::new(&["1"]);
+    let flag = format!(
+        "--encryption-key-command=cd {}; ! mkdir tried && cat keys",
+        file.0.path().display()
+    );
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&[&flag])).await;
+    cluster.process(0).expect("waiting for the encryption keys", TIMEOUT);
+    write_secrets(&etcdctl_of(&cluster, 0));
+}
+
+#[tokio::test]
+async fn a_plain_segment_after_an_encrypted_log_is_damage() {
+    if !is_ours() {
+        return skip("etcd encrypts nothing");
+    }
+    let file = KeyFile::new(&["1"]);
+    let mut cluster = Cluster::start(Plan::of(vec![file.member()])).await;
+    write_secrets(&etcdctl_of(&cluster, 0));
+    cluster.stop(0).await;
+    let keys = Keys::new(&parse_keys(format!("none\n{}", "1".repeat(64)).as_bytes()).unwrap());
+    let (dir, options) =
+        (cluster.data_dir(0).join("member/wal"), wal::Options { keys, ..Default::default() });
+    let (mut log, mut read) =
+        Wal::open(Arc::new(RealFs), &dir, &retcd_api::walpb::Snapshot::default(), options).unwrap();
+    let entry = Entry { index: log.last_index() + 1, ..read.entries.pop().unwrap() };
+    log.append(None, [EntryRef::from(&entry)].into_iter()).unwrap();
+    log.flush(true).unwrap();
+    drop(log);
+    cluster.start_again(0);
+    cluster.process(0).expect("an entry is not encrypted", TIMEOUT);
+    assert!(!cluster.process(0).wait(TIMEOUT).success());
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -42,17 +43,22 @@ async fn signals_for_other_kinds_of_servers_do_not_end_a_member() {
     }
 }
 
-#[tokio::test]
-async fn clients_wait_when_there_are_no_descriptors_left() {
-    let dir = tempfile::tempdir().unwrap();
-    let (source, limited) = (dir.path().join("script"), dir.path().join("etcd"));
+/// Makes a program in `dir` that starts the server with a low limit of open files.
+pub(crate) fn with_few_descriptors(dir: &Path) -> PathBuf {
+    let (source, limited) = (dir.join("script"), dir.join("etcd"));
     let script = format!("#!/bin/sh\nulimit -n 256\nexec {} \"$@\"\n", server_binary().display());
     fs::write(&source, script).unwrap();
     // A copy by another process: what this one has had open for writing may still be open in a program that another test
     // is just starting, and cannot be run then.
     let copied = Command::new("install").args(["-m", "700"]).arg(&source).arg(&limited).status();
     assert!(copied.unwrap().success());
-    let mut member = Member::start(&limited, &[]);
+    limited
+}
+
+#[tokio::test]
+async fn clients_wait_when_there_are_no_descriptors_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(&with_few_descriptors(dir.path()), &[]);
     let endpoint = member.endpoint();
     let early = client(&endpoint);
     early.put(put(vec![0])).await.unwrap();

@@ -30,6 +30,7 @@ mod grpc_proxy;
 mod grpc_proxy_faults;
 mod healing;
 mod holders;
+mod hosts;
 mod installations;
 mod joining;
 mod kills;

@@ -1,0 +1,158 @@
+//! [`CopyCompression`]: the dictionaries of a database that is being copied.
+//!
+//! A compressed record stays as it is, and keeps its dictionary. Plain records are compressed group by group. When a group shrinks
+//! clearly more or less than the ones before, the values have changed: it gets the best known dictionary, or a new one. So a database that
+//! comes back from a snapshot is about as small as it was, whatever its history.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::compressed::{Compressed, Compressor, Dictionary};
+use super::dictionaries::{DICTIONARIES_MAX, Samples};
+use super::sums::Content;
+use super::{Error, Options};
+
+/// A dictionary would not pay for a group with fewer bytes of compressible values.
+const VALUES_BYTES_MIN: usize = 256 << 10;
+/// Learning takes about a tenth of a second. A copy may learn so many times, and once more for each [`BYTES_PER_ATTEMPT`].
+const FIRST_ATTEMPTS: usize = 24;
+const BYTES_PER_ATTEMPT: usize = 64 << 20;
+/// Values of a group by which a dictionary is rated.
+const TESTS: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct CopyCompression {
+    compresses: bool,
+    expands: bool,
+    /// The other fields have positions in this list.
+    all: Vec<Arc<Dictionary>>,
+    used: BTreeSet<usize>,
+    /// The dictionary with which the source compresses new records.
+    inherited: Option<usize>,
+    chosen: Option<(usize, Compressor)>,
+    /// What the chosen dictionary has left of the last group for which no better one was learnt, in thousandths.
+    expected_size: usize,
+    attempts: usize,
+    values_bytes: usize,
+    record: Vec<u8>,
+}
+
+impl CopyCompression {
+    pub(super) fn new(options: &Options) -> Self {
+        CopyCompression {
+            compresses: options.compresses,
+            expands: options.expands_up_to.is_some(),
+            all: Vec::new(),
+            used: BTreeSet::new(),
+            inherited: None,
+            chosen: None,
+            expected_size: 0,
+            attempts: 0,
+            values_bytes: 0,
+            record: Vec::new(),
+        }
+    }
+
+    /// Takes a dictionary of the source. A copy in steps gets each of them several times.
+    pub(super) fn inherit(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let known = self.all.iter().position(|known| known.bytes == bytes);
+        let position = known.or_else(|| self.add(Dictionary::new(bytes.to_vec())?));
+        self.inherited = Some(position.ok_or(Error::Stream("a dictionary is not valid"))?);
+        Ok(())
+    }
+
+    /// A compressed record of the source, as the copy stores it.
+    pub(super) fn carry<'a>(&'a mut self, stored: &'a [u8]) -> Result<Content<'a>, Error> {
+        let damaged = || Error::Stream("a record does not match any dictionary");
+        let record = Compressed::decode(stored).ok_or_else(damaged)?;
+        let id = record.dictionary_id();
+        let position = self.all.iter().position(|it| Some(it.id) == id).ok_or_else(damaged)?;
+        if self.expands {
+            record.decompress(&self.all[position], &mut self.record).ok_or_else(damaged)?;
+            return Ok(Content::Plain(&self.record));
+        }
+        self.used.insert(position);
+        Ok(Content::Compressed(stored))
+    }
+
+    /// Chooses the dictionary for a group with these compressible values.
+    pub(super) fn prepare_for<'a>(&mut self, values: impl Iterator<Item = &'a [u8]>) {
+        if !self.compresses {
+            return;
+        }
+        let values: Vec<_> = values.collect();
+        let bytes = values.iter().map(|value| value.len()).sum::<usize>();
+        self.values_bytes += bytes;
+        let usual = self.expected_size * 3 / 4..=self.expected_size * 4 / 3;
+        if bytes == 0 || usual.contains(&self.rate(&values)) {
+            return;
+        }
+        let may_learn = bytes >= VALUES_BYTES_MIN
+            && self.all.len() < DICTIONARIES_MAX / 2
+            && self.attempts < FIRST_ATTEMPTS + self.values_bytes / BYTES_PER_ATTEMPT;
+        let rated = self.all.iter().enumerate().map(|(position, dictionary)| {
+            let mut compressor = Compressor::new(dictionary);
+            (size_with(Some(&mut compressor), &values), (position, compressor))
+        });
+        self.chosen = rated.min_by_key(|(size, _)| *size).map(|(_, best)| best);
+        if may_learn && !usual.contains(&self.rate(&values)) {
+            self.attempts += 1;
+            let mut samples = Samples::default();
+            for value in &values {
+                samples.add(value);
+            }
+            let learnt = samples.learn(self.chosen.as_mut().map(|(_, compressor)| compressor));
+            if let Some(position) = learnt.and_then(|dictionary| self.add(dictionary)) {
+                self.chosen = Some((position, Compressor::new(&self.all[position])));
+                // This group may have had only a few values of the new kind, so the next one learns again.
+                self.expected_size = 0;
+            } else {
+                self.expected_size = self.rate(&values);
+            }
+        }
+    }
+
+    /// A plain record, as the copy stores it.
+    pub(super) fn compress<'a>(&'a mut self, record: &'a [u8]) -> Content<'a> {
+        self.record.clear();
+        if let Some((position, compressor)) = &mut self.chosen
+            && compressor.compress(record, &mut self.record)
+        {
+            self.used.insert(*position);
+            return Content::Compressed(&self.record);
+        }
+        Content::Plain(record)
+    }
+
+    /// The dictionaries of the copy. The last one compresses new records.
+    pub(super) fn needed(&self) -> Vec<Arc<Dictionary>> {
+        let current =
+            self.inherited.or_else(|| self.chosen.as_ref().map(|(position, _)| *position));
+        let current = current.filter(|_| !self.expands);
+        let others = self.used.iter().copied().filter(|position| Some(*position) != current);
+        others.chain(current).map(|position| self.all[position].clone()).collect()
+    }
+
+    fn rate(&mut self, values: &[&[u8]]) -> usize {
+        size_with(self.chosen.as_mut().map(|(_, compressor)| compressor), values)
+    }
+
+    /// Returns its position; `None` if another dictionary has its id.
+    fn add(&mut self, dictionary: Dictionary) -> Option<usize> {
+        self.all.iter().all(|other| other.id != dictionary.id).then(|| {
+            self.all.push(Arc::new(dictionary));
+            self.all.len() - 1
+        })
+    }
+}
+
+/// What a compressor leaves of some of the values, in thousandths.
+fn size_with(mut compressor: Option<&mut Compressor>, values: &[&[u8]]) -> usize {
+    let (mut before, mut after) = (0, 0);
+    for value in values.iter().step_by(values.len().div_ceil(TESTS)) {
+        let test = Samples::part_of(value);
+        before += test.len();
+        after += compressor.as_mut().and_then(|it| it.frame(test)).map_or(test.len(), <[u8]>::len);
+    }
+    (1000 * after).div_ceil(before)
+}
