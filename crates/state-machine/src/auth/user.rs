@@ -7,6 +7,7 @@ use prost::Message;
 use retcd_api::authpb;
 use retcd_api::etcdserverpb as pb;
 use retcd_mutants::{Mutant, is_on};
+use sha1::{Digest, Sha1};
 
 use super::permission::Permissions;
 use super::{Auth, Changes, ROOT, User, change};
@@ -54,8 +55,11 @@ impl Auth {
             return Err(Rejection::UserExists(request.name.clone()));
         }
         let options = request.options.unwrap_or_default();
-        let password =
-            if options.no_password { Bytes::new() } else { hash(&request.hashed_password)? };
+        let password = if options.no_password {
+            Bytes::new()
+        } else {
+            hash(&request.hashed_password, &request.password, (&request.name, self.revision))?
+        };
         let name = request.name.clone().into();
         let stored = authpb::User { name, password, roles: Vec::new(), options: Some(options) };
         let change = stored_user(&request.name, Some(&stored));
@@ -83,7 +87,7 @@ impl Auth {
         user.stored.password = if has_no_password(&user.stored) {
             Bytes::new()
         } else {
-            hash(&request.hashed_password)?
+            hash(&request.hashed_password, &request.password, (&request.name, self.revision))?
         };
         let change = stored_user(&request.name, Some(&user.stored));
         Ok(self.with_revision([change]))
@@ -145,10 +149,16 @@ fn has_no_password(user: &authpb::User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
-/// Decodes a password hash from base64. Entries of etcd before 3.5 have the password itself instead; no hash can be
-/// made here, since every member would have to choose the same salt. Such a user needs a new password.
-fn hash(base64: &str) -> Result<Bytes, Rejection> {
-    BASE64_STANDARD.decode(base64).map(Bytes::from).map_err(|_| Rejection::NoPassword)
+/// The password hash of an entry. Entries of etcd 3.4 have the password itself, and a new member or a recovery replays them. All members
+/// must compute the same hash, so the salt follows from the user and the auth revision, and the cost is etcd's default.
+fn hash(base64: &str, password: &str, (name, revision): (&str, u64)) -> Result<Bytes, Rejection> {
+    const COST: u32 = 10;
+    if password.is_empty() || !base64.is_empty() {
+        return BASE64_STANDARD.decode(base64).map(Bytes::from).map_err(|_| Rejection::NoPassword);
+    }
+    let digest = Sha1::new().chain_update(revision.to_be_bytes()).chain_update(name).finalize();
+    let parts = bcrypt::hash_with_salt(password, COST, std::array::from_fn(|at| digest[at]));
+    Ok(parts.map_err(|_| Rejection::NoPassword)?.format_for_version(bcrypt::Version::TwoA).into())
 }
 
 fn stored_user(name: &str, user: Option<&authpb::User>) -> Change {
@@ -158,6 +168,22 @@ fn stored_user(name: &str, user: Option<&authpb::User>) -> Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn passwords_in_entries_of_etcd_3_4_get_the_same_hash_on_all_members() {
+        let [one, other] = [(); 2].map(|()| {
+            let (mut auth, name) = (Auth::default(), "web".to_owned());
+            auth.add_user(&pb::AuthUserAddRequest {
+                name,
+                password: "secret".to_owned(),
+                ..Default::default()
+            })
+            .unwrap();
+            auth.password_hash("web").unwrap()
+        });
+        assert_eq!(one, other);
+        assert!(bcrypt::verify("secret", std::str::from_utf8(&one).unwrap()).unwrap());
+    }
 
     #[test]
     fn names_fit_into_a_database_file() {
