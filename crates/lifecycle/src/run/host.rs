@@ -21,6 +21,8 @@ pub(super) struct Host {
     pub(super) bootstrap: Bootstrap,
     /// Whether `--join` of all hosts names this one.
     pub(super) is_seed: bool,
+    /// The slots of the other hosts that `--join` named at the last start.
+    pub(super) named_seeds: Vec<usize>,
     /// A word of the message with which the process may refuse to run.
     pub(super) refusal: Option<&'static str>,
     /// Its encryption keys, the current one first.

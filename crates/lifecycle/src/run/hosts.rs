@@ -41,6 +41,7 @@ impl Run {
             damage: Damage::None,
             bootstrap: Bootstrap::Join { token: None },
             is_seed: false,
+            named_seeds: Vec::new(),
             refusal: None,
             keys: self.settings.is_encrypted().then(|| self.next_key(false)).into_iter().collect(),
             id: 0,
@@ -78,6 +79,7 @@ impl Run {
         if seeds.iter().all(|seed| *seed == slot) {
             seeds = self.slots(Host::has_vote);
         }
+        self.hosts[slot].named_seeds = seeds.iter().copied().filter(|seed| *seed != slot).collect();
         let seeds: Vec<_> = seeds.iter().map(|it| self.hosts[*it].addresses.peer_url()).collect();
         let mut command = self.settings.member_command(&self.hosts[slot], &seeds.join(","));
         command.args(self.pin_of(slot).map(|id| format!("--cluster-id={id:x}")));
@@ -99,6 +101,12 @@ impl Run {
         let running = Running::new(process, self.new_monitor(slot), self.steps_begun, &log);
         self.hosts[slot].running = Some(running);
         self.update_links();
+    }
+
+    /// Whether a new host cannot find the cluster, since all hosts that its `--join` names were removed.
+    pub(super) fn has_lost_seeds(&self, host: &Host) -> bool {
+        host.state == State::Joining { has_vote: false }
+            && !host.named_seeds.iter().any(|seed| self.hosts[*seed].is_member())
     }
 
     /// The cluster that a host is pinned to when it starts.

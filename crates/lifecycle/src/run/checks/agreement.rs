@@ -55,7 +55,7 @@ impl Run {
             host.running.as_ref().is_some_and(|it| it.started_during == self.steps_begun);
         let has_token = is_fresh && matches!(host.bootstrap, Bootstrap::Join { token: Some(_) });
         let lacks_token = self.settings.needs_login() && !host.damage.is_acute() && !has_token;
-        self.has_host(is_obstacle) || lacks_token
+        self.has_host(is_obstacle) || lacks_token || self.has_lost_seeds(host)
     }
 
     pub(super) async fn check_alarms(&mut self, members: &[usize]) -> Outcome {

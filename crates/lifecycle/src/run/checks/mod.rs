@@ -42,7 +42,8 @@ pub(super) struct Expected {
     /// The largest database before space was freed. A member that was absent reaches that size when it replays the log, since a
     /// defragmentation is no entry.
     pub(super) full_database_bytes: u64,
-    /// The size of the data that `etcdutl` has compressed although the members do not compress. A new member expands it again.
+    /// The size of the data that `etcdutl` has compressed although the members have `--compress-values=false`. Their next
+    /// defragmentation expands it again.
     pub(super) compressed_bytes: u64,
     /// Whether a member ran etcd at the last check.
     had_etcd: bool,

@@ -41,11 +41,8 @@ impl Run {
             let copy = host.running.as_ref().map_or(0, |it| it.monitor.take_largest_copy());
             let name = host.name.clone();
             let was_absent = !self.expected.measured.contains(&host.id);
-            let source = if was_absent {
-                source.max(self.expected.full_database_bytes) + self.expected.compressed_bytes
-            } else {
-                source
-            };
+            let replayed = if was_absent { self.expected.full_database_bytes } else { 0 };
+            let source = source.max(replayed) + self.expected.compressed_bytes;
             let detail = |size: u64| {
                 format!("{} MB at {name}, from {} MB", size / MEGABYTE, source / MEGABYTE)
             };

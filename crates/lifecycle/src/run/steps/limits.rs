@@ -97,7 +97,7 @@ impl Run {
 
     fn metered_scope(&self) -> String {
         if self.settings.has(Choice::Auth) {
-            format!("--user={METERED_USER}")
+            format!("--for-user={METERED_USER}")
         } else {
             format!("--prefix={METERED_PREFIX}")
         }

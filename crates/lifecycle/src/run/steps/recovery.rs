@@ -76,10 +76,10 @@ impl Run {
             self.promote(slot).await?;
         }
         for slot in self.slots(|host| matches!(host.state, State::Joining { .. })) {
-            if let (true, State::Joining { has_vote }) =
-                (self.settings.needs_login(), self.hosts[slot].state)
-            {
-                // Its token may have ended.
+            // Its token may have ended, too.
+            let needs_new_flags =
+                self.has_lost_seeds(&self.hosts[slot]) || self.settings.needs_login();
+            if needs_new_flags && let State::Joining { has_vote } = self.hosts[slot].state {
                 self.hosts[slot].running = None;
                 self.join(slot, has_vote).await?;
             }
@@ -296,7 +296,7 @@ impl Run {
     async fn rebuild(&mut self, rebuild: Rebuild, onto: Target) -> Outcome {
         self.end_all();
         self.expected.forget_configuration();
-        if !self.settings.has(Choice::Compression) || self.settings.has(Choice::SmallQuota) {
+        if !self.settings.has(Choice::Compression) {
             let largest = self.hosts.iter().map(|host| host.database_bytes).max();
             self.expected.compressed_bytes += largest.unwrap_or(0) + self.expected.written_bytes;
         }

@@ -1,4 +1,4 @@
-# A defragmentation compresses all values with the newest dictionary.
+# A defragmentation keeps the dictionary of each value.
 setup 1-member compression
 write values=mixed megabytes=100
 defragment host=0

@@ -1,3 +1,0 @@
-# A user's limits do not apply to decode.
-setup 1-member auth
-set-limit of=reads
