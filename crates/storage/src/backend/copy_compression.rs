@@ -87,7 +87,9 @@ impl CopyCompression {
         if bytes == 0 || usual.contains(&self.rate(&values)) {
             return;
         }
-        let may_learn = bytes >= VALUES_BYTES_MIN
+        // The dictionaries of a source are enough to keep its size.
+        let may_learn = self.inherited.is_none()
+            && bytes >= VALUES_BYTES_MIN
             && self.all.len() < DICTIONARIES_MAX / 2
             && self.attempts < FIRST_ATTEMPTS + self.values_bytes / BYTES_PER_ATTEMPT;
         let rated = self.all.iter().enumerate().map(|(position, dictionary)| {
