@@ -1,23 +1,24 @@
 //! The steps of a replacement before the member starts.
 
+use std::time::Instant;
+
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, EntryType};
 use retcd_config::Config;
 use retcd_conversion::Remains;
-use retcd_net::{Dialer, Url};
+use retcd_net::Url;
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Kind, Member};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::{DataDir, Layout};
-use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
-use super::search::Search;
+use super::search::{Search, waiting_host};
 use super::{
     Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id, save, urls_of,
 };
@@ -44,11 +45,11 @@ pub(crate) fn prepare(
         ports: &ports,
         config,
         data_dir,
-        dialer: access.dialer,
-        keys: access.keys,
+        access,
         damage,
         others: Vec::new(),
         warning: Reminder::default(),
+        silence_warning: Reminder::first_at(Instant::now() + config.peer_timeout()),
         proposals: 0,
         looks: 0,
     };
@@ -74,12 +75,12 @@ struct Replacement<'a> {
     ports: &'a WaitingPorts<'a>,
     config: &'a Config,
     data_dir: &'a DataDir,
-    dialer: &'a Dialer,
-    keys: &'a Keys,
+    access: &'a PeerAccess<'a>,
     damage: Option<String>,
     /// The URLs of each other member.
     others: Vec<Vec<Url>>,
     warning: Reminder,
+    silence_warning: Reminder,
     proposals: usize,
     looks: usize,
 }
@@ -117,8 +118,7 @@ impl Replacement<'_> {
     async fn run(&mut self, mut plan: Plan, mut is_saved: bool) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
         let mut files = self.files();
-        self.others =
-            plan.others.iter().filter_map(|url| Some(vec![Url::parse(url).ok()?])).collect();
+        self.others = one_per_url(&plan.others);
         loop {
             let answers = match files {
                 Files::Whole(_) => Vec::new(),
@@ -177,7 +177,8 @@ impl Replacement<'_> {
                     // One of them leads, and may find that the learner is gone.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
-                        ask_place(self.dialer, urls, request, self.config.peer_timeout()).await;
+                        ask_place(self.access.dialer, urls, request, self.config.peer_timeout())
+                            .await;
                     }
                     self.wait(Some(Reason::OtherLearner)).await;
                 }
@@ -216,20 +217,29 @@ impl Replacement<'_> {
         if History::load(layout.data_dir()).is_too_often() {
             return Err(self.refused(Refusal::TooOften));
         }
-        let remains = Remains::read(layout, self.keys);
+        let remains = Remains::read(layout, self.access.keys);
         let own = remains.ids();
-        let others = others(self.config, &remains, own.as_ref().map(|own| own.node_id));
-        if others.is_empty() {
-            return Err(self.refused(Refusal::NoMajority));
-        }
-        let urls = others.iter().map(Url::to_string).collect();
-        self.others = others.into_iter().map(|url| vec![url]).collect();
+        let named = others(self.config, &remains, own.as_ref().map(|own| own.node_id));
+        // The flags may name only former members, and the damage may hide the present ones. Those keep calling this host.
+        let host = waiting_host(self.config, Some("it has damaged files".to_owned()));
+        let _answers = self.access.answer_as(Some(&host), self.config).map_err(Error::Listen)?;
+        let listened = Instant::now() + self.config.peer_timeout();
         let peer_urls = self.config.initial_advertise_peer_urls.to_strings();
         let is_own = |cluster: u64, member: &Member| match &own {
             Some(own) => (cluster, member.id) == (own.cluster_id, own.node_id),
             None => member.peer_urls.iter().any(|url| peer_urls.contains(url)),
         };
         loop {
+            let mut urls = host.caller_urls();
+            urls.extend(named.iter().cloned());
+            self.others = one_per_url(&urls);
+            if self.others.is_empty() {
+                if Instant::now() >= listened {
+                    return Err(self.refused(Refusal::NoMajority));
+                }
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
             let answers = self.ask_others(own.as_ref().map_or(0, |own| own.cluster_id), &[]).await;
             let find = |answer: &Membership| {
                 let own = answer.members.iter().find(|member| is_own(answer.cluster_id, member));
@@ -241,7 +251,7 @@ impl Replacement<'_> {
                 if self.config.is_arbiter {
                     own.kind = Kind::Arbiter;
                 }
-                return Ok(Plan::new(cluster, &own, new_id(&own.peer_urls), urls));
+                return Ok(Plan::new(cluster, &own, new_id(&own.peer_urls), Vec::from_iter(urls)));
             }
             let voters = answers
                 .iter()
@@ -257,18 +267,27 @@ impl Replacement<'_> {
     async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<Membership> {
         let mut requests = tokio::task::JoinSet::new();
         for urls in self.others.clone() {
-            let (dialer, limit) = (self.dialer.clone(), self.config.peer_timeout());
+            let (dialer, limit) = (self.access.dialer.clone(), self.config.peer_timeout());
             requests.spawn(async move {
                 for url in &urls {
                     match (Client { dialer: &dialer, url, limit }).members().await {
-                        Ok(membership) => return Some(membership),
+                        Ok(membership) => return Ok(membership),
                         Err(error) => tracing::debug!(%error, "could not fetch the member list"),
                     }
                 }
-                None
+                Err(urls)
             });
         }
-        let answers = requests.join_all().await.into_iter().flatten();
+        let answers = requests.join_all().await;
+        let silent = answers.iter().filter_map(|answer| answer.as_ref().err()).flatten();
+        let silent: Vec<_> = silent.map(Url::to_string).collect();
+        if !silent.is_empty() && self.silence_warning.is_due() {
+            tracing::warn!(
+                peer_urls = silent.join(","),
+                "joining is delayed by members that do not answer"
+            );
+        }
+        let answers = answers.into_iter().flatten();
         let answers: Vec<Membership> =
             answers.filter(|answer| cluster == 0 || answer.cluster_id == cluster).collect();
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
@@ -296,7 +315,7 @@ impl Replacement<'_> {
         let Some(member) = others.get(self.proposals % others.len().max(1)) else { return };
         for url in urls_of(member) {
             let client =
-                Client { dialer: self.dialer, url: &url, limit: self.config.peer_timeout() };
+                Client { dialer: self.access.dialer, url: &url, limit: self.config.peer_timeout() };
             match client.propose(ids, member.id, change).await {
                 Ok(()) => return,
                 Err(error) => {
@@ -341,7 +360,7 @@ fn own_id(layout: &Layout) -> Option<u64> {
 }
 
 /// All peer URLs of other members that the configuration or the files name.
-fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<Url> {
+fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<String> {
     let own = config.initial_advertise_peer_urls.to_strings();
     let members = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut urls: Vec<String> = members.flat_map(|(_, urls)| urls.to_strings()).collect();
@@ -366,7 +385,10 @@ fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<Url> {
         }
     }
     urls.retain(|url| !own.contains(url));
-    urls.sort();
-    urls.dedup();
-    urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
+    urls
+}
+
+/// Treats each URL as a member of its own, for as long as there is no member list.
+fn one_per_url<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Vec<Url>> {
+    urls.into_iter().filter_map(|url| Some(vec![Url::parse(url).ok()?])).collect()
 }

@@ -35,6 +35,13 @@ pub(crate) fn as_founder(config: &Config) -> Config {
     config
 }
 
+/// The state behind the peer ports of this host until it runs a member.
+pub(super) fn waiting_host(config: &Config, sign_of_cluster: Option<String>) -> WaitingHost {
+    let url = config.initial_advertise_peer_urls.to_strings().into_iter().min().unwrap_or_default();
+    let (kind, process) = (arbiter::kind(config), retcd_tokens::random_letters());
+    WaitingHost::new(Applicant { url, kind, process, sign_of_cluster })
+}
+
 /// A machine that searches. Its peer ports say so as long as this exists.
 pub(super) struct Search<'a> {
     config: &'a Config,
@@ -61,12 +68,10 @@ impl<'a> Search<'a> {
     ) -> Result<Self, Error> {
         let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
         peer_urls.sort();
-        let (url, kind) = (peer_urls[0].clone(), arbiter::kind(config));
         let leftover = leftover_file(config).map(|path| format!("it still has {}", path.display()));
         let sign_of_cluster =
             leftover.or_else(|| config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
-        let process = retcd_tokens::random_letters();
-        let host = WaitingHost::new(Applicant { url, kind, process, sign_of_cluster });
+        let host = waiting_host(config, sign_of_cluster);
         let answers = access.answer_as(Some(&host), config).map_err(Error::Listen)?;
         ports.set_reason("waiting for the addresses of --join to answer", RpcError::NoLeader);
         let began = Instant::now();
@@ -117,7 +122,7 @@ impl<'a> Search<'a> {
                             return Ok(Some(plan));
                         }
                         Ok(None) => {}
-                        // Members forget which programs the others run after one has received a database, until all publish again.
+                        // After a migration from etcd, the members need a moment to publish their rules levels again.
                         Err(Error::Denied(Denial::OtherProgram(_)))
                             if denied.get_or_insert_with(Instant::now).elapsed()
                                 < self.config.request_timeout() => {}

@@ -16,7 +16,7 @@ use retcd_api::etcdserverpb::{
     SnapshotRequest, StatusRequest,
 };
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Load, Member, Plan, TIMEOUT, Workload, server_binary,
+    CLUSTER_TIMEOUT, Cluster, Load, Member, MemberPlan, Plan, TIMEOUT, Workload, server_binary,
 };
 use tokio::time::Instant;
 
@@ -148,6 +148,21 @@ async fn a_member_whose_database_is_cut_off_while_it_runs_catches_up_again() {
     until_caught_up(&mut cluster, slot).await;
     let report = workload.finish(&mut cluster).await;
     assert_eq!(report.violations, [], "{report:?}");
+}
+
+#[tokio::test]
+async fn a_damaged_member_finds_members_that_its_flags_and_files_do_not_name() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    for _ in 0..2 {
+        cluster.add(MemberPlan::new(), false).await;
+    }
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.data_dir(0).join("member/wal")).unwrap();
+    let database = File::options().write(true).open(cluster.data_dir(0).join("member/snap/db"));
+    database.unwrap().set_len(8192).unwrap();
+    cluster.start_again(0);
+    cluster.process(0).expect("this member has caught up", 2 * CLUSTER_TIMEOUT);
+    until_caught_up(&mut cluster, 0).await;
 }
 
 /// Nothing that the leader serves needs the damaged value: it has that in memory.
