@@ -1,7 +1,7 @@
 //! Corruption checks: compare the hashes of all members' data.
 //!
 //! Three checks, each disabled by default:
-//! - a member that restarts compares its data with every other member's before it serves, and does not start when they
+//! - a member that restarts compares its data with every voter's before it serves, and does not start when they
 //!   differ;
 //! - the leader periodically compares the hashes at its current revision, for which every member reads all its data;
 //! - the leader periodically compares the hashes that each member has kept of its last compactions, which costs little.
@@ -62,8 +62,8 @@ pub(crate) async fn check_before_start(
     tracing::info!(local_member_id, %timeout, "starting initial corruption check");
     let own = node.hash_kv(0).await.map_err(|reason| Error::OwnHash { member, reason })?;
     let peers = fetch_hashes(node, reader, own.hash_revision, limit).await;
-    let differing = peers.iter().filter(|peer| differs_at_start(member, &own, peer)).count();
-    if differing > 0 && own.has_keys {
+    let differing = peers.iter().filter(|peer| differs_at_start(member, &own, peer));
+    if differing.filter(|peer| peer.is_voter).count() > 0 && own.has_keys {
         let is_outvoted = is_outvoted(own.hash, own.compact_revision, &peers);
         return Err(Error::Inconsistent { member, is_outvoted });
     }
@@ -71,15 +71,17 @@ pub(crate) async fn check_before_start(
     Ok(())
 }
 
-/// Whether a majority of all members has equal data that differ from this member's.
+/// Whether a majority of the voters with keys has equal data that differ from this member's. Learners and observers do not count,
+/// since they may all have copied the database of one corrupt voter.
 fn is_outvoted(hash: u32, compact_revision: i64, peers: &[PeerHash]) -> bool {
     let mut holders: BTreeMap<u32, usize> = BTreeMap::new();
-    let answers = peers.iter().filter_map(|peer| peer.answer.as_ref().ok());
+    let voters = peers.iter().filter(|peer| peer.is_voter);
+    let answers = voters.clone().filter_map(|peer| peer.answer.as_ref().ok());
     for answer in answers.filter(|answer| answer.compact_revision == compact_revision) {
         *holders.entry(answer.hash).or_default() += 1;
     }
     holders.remove(&hash);
-    holders.into_values().any(|count| count > peers.len().div_ceil(2))
+    holders.into_values().max() > Some(voters.count().div_ceil(2))
 }
 
 /// Ends this member as one with damaged files when it has the alarm CORRUPT, and a majority of the others has equal data. It
@@ -308,22 +310,8 @@ async fn compare_compactions(
             Verdict::Unknown => continue,
             Verdict::Equal => *checked = (*checked).max(hash.hash_revision),
             Verdict::Corrupt(members) => {
-                let differs = |peer: &&PeerHash| {
-                    let is_other = |it: &HashAnswer| {
-                        it.compact_revision == hash.compact_revision && it.hash != hash.hash
-                    };
-                    peer.answer.as_ref().is_ok_and(is_other)
-                };
-                let (voters, others): (Vec<_>, Vec<_>) =
-                    peers.iter().filter(differs).partition(|peer| peer.is_voter);
-                if voters.is_empty() {
-                    for peer in others {
-                        report_non_voter(peer.id);
-                    }
-                } else {
-                    let has_vote =
-                        |id: &&u64| peers.iter().all(|peer| peer.id != **id || peer.is_voter);
-                    members.iter().filter(has_vote).for_each(|id| raise_alarm(node, *id));
+                for &id in members {
+                    if has_vote(&peers, id) { raise_alarm(node, id) } else { report_non_voter(id) }
                 }
             }
         }
@@ -390,8 +378,11 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
         );
         return Verdict::Unknown;
     }
-    let quorum = peers.len().div_ceil(2) + 1;
-    let majority = holders.iter().find(|(_, members)| members.len() >= quorum);
+    let votes = |members: &Vec<u64>| members.iter().filter(|id| has_vote(peers, **id)).count();
+    let quorum = peers.iter().filter(|peer| peer.is_voter).count().div_ceil(2) + 1;
+    // If all voters that have answered agree, only members without a vote differ.
+    let needed = quorum.min(holders.values().map(votes).sum());
+    let majority = holders.iter().find(|(_, members)| votes(members) >= needed);
     let majority = majority.map(|(hash, _)| *hash);
     if let Some(hash) = majority {
         holders.remove(&hash);
@@ -421,6 +412,11 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
         Some(_) => holders.into_values().flatten().collect(),
         None => vec![0],
     })
+}
+
+/// Also true for the leader itself and for the id 0, which are not among the `peers`.
+fn has_vote(peers: &[PeerHash], id: u64) -> bool {
+    peers.iter().all(|peer| peer.id != id || peer.is_voter)
 }
 
 pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
@@ -540,6 +536,18 @@ mod tests {
         );
         assert!(outvoted(&[other, other, other, same]));
         assert!(!outvoted(&[other, other, third, same]));
+    }
+
+    #[test]
+    fn observers_decide_nothing_about_voters() {
+        let other = Some(answer(6, 9, 8));
+        let observer = |id| PeerHash { is_voter: false, ..peer(id, other) };
+        let judged = |peers: &[PeerHash]| judge(LEADER, &own(7, 8, 8), peers);
+        let tie = [peer(2, other), observer(3), observer(4)];
+        assert!(!is_outvoted(7, 8, &tie));
+        assert_eq!(judged(&tie), Verdict::Corrupt(vec![0]));
+        assert_eq!(judged(&[observer(3), observer(4)]), Verdict::Corrupt(vec![3, 4]));
+        assert_eq!(judged(&[peer(2, None), observer(3)]), Verdict::Corrupt(vec![3]));
     }
 
     #[test]
