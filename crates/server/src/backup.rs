@@ -172,8 +172,8 @@ impl writer::Member for Member {
 
     fn memory(&self) -> Memory {
         let members = self.reader.members();
-        // Each publishes its URLs together with what it knows of the backup.
-        let is_partial = members.iter().any(|member| member.client_urls.is_empty());
+        // A member's publication includes its backup settings.
+        let is_partial = members.iter().any(|member| !member.is_published());
         let known = self.reader.backup();
         if known.location != self.location {
             return Memory { is_partial, ..Memory::default() };
