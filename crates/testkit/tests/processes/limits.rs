@@ -183,7 +183,8 @@ async fn a_member_without_quorum_forgets_what_its_clients_have_given_up() {
 
     // What comes into the log of a leader that still hopes for its quorum stays there.
     let deadline = Instant::now() + CLUSTER_TIMEOUT;
-    while metric(&endpoint, "etcd_server_has_leader") != 0.0 {
+    let gauges = ["etcd_server_has_leader", "etcd_server_is_leader"];
+    while gauges.iter().any(|name| metric(&endpoint, name) != 0.0) {
         assert!(Instant::now() < deadline, "{}", cluster.last_lines());
         tokio::task::yield_now().await;
     }
