@@ -12,6 +12,8 @@ use super::dictionaries::{DICTIONARIES_MAX, Samples};
 use super::sums::Content;
 use super::{Error, Options};
 
+/// The records of so many bytes are compressed with the same dictionary. One that is learnt from much less is several times worse.
+pub(super) const GROUP_BYTES: usize = (8 << 20) / 3;
 /// A dictionary would not pay for a group with fewer bytes of compressible values.
 const VALUES_BYTES_MIN: usize = 256 << 10;
 /// Learning takes about a tenth of a second. A copy may learn so many times, and once more for each [`BYTES_PER_ATTEMPT`].
@@ -75,6 +77,11 @@ impl CopyCompression {
         Ok(Content::Compressed(stored))
     }
 
+    /// Whether the copy may get new dictionaries. Those of a source are enough to keep its size.
+    pub(super) fn may_learn(&self) -> bool {
+        self.compresses && self.inherited.is_none()
+    }
+
     /// Chooses the dictionary for a group with these compressible values.
     pub(super) fn prepare_for<'a>(&mut self, values: impl Iterator<Item = &'a [u8]>) {
         if !self.compresses {
@@ -82,13 +89,17 @@ impl CopyCompression {
         }
         let values: Vec<_> = values.collect();
         let bytes = values.iter().map(|value| value.len()).sum::<usize>();
+        let continues_group = self.values_bytes % GROUP_BYTES + bytes < GROUP_BYTES;
         self.values_bytes += bytes;
+        // A copy that learns nothing gets its groups in small parts.
+        if continues_group && !self.may_learn() && self.chosen.is_some() {
+            return;
+        }
         let usual = self.expected_size * 3 / 4..=self.expected_size * 4 / 3;
         if bytes == 0 || usual.contains(&self.rate(&values)) {
             return;
         }
-        // The dictionaries of a source are enough to keep its size.
-        let may_learn = self.inherited.is_none()
+        let may_learn = self.may_learn()
             && bytes >= VALUES_BYTES_MIN
             && self.all.len() < DICTIONARIES_MAX / 2
             && self.attempts < FIRST_ATTEMPTS + self.values_bytes / BYTES_PER_ATTEMPT;

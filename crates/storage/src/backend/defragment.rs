@@ -37,7 +37,7 @@ pub(super) struct Copy {
 
 impl Copy {
     pub(super) fn create(path: &Path, options: &Options) -> Result<Self, Error> {
-        let env = Env::create_open(path, options).inspect_err(|_| remove(path))?;
+        let env = Env::create_unsynced(path, options).inspect_err(|_| remove(path))?;
         Ok(Copy { loader: Loader::new(path, env, options), next: Vec::new() })
     }
 
@@ -68,7 +68,10 @@ impl Copy {
             outcome = self.loader.add(item).map(|()| false);
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        outcome
+        let has_more = outcome?;
+        // One large sync at the end would hold up those of the log.
+        self.loader.sync()?;
+        Ok(has_more)
     }
 
     /// Returns the complete file. No commit may come after the last step.

@@ -94,15 +94,16 @@ impl Env {
         created.map(drop).map_err(|source| error("create", path, source))
     }
 
-    /// Creates an empty file of our format, whose commits are durable but not its name.
-    pub(super) fn create_open(path: &Path, options: &Options) -> Result<Self, Error> {
-        Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, None)
-    }
-
     /// Creates an empty file of our format, to be filled without syncs: the caller must sync it, and after a crash
     /// before that the file is unusable.
     pub(super) fn create_unsynced(path: &Path, options: &Options) -> Result<Self, Error> {
         Env::new(open(path, options.map_bytes, EnvFlags::NO_SYNC)?, path, options, None)
+    }
+
+    /// Makes further commits durable, after [`create_unsynced`](Self::create_unsynced).
+    pub(super) fn enable_syncs(&mut self) -> heed::Result<()> {
+        // SAFETY: no other thread uses the environment, since the reference is exclusive.
+        unsafe { self.inner.set_flags(EnvFlags::NO_SYNC, heed::FlagSetMode::Disable) }
     }
 
     /// Opens an existing file of a known format. No other process uses it, since the data dir is locked.
@@ -563,8 +564,9 @@ fn find_map(path: &Path) -> Option<Range<usize>> {
     for line in maps.lines() {
         let mut words = line.split_ascii_whitespace();
         let (range, flags) = (words.next()?, words.next()?);
-        let (mapped_inode, mapped_path) = (words.nth(2)?, words.next());
-        let is_ours = mapped_inode == inode && mapped_path.map(Path::new) == Some(&path);
+        // The path is the rest of the line, and may contain spaces.
+        let mapped_path = line.find('/').map(|start| Path::new(&line[start..]));
+        let is_ours = words.nth(2)? == inode && mapped_path == Some(&path);
         if is_ours && flags.ends_with('s') {
             let (start, end) = range.split_once('-')?;
             let start = usize::from_str_radix(start, 16).ok()?;

@@ -9,7 +9,7 @@ use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
 use super::compressed::promising_value;
-use super::copy_compression::CopyCompression;
+use super::copy_compression::{CopyCompression, GROUP_BYTES};
 use super::dictionaries::{DATABASE_BYTES_MIN, Dictionaries};
 use super::env::Env;
 use super::sums::Content;
@@ -17,9 +17,9 @@ use super::write::Writer;
 use super::{Error, Options, files};
 
 /// Size of a transaction, which limits the memory: LMDB keeps its changed pages there.
-const BATCH_BYTES: usize = 8 << 20;
-/// The records of so many bytes are compressed with the same dictionary. One that is learnt from much less is several times worse.
-const GROUP_BYTES: usize = BATCH_BYTES / 3;
+const BATCH_BYTES: usize = 3 * GROUP_BYTES;
+/// The same if no dictionary is to be learnt. Such a batch stays in the CPU's cache.
+const SMALL_BATCH_BYTES: usize = 512 << 10;
 
 /// Fills a new database file. The file is removed if this is dropped before [`finish`](Self::finish).
 #[derive(Debug)]
@@ -105,12 +105,20 @@ impl Loader {
         });
         let held_bytes = self.bytes.len() + size_of_val(&*self.pending);
         self.is_large |= held_bytes as u64 >= DATABASE_BYTES_MIN;
-        if self.is_large && held_bytes >= BATCH_BYTES { self.write_pending(false) } else { Ok(()) }
+        let batch_bytes =
+            if self.compression.may_learn() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
+        if self.is_large && held_bytes >= batch_bytes { self.write_pending(false) } else { Ok(()) }
     }
 
     /// Deletes records that were added.
     pub(super) fn drop_records<'a>(&mut self, keys: impl Iterator<Item = &'a RecordKey>) {
         self.dropped.extend(keys);
+    }
+
+    /// Syncs the batches that are written.
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        let synced = self.env.as_ref().expect("taken at the end only").inner.force_sync();
+        synced.map_err(|source| files::database_error("write", &self.path, source))
     }
 
     /// Writes the last batch and syncs the file, but not its name: the caller renames the file and syncs the directory.
@@ -119,10 +127,8 @@ impl Loader {
     /// I/O; the file is removed then.
     pub fn finish(self) -> Result<(), Error> {
         let (path, env) = self.into_env()?;
-        let synced = env.inner.force_sync();
         drop(env);
         let finish = || -> Result<(), Error> {
-            synced.map_err(|source| files::database_error("sync", &path, source))?;
             files::remove_lock_file(&path)?;
             File::open(&path)
                 .and_then(|file| file.sync_all())
@@ -134,9 +140,12 @@ impl Loader {
         })
     }
 
-    /// Writes the last batch, and returns the open file.
+    /// Writes the last batch, and returns the open file, which is synced now and at each further commit.
     pub(super) fn into_env(mut self) -> Result<(PathBuf, Env), Error> {
         self.write_pending(true)?;
+        self.sync()?;
+        let enabled = self.env.as_mut().expect("taken below only").enable_syncs();
+        enabled.map_err(|source| files::database_error("open", &self.path, source))?;
         let mut env = self.env.take().expect("taken here only");
         env.dictionaries = Dictionaries::new(self.compression.needed());
         Ok((self.path.clone(), env))
