@@ -66,7 +66,12 @@ fn fill(
     fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
 
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let is_kept = |bucket, _: &[u8]| !matches!(bucket, Bucket::Members | Bucket::MembersRemoved);
+    let is_kept = |bucket, key: &[u8]| {
+        !matches!(
+            (bucket, key),
+            (Bucket::Members | Bucket::MembersRemoved, _) | (Bucket::Meta, meta::RULES_LEVELS)
+        )
+    };
     let found = buckets::load_some(snapshot, &mut loader, &is_kept)?;
     if let Some(bump) = bump {
         bump_revision(&mut loader, &found, bump)?;
@@ -77,6 +82,8 @@ fn fill(
         loader.put(Bucket::Members, id.as_bytes(), &member.to_json())?;
     }
     loader.put(Bucket::Meta, meta::CONSISTENT_INDEX, &first.commit.to_be_bytes())?;
+    // No member has published a rules level yet. With unknown levels, each member's first start would reset those of the others.
+    loader.put(Bucket::Meta, meta::RULES_INDEX, &first.commit.to_be_bytes())?;
     loader.put(Bucket::Meta, meta::TERM, &TERM.to_be_bytes())?;
     loader.put(Bucket::Meta, meta::CONF_STATE, &schema::conf_state_json(&first.conf_state))?;
     loader.finish()?;

@@ -14,6 +14,7 @@ use retcd_bbolt::{PageSize, Writer};
 use retcd_state_machine::backend::{Backend, Batch, Change, MemoryBackend};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::{RecordKey, Revision};
+use retcd_state_machine::rules::NEWEST_LEVEL;
 use retcd_state_machine::schema::{self, Bucket, auth, cluster, meta};
 use retcd_state_machine::{Config, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Options};
@@ -26,7 +27,7 @@ use tempfile::TempDir;
 
 use crate::adopt::{Step, adopt_in_steps};
 use crate::check::Checker;
-use crate::{BboltFile, Error, Version, adopt, export};
+use crate::{BboltFile, Error, NewCluster, Version, adopt, export, restore};
 
 type Content = BTreeMap<Bucket, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -352,6 +353,21 @@ fn limits_that_have_passed_through_etcd_do_not_come_back() {
         let converted = adopt_with_changes(&content, &[]);
         assert_eq!(converted[&Bucket::Meta].contains_key(meta::LIMITS), is_kept);
     }
+}
+
+#[test]
+fn a_restored_member_publishes_its_rules_level_without_resetting_the_others() {
+    let mut content = content();
+    let levels = format!(r#"{{"{ID}":{NEWEST_LEVEL}}}"#);
+    content.get_mut(&Bucket::Meta).unwrap().insert(meta::RULES_LEVELS.to_vec(), levels.into());
+    let (root, from) = dir_with(&bbolt_file(&content));
+    let to = Layout::new(root.path().join("restored"), None);
+    let cluster = NewCluster { id: 1, members: vec![member(ID, false)], own: ID };
+    let snapshot = BboltFile::open(&from.backend_path()).unwrap();
+    restore(&snapshot, &to, &cluster, None, &Keys::default()).unwrap();
+    let backend = LmdbBackend::open(&to.backend_path(), Options::default()).unwrap();
+    let machine = StateMachine::open(Arc::new(backend), Config::default()).unwrap();
+    assert_eq!(machine.reader().missing_rules_levels(ID), [NEWEST_LEVEL]);
 }
 
 #[test]

@@ -120,6 +120,9 @@ pub trait CommitEnvironment: Environment {
     /// The first entry of a new leader is applied, which may be this member.
     fn term_began(&mut self) {}
 
+    /// An entry is applied in which a member publishes its attributes.
+    fn member_published(&mut self) {}
+
     fn log_written(&mut self, _write: LogWrite<'_>) {}
 
     /// A file of a Raft snapshot that another member has sent was saved.

@@ -157,6 +157,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             }
             if entry.is_publication {
                 self.replica.load_members();
+                environment.member_published();
             }
             if entry.exceeds_quota {
                 environment.quota_exceeded();

@@ -23,8 +23,6 @@ const LEADER_POLL: Duration = Duration::from_millis(1);
 const MEMBER_POLL: Duration = Duration::from_millis(5);
 /// Pause after a proposal has failed, however long that took.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// How often a member checks whether it must publish its rules again.
-const RULES_POLL: Duration = Duration::from_secs(1);
 
 /// Waits for a leader and publishes this member. A sole voter starts the election itself, and sets the first cluster
 /// version.
@@ -95,7 +93,8 @@ fn levels_to_publish(node: &NodeHandle, reader: &Reader) -> &'static [u32] {
 /// Publishes this member again whenever the rules levels of all were forgotten. Runs until it is dropped.
 pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, config: &Config) {
     loop {
-        tokio::time::sleep(RULES_POLL).await;
+        // A member that fails before it has published again keeps the cluster at level 0, so it must not delay.
+        node.publications_changed().await;
         if reader.member(node.member_id()).is_some() {
             let missing = reader.missing_rules_levels(node.member_id());
             propose_attributes(node, config, missing, None).await;

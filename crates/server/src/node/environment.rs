@@ -225,6 +225,10 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         self.shared().term_began.notify_one();
     }
 
+    fn member_published(&mut self) {
+        self.shared().publications_changed.notify_one();
+    }
+
     fn log_written(&mut self, write: LogWrite<'_>) {
         let LogWrite { entries, bytes, took, sync_took, .. } = write;
         let Shared { metrics, sync_took: last_sync, proposals, replica, .. } = self.shared();
@@ -257,6 +261,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         );
         if is_done {
             self.shared().database_installed.notify_waiters();
+            self.shared().publications_changed.notify_one();
         }
     }
 }

@@ -80,6 +80,7 @@ pub(crate) struct Shared {
     pub(super) term_began: Notify,
     /// A database of another member has replaced the state.
     pub(super) database_installed: Notify,
+    pub(super) publications_changed: Notify,
     /// Other members as the network knows them, with their URLs.
     pub(super) peers: Mutex<BTreeMap<u64, Vec<String>>>,
     /// The members by the applied log, this one included.
@@ -161,6 +162,7 @@ impl NodeHandle {
             sync_took: AtomicU64::new(u64::MAX),
             term_began: Notify::new(),
             database_installed: Notify::new(),
+            publications_changed: Notify::new(),
             peers: Mutex::default(),
             members: Mutex::default(),
             removed: RwLock::default(),
@@ -220,6 +222,11 @@ impl NodeHandle {
     /// Ends when the next database of another member has replaced the state, counted from this call.
     pub(crate) fn database_installed(&self) -> impl Future<Output = ()> {
         self.shared.database_installed.notified()
+    }
+
+    /// Ends when the members' published attributes may have changed since the last call. Only one task may wait.
+    pub(crate) fn publications_changed(&self) -> impl Future<Output = ()> {
+        self.shared.publications_changed.notified()
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {
