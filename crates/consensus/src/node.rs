@@ -160,11 +160,17 @@ impl Node {
     ///
     /// While entries are being written, a member whose election is due ignores ticks until they are durable.
     pub fn tick(&mut self) {
+        // The library forgets a silent leader only when it starts an election.
+        let raft = &self.raft.raft;
+        if !raft.promotable() && raft.election_elapsed >= raft.election_timeout() {
+            self.forget_leader();
+        }
         self.tick_relay();
         self.tick_arbiter();
         self.tick_priority();
         self.tick_lag();
         if self.is_election_due() && !self.may_campaign() {
+            self.forget_leader();
             return;
         }
         self.confirmed = None;

@@ -102,7 +102,7 @@ async fn probe(target: &Target, shared: &Shared) {
         let begun = Instant::now();
         let result = match target.kind {
             Kind::Voter | Kind::Observer => read_marker(target, shared).await,
-            Kind::Arbiter => expect_page(target, "/readyz/linearizable_read", "\r\n\r\nok").await,
+            Kind::Arbiter => probe_arbiter(target).await,
             Kind::Learner => expect_page(target, "/metrics", "\netcd_server_has_leader 1").await,
         };
         {
@@ -134,6 +134,14 @@ async fn read_marker(target: &Target, shared: &Shared) -> Result<(), String> {
         observation.foreign_store = Some(format!(
             "it {has} the first key of cluster {id:x}, at revision {revision} of cluster {found:x}"
         ));
+    }
+    Ok(())
+}
+
+/// An arbiter that joins confirms reads while it is still a learner.
+async fn probe_arbiter(target: &Target) -> Result<(), String> {
+    for path in ["/readyz/linearizable_read", "/readyz/non_learner"] {
+        expect_page(target, path, "\r\n\r\nok").await?;
     }
     Ok(())
 }
