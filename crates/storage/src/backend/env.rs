@@ -381,8 +381,13 @@ impl Env {
         for database in self.buckets.iter().chain([&self.file]) {
             in_use += database.stat(&txn)?.non_free_page_size();
         }
-        let total = (self.inner.info().last_page_number + 1) * main.page_size as usize;
-        Ok(Size { total_bytes: total as u64, in_use_bytes: in_use as u64 })
+        Ok(Size { total_bytes: self.used_bytes() as u64, in_use_bytes: in_use as u64 })
+    }
+
+    /// Size of the file up to the highest page ever used.
+    pub(super) fn used_bytes(&self) -> usize {
+        (self.inner.info().last_page_number + 1)
+            * self.inner.unnamed_database_stat().page_size as usize
     }
 
     /// Releases the resident memory of the pages read so far. They stay in the page cache.
@@ -397,9 +402,7 @@ impl Env {
 
     fn advise(&self, advice: libc::c_int) -> std::io::Result<()> {
         let Some(map) = &self.map else { return Ok(()) };
-        let page_bytes = self.inner.unnamed_database_stat().page_size as usize;
-        let used = (self.inner.info().last_page_number + 1) * page_bytes;
-        let len = used.min(map.len());
+        let len = self.used_bytes().min(map.len());
         let start = std::ptr::with_exposed_provenance_mut(map.start);
         // SAFETY: the range is within the map of this environment's file, which lives as long as `self.inner`; it was
         // looked up as a shared mapping of that very file. For a shared mapping these advices drop page table entries

@@ -15,6 +15,7 @@ use super::env::Env;
 use super::sums::Content;
 use super::write::Writer;
 use super::{Error, Options, files};
+use crate::sys;
 
 /// Size of a transaction, which limits the memory: LMDB keeps its changed pages there.
 const BATCH_BYTES: usize = 3 * GROUP_BYTES;
@@ -34,6 +35,8 @@ pub struct Loader {
     dropped: Vec<RecordKey>,
     /// Whether the database is large enough to be compressed. Nothing is written until that is known.
     is_large: bool,
+    /// The disk has begun to write the file up to this offset.
+    writeback_end: u64,
 }
 
 #[derive(Debug)]
@@ -65,6 +68,7 @@ impl Loader {
             bytes: Vec::new(),
             dropped: Vec::new(),
             is_large: false,
+            writeback_end: 0,
         }
     }
 
@@ -153,7 +157,8 @@ impl Loader {
 
     /// The last batch has the dictionaries, since only then it is known which ones are needed.
     fn write_pending(&mut self, is_last: bool) -> Result<(), Error> {
-        let Loader { path, env, compression, pending, bytes, dropped, is_large } = self;
+        let Loader { path, env, compression, pending, bytes, dropped, is_large, writeback_end } =
+            self;
         let env = env.as_ref().expect("taken at the end only");
         let failed = |source| files::database_error("write", path, env.explain(source));
         let value = |entry: &Pending| &bytes[entry.key.end..entry.value_end];
@@ -189,7 +194,12 @@ impl Loader {
         }
         pending.clear();
         bytes.clear();
-        writer.commit().map_err(failed)
+        writer.commit().map_err(failed)?;
+        // The disk writes this batch while the next one is prepared.
+        let end = env.used_bytes() as u64;
+        let start = std::mem::replace(writeback_end, end);
+        sys::start_writeback(env.reserve.file(), start, end - start);
+        Ok(())
     }
 }
 

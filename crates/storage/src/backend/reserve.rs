@@ -35,6 +35,10 @@ impl Reserve {
         Reserve { file, size_max, end: Mutex::new(0) }
     }
 
+    pub(super) fn file(&self) -> &File {
+        &self.file
+    }
+
     /// Whether the file cannot grow behind its present end.
     pub(super) fn is_exhausted(&self) -> bool {
         let Ok(len) = self.file.metadata().map(|metadata| metadata.len()) else { return false };
