@@ -32,7 +32,7 @@ use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::{self, Kind, Member};
-use retcd_storage::data_dir::{DataDir, Layout, is_lmdb};
+use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::Fs;
 use retcd_storage::snapshot::Snapshots;
@@ -63,6 +63,12 @@ pub enum Error {
     Metadata { dir: PathBuf, source: prost::DecodeError },
     #[error("the log in {} is missing, but the database {} exists", dir.display(), database.display())]
     LogMissing { dir: PathBuf, database: PathBuf },
+    #[error(
+        "the log and the database are missing, but {} has files of an earlier member: replace the member or restore its files, or empty \
+         the data directory to bootstrap a new cluster",
+        .0.display()
+    )]
+    Leftovers(PathBuf),
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]
@@ -233,8 +239,9 @@ pub(crate) fn boot(
     let is_initialized = wal::exists(fs.as_ref(), &dir);
     config.log_start(is_initialized);
     // A member creates its log before its database. A new log would hide the loss, from this member and from `etcdutl recover`.
+    // Only etcd creates its database first.
     let database = data_dir.layout().backend_path();
-    if !is_initialized && is_lmdb(&database).unwrap_or(false) {
+    if !is_initialized && database.exists() && !is_bbolt(&database).unwrap_or(false) {
         return Err(Error::LogMissing { dir, database });
     }
     let start = if is_initialized {
@@ -242,6 +249,10 @@ pub(crate) fn boot(
     } else if let Some(joined) = joined {
         join(config, fs, &dir, joined, peer_access)?
     } else {
+        let snap_dir = data_dir.layout().snap_dir();
+        if config.is_new_cluster && !database.exists() && crate::replacement::has_files(&snap_dir) {
+            return Err(Error::Leftovers(snap_dir));
+        }
         let config = peer_access.block_on(with_members(config))?;
         first_start(&config, fs, &dir, peer_access)?
     };

@@ -165,6 +165,28 @@ async fn a_damaged_member_finds_members_that_its_flags_and_files_do_not_name() {
     until_caught_up(&mut cluster, 0).await;
 }
 
+#[tokio::test]
+async fn a_member_without_a_log_does_not_bootstrap_whatever_is_left_of_its_database() {
+    for content in [Some(vec![]), Some(vec![7; 16384]), None] {
+        let mut cluster = Cluster::start(Plan::new(1)).await;
+        cluster.kill(0);
+        let [log, database] =
+            ["member/wal", "member/snap/db"].map(|it| cluster.data_dir(0).join(it));
+        std::fs::remove_dir_all(&log).unwrap();
+        let reason = if let Some(content) = content {
+            std::fs::write(database, content).unwrap();
+            "is missing, but the database"
+        } else {
+            std::fs::remove_file(database).unwrap();
+            "has files of an earlier member"
+        };
+        cluster.start_again(0);
+        cluster.process(0).expect(reason, TIMEOUT);
+        assert!(!cluster.process(0).wait(TIMEOUT).success());
+        assert_eq!(log.read_dir().into_iter().flatten().count(), 0);
+    }
+}
+
 /// Nothing that the leader serves needs the damaged value: it has that in memory.
 #[tokio::test]
 async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_again() {
