@@ -96,6 +96,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
             Error::Failure(failure) => failure,
+            Error::Backend(error) => error.into(),
             error => {
                 let is_damage = error.is_damage();
                 Failure::new(error.to_string()).with_damage(is_damage)
