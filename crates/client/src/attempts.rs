@@ -195,6 +195,8 @@ impl Client {
                 Err(error) if is_about_token(&error) && logins < LOGINS_MAX => {
                     logins += 1;
                     self.log_in(user, seen, progress).await?;
+                    // Members may refuse each other's tokens, but not their own.
+                    self.balancer.repeat_pick();
                 }
                 answered => return answered,
             }

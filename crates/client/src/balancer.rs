@@ -141,6 +141,11 @@ impl Balancer {
         self.connections.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Gives the next request to the endpoint of the last one.
+    pub(crate) fn repeat_pick(&self) {
+        self.next.fetch_sub(1, Ordering::Relaxed);
+    }
+
     /// The endpoint for the next request.
     pub(crate) fn pick(&self) -> Arc<Connection> {
         let connections = self.connections();

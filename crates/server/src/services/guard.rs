@@ -195,7 +195,7 @@ fn user_of_token(services: &Services, token: &str) -> Option<String> {
     let found = match &services.tokens {
         _ if !services.reader.auth_is_enabled() => None,
         Tokens::None => None,
-        Tokens::Simple => services.reader.token_user(token, services.node.now()),
+        Tokens::Simple => token_user(services, token, services.node.now()),
         Tokens::Signed(signer) => signer.verify(token, SystemTime::now()),
     };
     found.map(|identity| identity.user)
@@ -333,6 +333,17 @@ pub(super) async fn authenticate_with(
     found.map(Some).ok_or(RpcError::InvalidAuthToken)
 }
 
+/// The user of a simple token. Early releases of etcd 3.5 end it with the index of its entry, and later ones with the index before.
+fn token_user(services: &Services, token: &str, now: Duration) -> Option<Identity> {
+    let reader = &services.reader;
+    reader.token_user(token, now).or_else(|| {
+        reader.cluster_version().filter(|version| version.starts_with("3.5."))?;
+        let (letters, index) = token.split_once('.')?;
+        let before = index.parse::<u64>().ok()?.checked_sub(1)?;
+        reader.token_user(&format!("{letters}.{before}"), now)
+    })
+}
+
 /// First pause between checks whether the log entry that created a token is applied. It doubles each time.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -346,7 +357,7 @@ async fn simple_token(services: &Services, token: &str) -> Option<Identity> {
     loop {
         let (now, applied) = (services.node.now(), services.reader.applied_index());
         if applied >= index {
-            let found = services.reader.token_user(token, now);
+            let found = token_user(services, token, now);
             if found.is_some() || applied > index {
                 return found;
             }

@@ -13,14 +13,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use retcd_api::etcdserverpb::auth_client::AuthClient;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::etcdserverpb::{
-    CompactionRequest, HashKvRequest, MemberAddRequest, MemberListRequest, MoveLeaderRequest,
-    PutRequest, RangeRequest, RequestOp, TxnRequest,
+    AuthenticateRequest, CompactionRequest, HashKvRequest, MemberAddRequest, MemberListRequest,
+    MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+use retcd_client::Put;
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, TIMEOUT, older_etcd, real_etcd,
     server_binary,
@@ -32,7 +34,7 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::fixture::{enable_auth, etcdctl_of, until};
+use crate::fixture::{client_of, enable_auth, etcdctl_of, is_ours, until};
 
 /// The time between two polls of a state.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -68,6 +70,24 @@ async fn a_cluster_migrates_from_an_older_etcd_to_our_server() {
     let mut cluster = replace_members(MemberPlan::of(&etcd), ours).await;
     // Without older members, the cluster version rises.
     expect_cluster_version(&mut cluster, "3.7.0").await;
+}
+
+#[tokio::test]
+async fn logins_work_beside_an_older_etcd() {
+    let Some(etcd) = older_etcd().filter(|_| is_ours()) else { return };
+    let plans = vec![MemberPlan::of(&etcd.join("etcd")), MemberPlan::new()];
+    let mut cluster = Cluster::start(Plan::of(plans)).await;
+    expect_cluster_version(&mut cluster, "3.5.0").await;
+    enable_auth(&etcdctl_of(&cluster, 0));
+    let login = AuthenticateRequest { name: "ci".into(), password: "ci-password".into() };
+    let token =
+        AuthClient::new(cluster.channel(0)).authenticate(login).await.unwrap().into_inner().token;
+    client_of(&cluster, 1).with_token(&token).unwrap().put(Put::new("ci/a", "")).await.unwrap();
+
+    // Round robin would send each login to our server, and its token to etcd.
+    let client = client_of(&cluster, 1).with_credentials("ci", "ci-password");
+    client.set_endpoints([cluster.endpoint(1), cluster.endpoint(0)]).unwrap();
+    client.put(Put::new("ci/b", "")).await.unwrap();
 }
 
 #[tokio::test]
