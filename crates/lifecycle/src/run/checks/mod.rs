@@ -28,6 +28,8 @@ use crate::story::{Limit, pick};
 #[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(super) struct Expected {
     pub(super) limits: BTreeSet<Limit>,
+    /// All limits that were ever set. A recovery that loses writes may lose their removal.
+    pub(super) former_limits: BTreeSet<Limit>,
     /// False once the limits have met a member of etcd, which does not keep them.
     pub(super) are_limits_certain: bool,
     pub(super) has_corrupt_alarm: bool,

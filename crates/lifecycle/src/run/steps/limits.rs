@@ -56,6 +56,7 @@ impl Run {
         let client =
             self.settings.user_client(&self.hosts[slot].addresses.client_url(), METERED_USER);
         self.expected.limits.insert(limit);
+        self.expected.former_limits.insert(limit);
         match limit {
             Limit::Keys => self.exceed_keys(slot).await,
             Limit::Reads => self.exceed_throughput(slot, &client).await,

@@ -254,6 +254,7 @@ impl Run {
             // The other state may go back in time, too.
             self.expected.fingerprint = None;
             self.expected.are_limits_certain = false;
+            self.expected.limits.extend(&self.expected.former_limits);
         }
         let result = self
             .rebuild(
