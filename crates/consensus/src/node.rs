@@ -160,17 +160,11 @@ impl Node {
     ///
     /// While entries are being written, a member whose election is due ignores ticks until they are durable.
     pub fn tick(&mut self) {
-        // The library forgets a silent leader only when it starts an election.
-        let raft = &self.raft.raft;
-        if !raft.promotable() && raft.election_elapsed >= raft.election_timeout() {
-            self.forget_leader();
-        }
         self.tick_relay();
         self.tick_arbiter();
         self.tick_priority();
         self.tick_lag();
         if self.is_election_due() && !self.may_campaign() {
-            self.forget_leader();
             return;
         }
         self.confirmed = None;
@@ -432,6 +426,12 @@ impl Node {
     /// The leader's id, 0 when none is known.
     pub fn leader(&self) -> u64 {
         self.raft.raft.leader_id
+    }
+
+    /// Whether no leader has been heard for an election timeout. A learner starts no election then, so it keeps its
+    /// [`leader`](Self::leader).
+    pub fn is_leader_silent(&self) -> bool {
+        self.raft.raft.election_elapsed >= self.raft.raft.election_timeout()
     }
 
     pub fn role(&self) -> Role {

@@ -54,6 +54,11 @@ impl Node {
     }
 
     pub(super) fn tick_observer(&mut self) {
+        let raft = &self.raft.raft;
+        // The library lets a learner keep its leader for ever.
+        if raft.election_elapsed >= raft.election_timeout() {
+            self.forget_leader();
+        }
         let subscription = &mut self.relay.subscription;
         subscription.age += 1;
         subscription.silence = subscription.silence.map(|ticks| ticks + 1);

@@ -224,7 +224,14 @@ impl NodeHandle {
 
     /// See [`Replica::serving_leader`](retcd_replica::Replica::serving_leader).
     pub(crate) fn serving_leader(&self) -> Option<u64> {
-        self.shared.replica.serving_leader()
+        self.shared.replica.serving_leader().filter(|_| !self.is_learner_without_leader())
+    }
+
+    pub(crate) fn is_learner_without_leader(&self) -> bool {
+        // An observer forgets a silent leader by itself.
+        let is_silent =
+            || self.kind() != Kind::Observer && self.shared.replica.raft().is_leader_silent();
+        self.is_learner() && (self.leader().is_none() || is_silent())
     }
 
     /// Whether this follower is far behind its leader. An etcd leader does not say so while it sends a database.

@@ -24,13 +24,13 @@ pub(super) fn current(services: &Services) -> Vec<String> {
         conditions.push(format!("a restart of this member would fail: {problem}"));
     }
     conditions.extend(services.waiting.lock().clone());
-    if node.leader().is_some() && node.serving_leader().is_none() {
+    if node.is_learner_without_leader() {
+        conditions.push("this member has no vote, and waits for contact with a leader".to_owned());
+    } else if node.leader().is_some() && node.serving_leader().is_none() {
         conditions.push(
             "the arbiter leads, so nothing is served until a member with keys has all entries; if the arbiter's log does not reach \
              far enough, the member with the newest data has to return".to_owned(),
         );
-    } else if node.leader().is_none() && node.is_learner() {
-        conditions.push("this member has no vote, and waits for contact with a leader".to_owned());
     } else if node.is_catching_up() {
         conditions.push(
             "this member lags behind the leader; linearizable reads wait until it has caught up"

@@ -213,6 +213,23 @@ async fn an_observer_neither_disarms_an_alarm_nor_raises_one_for_its_quota() {
 }
 
 #[tokio::test]
+async fn a_learner_does_not_report_a_silent_leader() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let learner = cluster.add(MemberPlan::new(), true).await;
+    let has_leader =
+        async |it: &mut Cluster| it.status(learner).await.is_ok_and(|it| it.leader != 0);
+    until(&mut cluster, "the learner has a leader", has_leader).await;
+    cluster.pause(0);
+    until(&mut cluster, "the learner says that it waits", async |it| {
+        let status = it.status(learner).await.unwrap();
+        status.leader == 0 && status.errors.concat().contains("waits for contact with a leader")
+    })
+    .await;
+    cluster.resume(0);
+    until(&mut cluster, "the learner has a leader again", has_leader).await;
+}
+
+#[tokio::test]
 async fn a_single_member_without_its_log_does_not_bootstrap() {
     let mut cluster = Cluster::start(Plan::new(1)).await;
     cluster.kill(0);
