@@ -428,7 +428,7 @@ impl Node {
         self.raft.raft.leader_id
     }
 
-    /// Whether no leader has been heard for an election timeout. A learner starts no election then, so it keeps its
+    /// Whether an election timeout has passed without a message from the leader. A learner never campaigns, so it keeps its
     /// [`leader`](Self::leader).
     pub fn is_leader_silent(&self) -> bool {
         self.raft.raft.election_elapsed >= self.raft.raft.election_timeout()

@@ -414,7 +414,7 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
     })
 }
 
-/// Also true for the leader itself and for the id 0, which are not among the `peers`.
+/// False only for a learner or an observer among the `peers`. The leader and the ID 0 (no particular member) count as voters.
 fn has_vote(peers: &[PeerHash], id: u64) -> bool {
     peers.iter().all(|peer| peer.id != id || peer.is_voter)
 }

@@ -93,7 +93,7 @@ fn levels_to_publish(node: &NodeHandle, reader: &Reader) -> &'static [u32] {
 /// Publishes this member again whenever the rules levels of all were forgotten. Runs until it is dropped.
 pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, config: &Config) {
     loop {
-        // A member that fails before it has published again keeps the cluster at level 0, so it must not delay.
+        // Publish without delay: if this member fails first, the cluster stays at level 0 until it returns.
         node.publications_changed().await;
         if reader.member(node.member_id()).is_some() {
             let missing = reader.missing_rules_levels(node.member_id());

@@ -35,7 +35,7 @@ pub(crate) fn as_founder(config: &Config) -> Config {
     config
 }
 
-/// The state behind the peer ports of this host until it runs a member.
+/// Describes this host to the peers that call it before its member has started.
 pub(super) fn waiting_host(config: &Config, sign_of_cluster: Option<String>) -> WaitingHost {
     let url = config.initial_advertise_peer_urls.to_strings().into_iter().min().unwrap_or_default();
     let (kind, process) = (arbiter::kind(config), retcd_tokens::random_letters());

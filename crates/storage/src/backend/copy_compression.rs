@@ -91,7 +91,7 @@ impl CopyCompression {
         let bytes = values.iter().map(|value| value.len()).sum::<usize>();
         let continues_group = self.values_bytes % GROUP_BYTES + bytes < GROUP_BYTES;
         self.values_bytes += bytes;
-        // A copy that learns nothing gets its groups in small parts.
+        // With small batches a group spans several calls. Choose its dictionary only once.
         if continues_group && !self.may_learn() && self.chosen.is_some() {
             return;
         }

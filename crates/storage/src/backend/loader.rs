@@ -19,7 +19,7 @@ use crate::sys;
 
 /// Size of a transaction, which limits the memory: LMDB keeps its changed pages there.
 const BATCH_BYTES: usize = 3 * GROUP_BYTES;
-/// The same if no dictionary is to be learnt. Such a batch stays in the CPU's cache.
+/// Size of a transaction when no dictionary is trained. Such a batch stays in the CPU's cache.
 const SMALL_BATCH_BYTES: usize = 512 << 10;
 
 /// Fills a new database file. The file is removed if this is dropped before [`finish`](Self::finish).
@@ -119,7 +119,7 @@ impl Loader {
         self.dropped.extend(keys);
     }
 
-    /// Syncs the batches that are written.
+    /// Syncs the written batches. A failure discards the whole copy, so it counts as a failed write, which may be retried.
     pub(super) fn sync(&self) -> Result<(), Error> {
         let synced = self.env.as_ref().expect("taken at the end only").inner.force_sync();
         synced.map_err(|source| files::database_error("write", &self.path, source))
