@@ -1,4 +1,4 @@
-//! Arbiter: a voter without keys, which leads only to give its entries to a member that has them.
+//! Arbiter: a voter that stores no keys, and leads only to replicate its log to a full member.
 //!
 //! Of two full members A and B and an arbiter, A and the arbiter may have committed entries that B lacks. If A is lost then, B cannot be
 //! elected, since the arbiter's log is ahead:
@@ -9,9 +9,9 @@
 //!   B ◄── "your turn" ────── arbiter     as soon as B has them all
 //! ```
 //!
-//! For Raft it is a voter like any other, so safety does not depend on anything here, but for one rule: **it never sends a
-//! snapshot**. Entries that are no longer in memory are read from the disk instead ([`Node::missing_entries`]). If they are not there
-//! either, it steps down, and the cluster has no leader until a member with these entries is back.
+//! For Raft an arbiter is an ordinary voter. Safety depends on one rule only: **an arbiter never sends a snapshot**. It reads
+//! compacted entries from the WAL instead ([`Node::missing_entries`]). If the WAL lacks them too, the arbiter steps down, and
+//! the cluster has no leader until a member with these entries returns.
 
 use std::collections::BTreeMap;
 
@@ -22,21 +22,21 @@ use retcd_mutants::{Mutant, is_on};
 use crate::convert;
 use crate::node::Node;
 
-/// For so many election timeouts an arbiter leads though no member gets further.
+/// An arbiter steps down after this many election timeouts in which no follower makes progress.
 const IDLE_TIMEOUTS_MAX: usize = 3;
-/// Append messages to an arbiter that may be unanswered. They take its memory, up to a megabyte each.
+/// Maximum of in-flight appends to an arbiter. Each takes up to a megabyte of the arbiter's memory.
 const INFLIGHT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct Arbiter {
-    /// The commit index that each follower has reported last: up to there its log is right.
+    /// The last commit index that each follower reported. Its log matches up to that index.
     commits: BTreeMap<u64, u64>,
-    /// What was read from the disk since the last tick: for whom, and after which entry.
+    /// The WAL reads since the last tick: the member, and the index after which the read began.
     read: Vec<(u64, u64)>,
-    /// The sum of what the others have, and for how many ticks it has been that.
+    /// The sum of the full voters' match indexes, and the ticks since it last changed.
     progress: (u64, usize),
     transfers: usize,
-    /// It has led in vain, and no other member has led since.
+    /// This arbiter stepped down for lack of progress, and no other member has led since.
     has_given_up: bool,
 }
 
@@ -56,7 +56,8 @@ impl Node {
         self.arbiter.is_some()
     }
 
-    /// What has to be read from the disk for [`send_missing`](Node::send_missing). The same is returned once in a tick.
+    /// Returns the range to read from the WAL for [`send_missing`](Node::send_missing). A range is returned at most once per
+    /// tick.
     pub fn missing_entries(&mut self) -> Option<MissingEntries> {
         let arbiter = self.arbiter.as_ref().filter(|_| self.is_leader())?;
         let base = self.first_index() - 1;
@@ -79,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Sends entries of this member's log. `before`: index and term of the one before them.
+    /// Sends entries of this member's log. `before`: index and term of the preceding entry.
     pub fn send_missing(
         &mut self,
         missing: MissingEntries,
@@ -110,7 +111,7 @@ impl Node {
         }
     }
 
-    /// A candidate lacks entries that this member has.
+    /// Handles a candidate whose log is behind this member's: an arbiter without a leader campaigns.
     pub(crate) fn note_lagging_candidate(&mut self) {
         let raft = &self.raft.raft;
         let has_leader = self.leader() != 0 && raft.election_elapsed < raft.election_timeout();
@@ -121,7 +122,7 @@ impl Node {
         }
     }
 
-    /// Has a member take over that has all entries of this arbiter.
+    /// Transfers the leadership to a full voter that has all entries of this arbiter.
     pub(crate) fn hand_over(&mut self) {
         let raft = &self.raft.raft;
         if !self.is_arbiter() || !self.is_leader() || raft.lead_transferee.is_some() {
@@ -133,14 +134,14 @@ impl Node {
         };
         let fit: Vec<u64> = self.other_full_voters().filter(has_all).collect();
         if let Some(arbiter) = self.arbiter.as_mut().filter(|_| !fit.is_empty()) {
-            // In turn: one of them may be unable to stand.
+            // Round robin, because a member may be unable to campaign.
             arbiter.transfers += 1;
             self.raft.transfer_leader(fit[arbiter.transfers % fit.len()]);
         }
     }
 
     pub(crate) fn tick_arbiter(&mut self) {
-        // In every tick, since the library begins with its default whenever it tracks a member again.
+        // Set on every tick: the library restores its default when it re-creates a member's progress.
         for id in &self.arbiters {
             self.raft.raft.adjust_max_inflight_msgs(*id, INFLIGHT_MAX);
         }

@@ -1,5 +1,5 @@
-//! Checks of what comes from other members and from the disk: refuses what no correct member sends or writes, and what
-//! the library would trust or panic on.
+//! Validation of peer messages and stored state. Rejects input that no correct member produces, which the library would trust
+//! or panic on.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType, ConfState};
 
 use crate::{Error, convert};
 
-/// Terms and indexes grow by one at a time, so a correct member never reaches this. The library adds to them, and would
-/// run into the end of the numbers.
+/// Terms and indexes grow by one at a time, so a correct member never reaches this. Larger values could overflow in the
+/// library.
 const NUMBER_MAX: u64 = i64::MAX as u64;
 
 /// Checks a message, except for what depends on the receiver's log.
@@ -24,9 +24,9 @@ pub(crate) fn message(message: &Message, receiver: u64) -> Result<(), Error> {
         return Err(Error::Malformed("an impossible term or index"));
     }
     match message.msg_type {
-        // Forwarded for another member, so without a term, and perhaps for this one.
+        // Forwarded messages have no term, and may have originated at this member.
         MessageType::MsgPropose | MessageType::MsgReadIndex => forwarded(message),
-        // The sender of a transfer is the member that is to lead; it may lead already.
+        // In a transfer, `from` is the transferee, which may be this leader itself.
         _ if message.from == receiver && message.msg_type != MessageType::MsgTransferLeader => {
             Err(Error::Malformed("sent by this member"))
         }
@@ -45,13 +45,13 @@ fn forwarded(message: &Message) -> Result<(), Error> {
     if message.term != 0 {
         return Err(Error::Malformed("a forwarded request with a term"));
     }
-    // Of a proposed change the library sees no data: see `convert`.
+    // A proposed membership change has its bytes in `context`: see `convert`.
     message.entries.iter().try_for_each(|entry| payload(entry, &entry.context))
 }
 
-/// The entries must follow each other and the entry before them, as the library takes their indexes as given.
+/// Checks that the entries continue `message.index` without a gap. The library trusts their indexes.
 fn append(message: &Message) -> Result<(), Error> {
-    // A log has term 0 where it has no entry, so this would match behind its end.
+    // The library reports term 0 for a missing entry, so this append would match past the end of the log.
     if message.index != 0 && message.log_term == 0 {
         return Err(Error::Malformed("no term of the entry before"));
     }

@@ -1,10 +1,9 @@
 //! Commit notices: when a leader tells its followers that entries are committed.
 //!
-//! Followers store entries without knowing that; they need the commit index to apply them. The library would send it
-//! at once, in an append without entries, and get a response: with two followers four messages for a single put, as many
-//! as its entry needs. Here the next append or heartbeat takes it along. Only followers whose clients wait learn it at
-//! once: those that have forwarded a proposal, and those that say in their responses that they have watchers
-//! ([`Node::set_has_watchers`]). The caller decides how long the others may wait ([`Node::send_commit_index`]).
+//! Followers need the commit index to apply entries. The library would broadcast it at once in empty appends, which doubles the
+//! messages of a single put. Here it is piggybacked on the next append or heartbeat. Only followers with waiting clients are
+//! notified at once: those that forwarded a proposal, and those that report watchers ([`Node::set_has_watchers`]). The caller
+//! decides how long the others may wait ([`Node::send_commit_index`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +20,13 @@ const HAS_WATCHERS: Bytes = Bytes::from_static(b"watchers");
 /// Which followers learn the commit index now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
-    /// Those that have forwarded a proposal which is committed now, and those with watchers.
+    /// Followers with watchers, or with a forwarded proposal that is now committed.
     Waiting,
-    /// All that do not know it.
+    /// All followers that have not been sent the current commit index.
     All,
 }
 
-/// What a leader has told its followers.
+/// The leader's record of which followers know or await the commit index.
 #[derive(Debug, Default)]
 pub(crate) struct CommitNotices {
     /// The highest commit index that was sent to each follower.
@@ -39,12 +38,12 @@ pub(crate) struct CommitNotices {
 }
 
 impl CommitNotices {
-    /// Takes a forwarded proposal, whose last entry is at `index`.
+    /// Records a forwarded proposal, whose last entry is at `index`.
     pub(crate) fn forwarded(&mut self, from: u64, index: u64) {
         self.awaited.push((from, index));
     }
 
-    /// Takes a response to an append.
+    /// Records from an append response whether the follower has watchers.
     pub(crate) fn responded(&mut self, response: &eraftpb::Message) {
         if response.context == HAS_WATCHERS {
             self.watched.insert(response.from);
@@ -53,7 +52,7 @@ impl CommitNotices {
         }
     }
 
-    /// Takes the messages that are about to be sent.
+    /// Records the commit index of outgoing messages, and marks appends (see `forwarding`).
     fn note(&mut self, messages: &mut [eraftpb::Message]) {
         for message in messages {
             if message.msg_type == MessageType::MsgAppend {
@@ -72,10 +71,10 @@ impl CommitNotices {
 }
 
 impl Node {
-    /// Sends the commit index to the followers that do not know it yet. Returns whether there are more of them, for
-    /// which the caller has to call this again soon.
+    /// Sends the commit index to `audience`. Returns true if other followers still lack it; the caller must then call this
+    /// again soon.
     ///
-    /// To be called after new proposals, whose appends have the commit index.
+    /// Call this after proposing, because the appends of new proposals carry the commit index.
     pub fn send_commit_index(&mut self, audience: Audience) -> bool {
         if self.raft.raft.state != StateRole::Leader {
             return false;
@@ -102,8 +101,8 @@ impl Node {
         uninformed.len() < count
     }
 
-    /// The followers that do not know the commit index and can learn it now: not those that are probed, get a database, or
-    /// have a full window.
+    /// The followers that lack the commit index, except those that are being probed, receive a snapshot, or have a full
+    /// in-flight window.
     fn uninformed(&self, committed: u64) -> Vec<u64> {
         let followers = self.raft.raft.prs().iter().filter(|(id, progress)| {
             **id != self.id()
@@ -116,7 +115,7 @@ impl Node {
         uninformed
     }
 
-    /// To be called before messages are taken.
+    /// Must be called before messages are taken from the library.
     pub(crate) fn note_messages(&mut self) {
         if self.is_leader() {
             self.notices.note(&mut self.raft.raft.msgs);
@@ -124,7 +123,7 @@ impl Node {
     }
 }
 
-/// The position that a follower has confirmed last.
+/// The last log position that a follower acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Confirmed {
     term: u64,
@@ -133,13 +132,13 @@ pub(crate) struct Confirmed {
 }
 
 impl Node {
-    /// Sets whether this member has watchers. As a follower it wants to know at once what is committed then.
+    /// Sets whether this member has watchers. If so, it asks its leader for immediate commit notices.
     pub fn set_has_watchers(&mut self, has_watchers: bool) {
         self.has_watchers = has_watchers;
     }
 
-    /// Steps an append. One that only brings the commit index gets no response, since the leader would learn nothing from
-    /// it.
+    /// Steps an append. An append that only carries the commit index gets no response, since the leader would learn nothing
+    /// from it.
     ///
     /// A response may have been lost, and the leader may wait for it. So after each tick the first append is always
     /// answered.

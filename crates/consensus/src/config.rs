@@ -18,7 +18,7 @@ pub struct Config {
     pub id: u64,
     /// A follower without messages from a leader starts an election after a random number of ticks in `[n, 2n - 1]`.
     pub election_ticks: usize,
-    /// A leader sends heartbeats every so many ticks.
+    /// The number of ticks between a leader's heartbeats.
     pub heartbeat_ticks: usize,
     /// Before an election, ask the others whether it could be won, so that no lost election raises their term.
     pub pre_vote: bool,
@@ -27,15 +27,15 @@ pub struct Config {
     pub check_quorum: bool,
     /// Entries in one append message, in bytes; a larger entry is sent alone.
     pub max_message_bytes: u64,
-    /// Append messages to one peer that may be unanswered. They wait in memory when the peer does not take them.
+    /// Maximum of in-flight appends per peer. They stay in memory while the peer does not read them.
     pub max_inflight: usize,
     /// Payload bytes a leader accepts beyond what is committed; `u64::MAX` for no limit.
     pub max_uncommitted_bytes: u64,
     /// Seed of the election timeouts. Members need different ones, or they would start elections at the same time.
     pub seed: u64,
-    /// The member holds no keys: it leads only to give entries to another one.
+    /// The member stores no keys, and leads only to replicate its log to a full member.
     pub is_arbiter: bool,
-    /// Reported to the leader, which may hand over to a member with a higher one.
+    /// Leadership priority. The leader may transfer the leadership to a member with a higher value.
     pub priority: u32,
 }
 
@@ -57,7 +57,7 @@ impl Config {
         }
     }
 
-    /// An arbiter lets all others try first.
+    /// An arbiter has longer timeouts, so that full members campaign first.
     pub(crate) fn election_timeouts(&self) -> Range<usize> {
         let shortest = if self.is_arbiter { 3 * self.election_ticks } else { self.election_ticks };
         shortest..shortest + self.election_ticks

@@ -8,8 +8,8 @@
 //!   … applied, as the library knows it ≤ logged ≤ output as committed ≤ commit index ≤ last entry
 //! ```
 //!
-//! A crash may take entries from the log that were applied. Others have them, but the applied state must not become
-//! durable beyond the [logged index](Node::logged_index). Changes of members are never output early.
+//! A crash may lose applied entries from the local log. A quorum has them, but the applied state must not become durable beyond
+//! the [logged index](Node::logged_index). Membership changes are never output early.
 
 use retcd_api::raftpb::{Entry, EntryType};
 
@@ -23,7 +23,7 @@ pub(crate) struct CommittedOutput {
 }
 
 impl CommittedOutput {
-    /// Nothing is left to be output up to `index`.
+    /// The state after all entries up to `index` were output.
     pub(crate) fn at(index: u64) -> Self {
         CommittedOutput { by_library: index, to_caller: index }
     }
@@ -35,12 +35,12 @@ impl Node {
         self.commit_index().min(self.raft.raft.raft_log.persisted)
     }
 
-    /// The part of what the caller has applied that the library may know.
+    /// Limits the caller's applied index to entries that the library has output and that are durable.
     pub(crate) fn applied_for_library(&self, applied: u64) -> u64 {
         applied.min(self.committed_output.by_library).min(self.logged_index())
     }
 
-    /// Removes what the caller has got before from the library's committed entries.
+    /// Removes the entries that were already output early from the library's committed entries.
     pub(crate) fn drop_repeated(&mut self, committed: &mut Vec<Entry>) {
         let Some(last) = committed.last().map(|entry| entry.index) else { return };
         let known = self.committed_output.to_caller;
@@ -55,7 +55,7 @@ impl Node {
         Some(entry).filter(|entry| entry.r#type() == EntryType::EntryNormal)
     }
 
-    /// Adds all such entries. The log in memory must have everything that was output.
+    /// Appends all entries that may be applied early. The log in memory must contain the entries of all outputs.
     pub(crate) fn add_early(&mut self, committed: &mut Vec<Entry>) {
         while let Some(entry) = self.next_early() {
             committed.push(entry.clone());

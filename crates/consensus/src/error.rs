@@ -8,7 +8,7 @@ pub enum Error {
     /// The state on disk is inconsistent.
     #[error("invalid raft state on disk: {0}")]
     InvalidState(String),
-    /// Such messages never come from another member.
+    /// A peer sent a message type that only a member's own node may use.
     #[error("raft message type {0} is local to a member")]
     LocalMessage(i32),
     /// A response from an id that is not a member, or not any more.

@@ -1,13 +1,13 @@
 //! Forwarding of proposals from a follower to the leader.
 //!
-//! A follower does not learn whether a forwarded proposal has entered the log. It may be lost on the way, or the leader may
-//! be deposed before it is committed. Then the follower may only propose it again when it is certain that the first one
-//! takes no effect any more, or the change would be made twice.
+//! A follower does not learn whether a forwarded proposal has entered the log. The message may be lost, or the leader may be
+//! deposed before the commit. The follower may retry only once the first attempt can no longer commit, or the change would be
+//! applied twice.
 //!
-//! Raft gives half of that: once an entry of a later term is committed, no other entry of an earlier term ever is. The other
-//! half is that a proposal enters the log only in the term in which it was made. Raft does not know that rule: a deposed
-//! leader sends what it gets late on to the next one. So a forwarded proposal names its term, where the library and etcd
-//! leave a field empty, and leaders of other terms drop it. A leader that keeps to this says so in its appends; etcd's do
+//! That needs two guarantees. Raft gives the first: once an entry of a later term is committed, no further entry of an earlier
+//! term is. The second is that a proposal enters the log only in the term in which it was made, whereas in plain Raft a deposed
+//! leader forwards late proposals to its successor. So a forwarded proposal carries its term in `log_term`, which the library
+//! and etcd leave empty, and leaders of other terms drop it. A leader that enforces this marks its appends; etcd leaders do
 //! not.
 
 use std::mem;
@@ -23,9 +23,9 @@ const KEEPS_TO_TERMS: Bytes = Bytes::from_static(b"terms");
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
-    /// What this leader has got from followers, for the next [`propose`](Node::propose).
+    /// Proposals that followers have forwarded to this leader, for the next [`propose`](Node::propose).
     received: Vec<eraftpb::Message>,
-    /// A change of members that waits until this leader has applied the one before.
+    /// A membership change that waits until this leader has applied the previous change.
     deferred: Option<eraftpb::Message>,
     /// The last term whose leader drops proposals of other terms.
     strict_term: u64,
@@ -34,8 +34,8 @@ pub(crate) struct Forwarding {
 }
 
 impl Node {
-    /// Whether what this member proposes now can enter the log only in the present term. Then it may be proposed again once
-    /// an entry of a later term is applied, and it was not applied before.
+    /// Whether a proposal made now can enter the log only in the current term. Such a proposal may be retried if an entry of a
+    /// later term is applied before it.
     pub fn proposes_for_term(&self) -> bool {
         self.is_leader() || self.forwarding.strict_term == self.term()
     }
@@ -46,7 +46,7 @@ impl Node {
             && !is_on(Mutant::TrustEtcdLeader)
     }
 
-    /// Whether the present leader is known to be a retcd member.
+    /// Whether the current leader is known to be a retcd member.
     pub fn follows_retcd(&self) -> bool {
         self.forwarding.strict_term == self.term() || is_on(Mutant::TrustEtcdLeader)
     }
@@ -56,14 +56,14 @@ impl Node {
         self.forwarding.received.len()
     }
 
-    /// Whether a forwarded proposal may be taken; the leader of another term drops it.
+    /// Whether a forwarded proposal is accepted: it names no term, or the term in which this member leads.
     pub(crate) fn is_for_this_term(&self, message: &eraftpb::Message) -> bool {
         message.log_term == 0
             || self.is_leader() && message.log_term == self.term()
             || is_on(Mutant::AcceptLateProposals)
     }
 
-    /// Whether a forwarded proposal can wait for the next own ones: not while a slow write is under way.
+    /// Whether a forwarded proposal may wait to be batched with the leader's next proposals. It must not wait for a slow write.
     pub(crate) fn may_group(&self, message: &eraftpb::Message) -> bool {
         let is_normal =
             |entry: &eraftpb::Entry| entry.entry_type == eraftpb::EntryType::EntryNormal;
@@ -79,9 +79,9 @@ impl Node {
         mem::take(&mut self.forwarding.received)
     }
 
-    /// Whether a forwarded change of members has to wait for this leader to apply one that is committed. The follower may have
-    /// applied and answered that one already, and its client has sent the next. The library would replace it by an empty
-    /// entry, and the client would wait in vain.
+    /// Whether a forwarded membership change must wait for this leader to apply the previous, committed change. The follower
+    /// may have applied that change first, and its client has sent the next. The library would replace the new change with an
+    /// empty entry, and the client would time out.
     pub(crate) fn must_defer(&self, message: &eraftpb::Message) -> bool {
         let raft = &self.raft.raft;
         let is_change =
@@ -107,12 +107,12 @@ impl Node {
         self.forwarding.deferred = None;
     }
 
-    /// They wait until it is certain whether this member goes on to lead.
+    /// Keeps forwarded proposals until a leader transfer has succeeded or failed.
     pub(crate) fn keep_forwarded(&mut self, messages: Vec<eraftpb::Message>) {
         self.forwarding.received = messages;
     }
 
-    /// Names the term of the proposal or read that the library has just forwarded.
+    /// Adds the current term to the proposal or read that the library has just forwarded.
     pub(crate) fn name_term(&mut self) {
         if self.is_leader() {
             return;
@@ -127,7 +127,7 @@ impl Node {
         }
     }
 
-    /// Learns from an append whether the leader keeps to terms.
+    /// Records from an append whether the leader drops proposals of other terms.
     pub(crate) fn note_leader(&mut self, append: &eraftpb::Message) {
         self.forwarding.followed_term = append.term.max(self.forwarding.followed_term);
         if append.context == KEEPS_TO_TERMS {
@@ -140,7 +140,7 @@ impl Node {
     }
 }
 
-/// Marks an append of a leader that keeps to terms.
+/// Marks an append to show that this leader drops proposals of other terms.
 pub(crate) fn mark(append: &mut eraftpb::Message) {
     append.context = KEEPS_TO_TERMS;
 }

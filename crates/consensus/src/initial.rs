@@ -53,8 +53,8 @@ impl InitialState {
         Self { hard_state, entries, ..Self::default() }
     }
 
-    /// Raft's configuration as of entry `index`, by the log; `conf_state` must still be that of the snapshot. `None` if the log
-    /// does not tell: it begins later, or its snapshot comes without a configuration.
+    /// Raft's configuration as of entry `index`, computed from the log; `conf_state` must still be that of the snapshot. `None`
+    /// if the log begins after `index`, or its snapshot has no configuration.
     pub fn logged_conf_state(&self, index: u64) -> Option<ConfState> {
         if index < self.snapshot_index {
             return None;
@@ -98,9 +98,9 @@ impl InitialState {
     ///   committed.
     /// - A torn last write may have entries of a term without its hard state. Then this member has not voted in that
     ///   term, so the term is set without a vote.
-    /// - It may also have several changes of members without the commit index that came with them. All but the last are
-    ///   committed, since a leader proposes one after the other. Without knowing that, this member could be elected by
-    ///   a majority of the members of two changes ago, which need not overlap with a majority of today's.
+    /// - A torn write may also have several membership changes without their commit index. All but the last are committed,
+    ///   because a leader proposes one at a time. Otherwise this member could be elected by a quorum of the configuration of
+    ///   two changes ago, which need not overlap with a quorum of the current configuration.
     pub(crate) fn checked(mut self) -> Result<Self, Error> {
         if !check::is_possible(&self.conf_state) {
             return Err(Error::InvalidState(format!("impossible members: {:?}", self.conf_state)));

@@ -1,7 +1,7 @@
-//! Journal: what a node has done, call by call, for a judge outside of it.
+//! Journal: a record of each call to a node, for an external checker.
 //!
 //! The simulation turns the journals of a cluster into a trace for etcd's TLA+ model of Raft. Only its tests have the feature
-//! `journal`. Without it the compiler knows that no node has a journal, and a server does nothing for one.
+//! `journal`. Without the feature the journal is optimized away.
 
 use std::sync::mpsc::Sender;
 
@@ -16,10 +16,10 @@ use crate::{Status, convert};
 #[derive(Debug, Clone)]
 pub struct Record {
     pub call: Call,
-    /// With the members that Raft counts: those of a received snapshot as soon as it is accepted.
+    /// Has the library's configuration, which is that of a received snapshot as soon as the snapshot is accepted.
     pub status: Status,
     pub last_term: u64,
-    /// What the call has appended to a leader's log. At the start, the whole log in memory.
+    /// The entries that the call appended to a leader's log. At the start, the whole log in memory.
     pub entries: Vec<Entry>,
     /// The messages that the call has created. They may still have to wait for the disk.
     pub messages: Vec<Message>,
@@ -27,7 +27,7 @@ pub struct Record {
 
 #[derive(Debug, Clone)]
 pub enum Call {
-    /// With the term of the entry before the first one in memory.
+    /// The node has started. `base_term` is the term of the entry before the first entry in memory.
     Start { base_term: u64 },
     /// [`Node::step`].
     Step(Box<Message>),
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// The same for a message, which is copied only if there is a journal.
+    /// Sets [`Call::Step`] as the call of the next record. The message is copied only if there is a journal.
     #[inline]
     pub(crate) fn journal_step(&mut self, message: &eraftpb::Message) {
         if let Some(journal) = self.journal() {
@@ -84,7 +84,7 @@ impl Node {
             && let Some(mut journal) = self.journal.take()
         {
             let record = self.record(&mut journal);
-            // The reader may have seen enough.
+            // The receiver may have been dropped.
             let _ = journal.records.send(record);
             self.journal = Some(journal);
         }

@@ -6,9 +6,9 @@
 //!   compacted: only the base's index and term are kept        unstable entries of the library follow
 //! ```
 //!
-//! It has everything that the member may still have to send or apply: [`Node`](crate::Node) appends each output's
-//! entries before the caller writes them, and only applied entries are compacted. A peer that needs an entry at or
-//! below the base gets a snapshot, as in etcd; so only an arbiter reads entries back from the disk.
+//! The log has all entries that the member may still have to send or apply: [`Node`](crate::Node) appends each output's entries
+//! before the caller writes them, and only applied entries are compacted. A peer that needs an entry at or below the base gets
+//! a snapshot, as in etcd; so only an arbiter reads entries back from the disk.
 //!
 //! Invariants
 //! - entries have consecutive indexes, the first one is base + 1;

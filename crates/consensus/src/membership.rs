@@ -11,10 +11,10 @@ use crate::{Error, Refusal, Role, convert};
 impl Node {
     /// Proposes one membership change. Its bytes go into the log as etcd writes them.
     ///
-    /// Only one change may be pending: a leader refuses the next one until the last is applied, and also right after
-    /// its election, when it does not know whether one is pending. A follower forwards the change. If the pending one is
-    /// committed, it waits at the leader; otherwise the entry becomes an empty normal one, as in etcd, and the proposer
-    /// must detect that its change is never committed.
+    /// Only one change may be pending: a leader refuses the next one until the last is applied, and also right after its
+    /// election, when it does not know whether one is pending. A follower forwards the change. If the pending change is
+    /// committed, the new change waits at the leader; otherwise it becomes an empty entry, as in etcd, and the proposer must
+    /// detect that its change is never committed.
     pub fn propose_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<(), Refusal> {
         let data = change.encode_to_vec();
         self.may_propose(data.len() as u64)?;
@@ -99,7 +99,7 @@ impl Node {
             return;
         }
         if self.may_campaign() {
-            // Errors are about messages from others.
+            // The library returns errors only for messages from peers.
             let _ = self.raft.campaign();
             self.update();
         } else {
@@ -107,7 +107,7 @@ impl Node {
         }
     }
 
-    /// How often this member has given a vote or a pre-vote to another one.
+    /// The number of votes and pre-votes that this member has granted to other members.
     pub fn supported_count(&self) -> u64 {
         self.supported
     }
@@ -128,7 +128,7 @@ impl Node {
         Ok(())
     }
 
-    /// Resets the leader, when the caller has detected the end of the leader's process.
+    /// Forgets the leader, after the caller has detected that the leader's process has exited.
     ///
     /// A follower with an active leader refuses to vote for an election timeout; after this call it votes at once. If
     /// the leader is still active, its next message sets it again. Safety does not depend on this.

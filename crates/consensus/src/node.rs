@@ -41,18 +41,18 @@ pub struct Node {
     pub(crate) raft: RawNode<Log>,
     /// Read requests that wait for this leader's first commit, or for the next round.
     pub(crate) waiting_reads: Vec<eraftpb::Message>,
-    /// How many rounds this process has started.
+    /// The number of read rounds that this process has started.
     pub(crate) read_rounds: u64,
-    /// While this member leads.
+    /// Used only while this member leads.
     pub(crate) notices: CommitNotices,
-    /// To the present leader, since the last tick.
+    /// The position acknowledged to the current leader since the last tick.
     pub(crate) confirmed: Option<Confirmed>,
     pub(crate) has_watchers: bool,
     /// See [`set_writes_fast`](Node::set_writes_fast).
     writes_fast: bool,
     pub(crate) forwarding: Forwarding,
     pub(crate) relay: Relay,
-    /// `None` unless this member is one.
+    /// `None` unless this member is an arbiter.
     pub(crate) arbiter: Option<Arbiter>,
     pub(crate) priorities: Priorities,
     pub(crate) reports: Reports,
@@ -76,9 +76,9 @@ pub struct Node {
     conf_state: raftpb::ConfState,
     /// The snapshot that was output and is not applied yet. The library already uses its configuration.
     restored: Option<raftpb::SnapshotMetadata>,
-    /// The last entry that this member has confirmed to a leader, when its log does not reach it: the disk has lost
-    /// entries. Until the log has them again the member neither votes nor campaigns, since it could elect a leader
-    /// without entries that are committed.
+    /// The last entry that this member has acknowledged to a leader, when its log does not reach it: the disk has lost entries.
+    /// Until the log has them again the member neither votes nor campaigns, since it could elect a leader without entries that
+    /// are committed.
     lost_to: u64,
     pub(crate) journal: Option<Box<Journal>>,
 }
@@ -169,7 +169,7 @@ impl Node {
         }
         self.confirmed = None;
         if !self.in_flight.is_empty() && self.forwarded_count() > 0 {
-            // The write takes longer than expected. What is refused is lost, unless the leader hands over.
+            // The write takes longer than expected. Refused proposals are dropped, except during a leader transfer.
             let _ = self.propose(Vec::new());
         }
         self.raft.tick();
@@ -201,10 +201,10 @@ impl Node {
             // A forwarded request of this member that came back: a follower had sent it to the previous leader, which
             // forwarded it again. A leader serves it as its own; otherwise two members might forward it forever.
             _ if from == self.id() && !self.is_leader() => return Ok(()),
-            // Late: a leader transfers only to a member that has acknowledged the whole log.
+            // The message is stale: a leader transfers only to a member that has acknowledged the whole log.
             MessageType::MsgTimeoutNow if !self.may_campaign() => return Ok(()),
             MessageType::MsgTimeoutNow if self.is_arbiter() => return Ok(()),
-            // Its sender proposes it again to the next leader.
+            // The sender retries the proposal with the next leader.
             MessageType::MsgPropose if self.is_arbiter() && self.is_leader() => return Ok(()),
             // Forwarded to a member that no longer leads. The library would reject its term.
             MessageType::MsgTransferLeader if !self.is_leader() => return Ok(()),
@@ -229,14 +229,13 @@ impl Node {
         result
     }
 
-    /// Proposes `payloads` as consecutive normal entries, in one step, and with them what followers have
+    /// Proposes `payloads` as consecutive normal entries, in one step, together with the proposals that followers have
     /// [forwarded](Node::forwarded_count).
     ///
     /// Success means that they are in this leader's log or were sent to the leader, not that they will be committed.
     ///
     /// # Errors
-    /// None was proposed. What was forwarded waits for the end of a transfer, or is dropped as if the
-    /// messages were lost.
+    /// Nothing was proposed. Forwarded proposals are kept during a leader transfer, and otherwise dropped like lost messages.
     pub fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(), Refusal> {
         let forwarded = self.take_forwarded();
         if payloads.is_empty() && forwarded.is_empty() {
@@ -263,7 +262,7 @@ impl Node {
         Ok(())
     }
 
-    /// Whether this leader waits for others to confirm entries.
+    /// Whether this member leads and has uncommitted entries.
     pub fn is_replicating(&self) -> bool {
         self.is_leader() && self.uncommitted_count() > 0
     }
@@ -273,8 +272,8 @@ impl Node {
         usize::try_from(self.last_index() - self.commit_index()).unwrap_or(usize::MAX)
     }
 
-    /// Sets whether the log is written so fast that forwarded proposals may wait for the end of a write. Otherwise the
-    /// followers store them meanwhile.
+    /// Sets whether log writes are fast enough for forwarded proposals to wait for the current write. Otherwise they are
+    /// replicated at once.
     pub fn set_writes_fast(&mut self, writes_fast: bool) {
         self.writes_fast = writes_fast;
     }
@@ -289,7 +288,7 @@ impl Node {
 
     /// Takes all work that has to be done now. Outputs are written in the order in which they are taken.
     ///
-    /// One that is taken before the earlier ones are [written](Node::persisted) also has the committed entries that are
+    /// An output that is taken before the earlier ones are [written](Node::persisted) also has the committed entries that are
     /// not durable here yet: see [`logged_index`](Node::logged_index).
     pub fn take_output(&mut self) -> Output {
         let overlaps = !self.in_flight.is_empty();
@@ -392,7 +391,7 @@ impl Node {
         }
         self.raft.mut_store().set_applied(index, &self.conf_state);
         if let Some(change) = self.take_deferred() {
-            // What is refused now is lost, like any forwarded proposal.
+            // A refused change is dropped, like any refused forwarded proposal.
             let _ = self.step_other(change);
         }
         self.update();
@@ -406,8 +405,8 @@ impl Node {
         self.raft.mut_store().compact(to_index);
     }
 
-    /// Has new members begin with a database, since the log is not enough for all: members that compute by older rules
-    /// would apply its first entries otherwise than they were. Only who has no log needs the first entry.
+    /// Compacts entry 1, so that new members start from a snapshot. Members with an older feature level would get different
+    /// results by replaying the first entries. Only a member with an empty log needs entry 1.
     pub fn keep_first_entry_back(&mut self) {
         self.compact_log(1);
     }
@@ -446,7 +445,7 @@ impl Node {
         self.raft.raft.raft_log.committed
     }
 
-    /// Without the entries that are not durable here yet.
+    /// The applied index, without entries that were applied early and are not durable here yet.
     pub fn applied_index(&self) -> u64 {
         self.raft.raft.raft_log.applied
     }
@@ -478,8 +477,8 @@ impl Node {
         self.raft.store().entry(index)
     }
 
-    /// Index and data of the normal entries behind `after`, up to `last`. `None` unless this member knows that they are committed,
-    /// and has all of them in memory.
+    /// Index and data of the normal entries following `after`, up to `last`. `None` unless this member knows that they are
+    /// committed, and has all of them in memory.
     pub fn committed_data(&self, after: u64, last: u64) -> Option<Vec<(u64, Bytes)>> {
         let log = &self.raft.raft.raft_log;
         if last > log.committed || after + 1 < log.first_index() {
@@ -565,11 +564,11 @@ impl Node {
         }
     }
 
-    /// Checks what a message says about the end of a log. The library ends the process for what is wrong here.
+    /// Validates a message's indexes against the end of the log. The library panics on an index past the end.
     fn check_position(&mut self, message: &mut eraftpb::Message) -> Result<(), Error> {
         let last_index = self.last_index();
         match message.msg_type {
-            // A leader sends no commit index that the receiver has not confirmed.
+            // A heartbeat's commit index never exceeds the entries that the receiver has acknowledged.
             MessageType::MsgHeartbeat
                 if message.commit > last_index && message.term >= self.term() =>
             {
@@ -586,7 +585,8 @@ impl Node {
                 message.commit = 0;
                 Ok(())
             }
-            // A leader that crashes may lose entries that it had sent. Their late confirmations find it as a follower.
+            // Only a leader checks this. A former leader may have lost entries in a crash, and still get their
+            // acknowledgements.
             MessageType::MsgAppendResponse
                 if self.is_leader()
                     && message.term == self.term()
@@ -603,20 +603,20 @@ impl Node {
         self.lost_to > self.last_index()
     }
 
-    /// Whether the log is free for the next entries at once, or nearly so.
+    /// Whether no write is in flight, or writes are fast.
     pub(crate) fn is_write_soon_over(&self) -> bool {
         self.in_flight.is_empty() || self.writes_fast
     }
 
-    /// Whether an output may be taken while others are being written. Only within one term: entries that one leader has
-    /// replaced and the next has brought back would count as durable while the disk is about to replace them. A snapshot
-    /// is written by itself.
+    /// Whether an output may be taken while others are being written. They must share a term: otherwise entries that one leader
+    /// replaced and the next restored would count as durable while the disk is about to replace them. A snapshot is written by
+    /// itself.
     fn may_overlap(&self) -> bool {
         self.in_flight.back().is_some_and(|last| last.ballot == self.ballot())
             && !self.is_restoring()
     }
 
-    /// Whether this leader is about to hand over.
+    /// Whether this leader is transferring the leadership. An arbiter that leads always is.
     pub(crate) fn is_transferring(&self) -> bool {
         self.raft.raft.lead_transferee.is_some() || self.is_arbiter() && self.is_leader()
     }
@@ -718,7 +718,7 @@ impl Node {
             self.notices = CommitNotices::default();
             self.relay.leader_changed();
             self.reports.leader_changed();
-            // As if the messages were lost.
+            // The senders treat dropped proposals like lost messages.
             self.drop_forwarded();
         }
         // Replaces the timeout if the library has chosen a random one meanwhile.
@@ -791,7 +791,7 @@ impl Node {
 ///
 /// A leader whose term is durable may send every message: its own entries count for a commit only once they are durable
 /// (Ongaro's thesis, 10.2.1), so it is not checked here. Other members need no sync for:
-/// - responses to heartbeats: they mean "now I know no later term", which stays true of that time;
+/// - heartbeat responses: they state that the sender knew no later term when it responded, which a crash cannot undo;
 /// - pre-votes and their responses, which change no state;
 /// - refused appends, and messages that are forwarded to the leader.
 ///

@@ -1,4 +1,5 @@
-//! Priorities for the leadership: followers report theirs in responses to heartbeats. The caller decides what follows from them.
+//! Leadership priorities. Followers report theirs in heartbeat responses, and the caller decides whether to transfer the
+//! leadership.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ pub(crate) struct Priorities {
     /// A commit index of this member, and for how many ticks it has not been applied.
     unapplied: (u64, usize),
     has_backlog: bool,
-    /// What followers have reported, unless it was 0.
+    /// The nonzero priorities that followers have reported.
     reported: BTreeMap<u64, u32>,
 }
 
@@ -21,7 +22,7 @@ impl Priorities {
         Priorities { own, unapplied: (0, 0), has_backlog: false, reported: BTreeMap::new() }
     }
 
-    /// For the next response. The leader sees only how far the log is, but a member that has not applied it could not serve.
+    /// The priority for the next heartbeat response. It is 0 during an apply backlog, which the leader cannot see.
     pub(crate) fn reported(&self) -> u64 {
         if self.has_backlog { 0 } else { self.own.into() }
     }

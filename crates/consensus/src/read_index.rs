@@ -8,10 +8,10 @@
 //! heartbeat confirms all that came before it. The heartbeats carry the number of the round and not the context of a request:
 //! etcd members repeat a request with the same context, and a late response to an earlier round must not confirm a later one.
 //!
-//! A follower's request is a confirmation itself, since it names the follower's term: when it was sent, the follower knew no
-//! later term than that of the leader that gets it. If these two are a quorum, as among three voters, no later leader had been
-//! elected before, and the answer needs no round. Members of etcd leave that field empty, and get a round all the same: they
-//! learn from its heartbeats that the index is committed, ours from the answer.
+//! A follower's request is itself a confirmation, because it carries the follower's term. If leader and follower form a quorum,
+//! as among three voters, no later leader was elected before the request was sent, and no round is needed. etcd members send no
+//! term and always get a round: they learn the commit index from its heartbeats, whereas retcd members learn it from the
+//! response.
 
 use bytes::Bytes;
 use raft::eraftpb;
@@ -23,7 +23,7 @@ use crate::{ReadState, convert};
 /// Read requests that may wait for a new leader's first commit or for the next round. More are dropped, and retried by
 /// their senders. Each member has one request at a time for all of its reads, so there are usually few.
 const WAITING_READS_MAX: usize = 1024;
-/// Begins the context of a round's heartbeats.
+/// The prefix of the context in a round's heartbeats.
 const ROUND: &str = "round ";
 
 /// The results of the library, without those that only end a round.
@@ -102,8 +102,8 @@ impl Node {
         raft.msgs.push(answer);
     }
 
-    /// Whether the leader knows its commit index, and no round runs. One whose messages were lost goes on with the next
-    /// heartbeats. A sole voter needs no rounds.
+    /// Whether the leader has committed an entry of its term and no round is running. A round that lost its messages continues
+    /// with the next heartbeats. A sole voter needs no rounds.
     fn may_start_reads(&self) -> bool {
         let raft = &self.raft.raft;
         let has_round = raft.read_only.pending_read_count() > 0 && !raft.prs().is_singleton();

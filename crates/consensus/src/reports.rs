@@ -1,4 +1,4 @@
-//! What leader and followers report to each other in heartbeats, so that both can tell who has which data.
+//! Reports in heartbeats and their responses, from which leader and followers learn which member has which data.
 //!
 //! | message | field | meaning |
 //! |---|---|---|
@@ -15,15 +15,15 @@ use raft::eraftpb::{self, MessageType};
 
 use crate::node::Node;
 
-/// A follower lags once it has not applied an entry for so many election timeouts after it has learned of its commit.
+/// A follower lags if an entry is still unapplied this many election timeouts after the follower learned of its commit.
 const LAG_TIMEOUTS: usize = 4;
 
-/// What a member has last said about its data.
+/// A member's last report about its data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Up to here its log is right, also if a new leader has not matched it yet.
+    /// The member's log matches up to this index, even if a new leader has not probed it yet.
     pub commit: u64,
-    /// Of an arbiter: it has all entries from this one on.
+    /// The first entry that an arbiter's log still has. `None` for other members.
     pub log_start: Option<u64>,
     pub is_damaged: bool,
 }
@@ -36,12 +36,12 @@ impl Report {
 
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    /// Older entries from before the start may be on the disk, too, but only a scan would tell.
+    /// The first entry known to be in the WAL. Older entries may exist, but finding them needs a scan.
     log_start: u64,
     is_damaged: bool,
     /// The highest commit index that a leader has named.
     leaders_commit: u64,
-    /// An earlier value of that, and for how many ticks it has not been applied.
+    /// An earlier value of `leaders_commit`, and the number of ticks for which it has been unapplied.
     unapplied: (u64, usize),
     followers: BTreeMap<u64, Report>,
 }

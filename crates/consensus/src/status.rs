@@ -77,7 +77,7 @@ pub struct PeerProgress {
     /// Whether it has responded since the last quorum check (one election timeout). Always true for the leader itself.
     pub recently_active: bool,
     pub state: ProgressState,
-    /// As it has last reported it; 0 while it has much to apply.
+    /// The member's last reported priority; 0 while it has an apply backlog.
     pub priority: u32,
     pub report: Report,
 }
@@ -89,9 +89,9 @@ pub enum ProgressState {
     Probe,
     /// Appends without waiting for the responses.
     Replicate,
-    /// None, until the end of a snapshot transfer is reported.
+    /// No entries are sent until the end of a snapshot transfer is reported.
     Snapshot,
-    /// None: it is an observer, and gets them from a follower.
+    /// No entries are sent: the member is an observer, and gets them from a follower.
     Relayed,
 }
 

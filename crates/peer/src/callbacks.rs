@@ -52,8 +52,7 @@ pub trait Inbox: Send + Sync + 'static {
     /// Whether the member was removed from the cluster, for good.
     fn is_removed(&self, id: u64) -> bool;
 
-    /// The member's process has ended, most likely: its streams broke and its port refuses connections. Called once per
-    /// loss.
+    /// The member's process has exited, most likely: its streams broke and its port refuses connections. Called once per loss.
     fn peer_died(&self, id: u64);
 
     /// Another member answers that this one was removed from the cluster. May be called more than once.
@@ -73,13 +72,13 @@ pub trait PeerRequests: Send + Sync + 'static {
     /// Makes a learner a voter, for a caller with this auth token. Returns the members afterwards.
     fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>>;
 
-    /// Whether a machine may join.
+    /// Whether a host may join.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason for the denial.
     fn admit(&self, application: &Application) -> Result<(), Denial>;
 
-    /// The place of a newcomer, if this member leads.
+    /// Decides which member a joining member replaces, if this member leads.
     fn place(&self, request: PlaceRequest) -> Place;
 
     /// The state of the voters, if this member leads and can tell.
@@ -112,7 +111,7 @@ pub trait PeerRequests: Send + Sync + 'static {
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>>;
 }
 
-/// A member that has sent a request to its leader, and its term at that time. Members of etcd do not name it.
+/// A member that has sent a request to its leader, and its term at that time. etcd members send no term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Follower {
     pub id: u64,
@@ -180,9 +179,9 @@ pub struct IncomingSnapshot {
     pub chunks: Chunks,
 }
 
-/// Databases that travel as the files in which they are stored: the parts of the leader, the source and the receiver.
+/// Transfers of raw database files: the operations of the leader, the source and the receiver.
 pub trait DatabaseFiles: Send + Sync + 'static {
-    /// This leader has a member fetch a database for Raft's `message`.
+    /// Starts a transfer in which a member fetches a database for this leader's snapshot `message`.
     fn lead(&self, message: &Message) -> Box<dyn Lead>;
 
     /// Pins this member's file, or returns the one that was pinned for the same receiver before, if that still fits.
@@ -204,13 +203,13 @@ pub trait DatabaseFiles: Send + Sync + 'static {
     /// Makes a database of these rows, durably, for the snapshot at `index`.
     fn save_rows(&self, rows: Vec<Row>, index: u64) -> BoxFuture<io::Result<()>>;
 
-    /// Begins to save a file of so many bytes for the snapshot at `index`, or goes on with it.
+    /// Starts or resumes the download of a file of size `bytes`, for the snapshot at `index`.
     fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>>;
 }
 
 /// A leader's part in a transfer. Its log keeps the entries that the receiver needs next as long as this exists.
 pub trait Lead: Send + Sync {
-    /// Differs from that of every other transfer.
+    /// A unique ID of this transfer.
     fn id(&self) -> u64;
 
     /// The followers that are caught up, the furthest first.
@@ -225,9 +224,9 @@ pub trait Lead: Send + Sync {
 
 /// A file that is being saved.
 pub struct Download {
-    /// So many bytes are there already.
+    /// The number of bytes that are already saved.
     pub offset: u64,
-    /// For the rest. If it is dropped before the end, what was sent stays for the next download of the same file.
+    /// Takes the remaining bytes. If it is dropped before the end, what was sent stays for the next download of the same file.
     pub sender: ChunkSender,
     /// Ends when the file is checked and durable; with [`io::ErrorKind::InvalidData`] if it is damaged.
     pub saved: BoxFuture<io::Result<()>>,

@@ -39,7 +39,7 @@ impl From<Closed> for io::Error {
 pub struct ChunkSender(mpsc::Sender<Piece>);
 
 impl ChunkSender {
-    /// Waits for room.
+    /// Sends a piece, and waits if the queue is full.
     pub async fn send(&self, data: Bytes) -> Result<(), Closed> {
         self.push(Piece::Data(data)).await
     }

@@ -85,13 +85,13 @@ impl Client<'_> {
         MemberState::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
     }
 
-    /// The machine at this URL, if it has no data and waits for a cluster.
+    /// The host at this URL, if it has no data and waits for a cluster.
     pub async fn applicant(&self) -> Result<Applicant, Error> {
         let answer = self.call(Method::GET, APPLICANT, None, Bytes::new()).await?;
         self.parse(&self.expect_ok(answer)?)
     }
 
-    /// Whether a machine may join. `None` from a member of etcd, which does not know the question.
+    /// Whether a host may join. `None` from an etcd member, which does not support the request.
     pub async fn admission(
         &self,
         application: &Application,
@@ -108,12 +108,13 @@ impl Client<'_> {
         Ok(status["enabled"] == true || status["message"] == *RpcError::UserEmpty.message())
     }
 
-    /// The place of a newcomer. `None` as above.
+    /// Asks which member a joining member replaces. `None` if the peer does not support the request.
     pub async fn place(&self, request: PlaceRequest) -> Result<Option<Place>, Error> {
         self.ask_own(PLACE, &request).await
     }
 
-    /// The state of the voters. `None` as above, and `Some(None)` if the member does not lead or cannot tell yet.
+    /// The state of the voters. `None` if the peer does not support the request, and `Some(None)` if the member does not lead
+    /// or cannot tell yet.
     pub async fn redundancy(&self) -> Result<Option<Option<Redundancy>>, Error> {
         self.ask_own(REDUNDANCY, &()).await
     }
@@ -255,8 +256,8 @@ impl Client<'_> {
         }
     }
 
-    /// Has Raft's leader propose a change of members, for one that does not run yet. `to`: the member at this URL, which forwards it.
-    /// Whether it is accepted can only be seen later.
+    /// Proposes a membership change on behalf of a member that does not run yet. `to` is the member at this URL, which forwards
+    /// the proposal. Success does not mean that the change was accepted.
     pub async fn propose(
         &self,
         ids: Ids,

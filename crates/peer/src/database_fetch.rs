@@ -35,18 +35,18 @@ use super::snapshot_stream::{Receipt, ReceiveError, snapshot_index};
 use super::urls::{UrlPicker, parse_urls};
 use super::wire::own::{self, Stage};
 
-/// How long the answer to an offer waits for news. The leader adds it to its timeout.
+/// How long the answer to an offer waits for progress. The leader adds it to its timeout.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// For a piece of 1 MiB, beyond the timeout of a request: it allows for a link of 50 KiB/s per read.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Reads at a time, so that neither disk waits for the network.
+/// The number of concurrent reads, so that neither disk waits for the network.
 const READS_MAX: usize = 3;
-/// How long a source that has delivered a part is tried before the next one, with which all begins again. It covers a
-/// restart of the source, and ends no request that is under way.
+/// How long a source that has delivered a part is tried before the download restarts from the next source. It covers a restart
+/// of the source, and ends no request that is under way.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long all of them are tried. This ends no request either, and the leader then makes a new offer.
+/// How long all sources together are tried. Running requests are not aborted, and the leader then makes a new offer.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// After a request has failed.
+/// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a fetch has failed on a damaged file, which the leader would offer again at once.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ pub(crate) struct Fetch {
     _stop: DropGuard,
 }
 
-/// Begins to fetch if the offer is new, and says how far that is.
+/// Starts the fetch if the offer is new, and responds with its progress.
 pub(crate) async fn answer(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
@@ -109,9 +109,9 @@ fn join(
 
 /// Why a source has not delivered.
 enum Failed {
-    /// It may be reached again.
+    /// A connection error; a retry may succeed.
     Connection(String),
-    /// It has no database that fits.
+    /// The source has no usable database.
     Source(String),
     /// The whole file has come, and its checksums are wrong.
     Damaged(String),
@@ -272,7 +272,7 @@ impl Task {
         }
     }
 
-    /// Passes a part of the file on. It is no failure of the source if the pieces are not taken.
+    /// Reads a range of the file into `sender`. A closed channel does not count as a failure of the source.
     async fn read(
         &mut self,
         url: &Url,

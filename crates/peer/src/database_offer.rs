@@ -13,10 +13,10 @@ use super::shared::{Peer, Shared};
 use super::snapshot_stream::Transfer;
 use super::wire::own::{self, Stage};
 
-/// How long a member that has begun may not answer. It goes on where it was, also after a restart. This ends no request that is
-/// under way.
+/// How long a receiver that has begun may be unreachable. It resumes its download, even after a restart. Running requests are
+/// not aborted.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// After a request has failed.
+/// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// If the member cannot fetch a database, returns the encoding in which to send one. `transfer` learns what it is fetching.

@@ -1,4 +1,4 @@
-//! Who a member is.
+//! Member and cluster IDs.
 
 /// The ids of a member and of its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Requests of machines that join by themselves, and the answers of one that has no cluster yet. All bodies are JSON.
+//! Requests of hosts that use `--join`, and the responses of a host that has no cluster yet. All bodies are JSON.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -30,20 +30,20 @@ pub(crate) const ADMISSION: &str = "/retcd/admission";
 /// `POST` [`PlaceRequest`](retcd_replica::PlaceRequest) → [`Place`](retcd_state_machine::cluster::Place)
 pub(crate) const PLACE: &str = "/retcd/place";
 
-/// Connections at a time while a machine waits. More wait in the kernel.
+/// The maximum of concurrent connections while a host waits. Further connections stay in the listen backlog.
 const CONNECTIONS_MAX: usize = 64;
 /// Peer URLs of callers that a waiting host remembers. It ignores further ones.
 const CALLER_URLS_MAX: usize = 32;
 
-/// A machine that has no data and waits for a cluster.
+/// A host that has no data and waits for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applicant {
     /// Its first peer URL.
     pub url: String,
     pub kind: Kind,
-    /// Random, so that it recognizes itself.
+    /// A random ID by which the process recognizes its own responses.
     pub process: String,
-    /// Why it believes that a cluster exists already.
+    /// The host's evidence that a cluster already exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_of_cluster: Option<String>,
 }
@@ -91,14 +91,14 @@ impl WaitingHost {
     }
 }
 
-/// Asks whether a machine may join.
+/// Asks whether a host may join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Application {
     pub kind: Kind,
     pub token: Option<String>,
 }
 
-/// Why it may not.
+/// Why a host may not join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Denial {
     #[error(

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use retcd_net::http_connection::Connection;
 use retcd_net::url::Url;
 
-/// More that wait at the same time are closed.
+/// The maximum of idle connections. The oldest is closed first.
 const IDLE_MAX: usize = 64;
 
 /// Connections on which no request is under way.
@@ -14,7 +14,7 @@ const IDLE_MAX: usize = 64;
 pub struct KeptConnections(Mutex<Vec<Idle>>);
 
 struct Idle {
-    /// The runtime of this thread waits for the socket. Another thread would be woken by way of it.
+    /// The thread whose runtime polls the socket. Use from another thread would cost an extra wake-up.
     thread: ThreadId,
     url: Url,
     connection: Connection,

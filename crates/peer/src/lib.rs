@@ -1,4 +1,4 @@
-//! The peer transport: etcd's rafthttp protocol, so that members of etcd can be in the same cluster.
+//! The peer transport: etcd's rafthttp protocol, so that etcd members can be in the same cluster.
 //!
 //! ```text
 //!   any thread                                                                            other member
@@ -35,7 +35,7 @@
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
 //! | [`client`], `kept_connections` | the client for these requests |
-//! | [`joining`] | requests of machines that join by themselves |
+//! | [`joining`] | requests of hosts that join by themselves |
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | by these: a database that travels as the file in which it is stored |
 //! | `read_notices` | by these: reads after which watchers at other members want progress |

@@ -80,7 +80,7 @@ impl Network {
             return;
         }
         let channel = |message: &Message| (message.to, MessageKind::of(message));
-        // What goes over the same stream comes together, in its order, so that it is one write.
+        // A stable sort groups the messages by stream, so that each stream gets one write.
         messages.sort_by_key(channel);
         let peers = self.shared.peers.read();
         let mut has_work = false;

@@ -206,7 +206,7 @@ impl Queue {
         Waiting { messages: self.messages.len(), bytes: self.bytes }
     }
 
-    /// Returns false when there is no room.
+    /// Returns false when the queue is full.
     fn push(&mut self, message: Message, messages_max: usize) -> bool {
         let bytes = cost(&message);
         let is_full = self.messages.len() >= messages_max
@@ -218,7 +218,7 @@ impl Queue {
         !is_full
     }
 
-    /// Returns for how many there was no room.
+    /// Returns the number of messages that were dropped because the queue was full.
     fn push_all<'a>(
         &mut self,
         messages: impl Iterator<Item = &'a mut Message>,
@@ -252,7 +252,7 @@ pub(crate) struct StreamQueue {
 
 #[derive(Debug, Default)]
 struct StreamState {
-    /// The present reader's.
+    /// The stream of the current reader.
     open: Option<OpenStream>,
     last_ticket: u64,
 }
@@ -270,7 +270,7 @@ struct OpenStream {
 pub(crate) struct Ticket(u64);
 
 impl StreamQueue {
-    /// Adds a reader, which replaces the present one. Returns its ticket and whether there was one.
+    /// Adds a reader, which replaces the current reader. Returns its ticket and whether there was one.
     pub(crate) fn attach(&self, writer: Writer) -> (Ticket, bool) {
         let mut state = self.state.lock();
         state.last_ticket += 1;
@@ -308,7 +308,7 @@ impl StreamQueue {
         self.state.lock().of(ticket).map_or(Ok(()), |open| open.writer.check(limit))
     }
 
-    /// Sends messages. Returns for how many there was no room; none without a reader.
+    /// Sends messages. Returns how many overflowed the queue, or `None` without a reader.
     fn send(&self, messages: &mut [Message]) -> Option<u64> {
         self.state.lock().open.as_mut().map(|open| open.send(messages))
     }

@@ -21,7 +21,7 @@ use super::{body, database_fetch};
 
 /// The largest is a message with all members.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// Of a database, in one response.
+/// The most bytes of a database in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
 
 pub(crate) const PATHS: [&str; 6] =

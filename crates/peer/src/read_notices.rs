@@ -13,9 +13,9 @@ use super::own_requests::{Caller, decoded};
 use super::shared::{Peer, Shared};
 use super::wire::own;
 
-/// A member that is asked later than this only sends progress later.
+/// How often a member's topics are refreshed. Stale topics only delay progress notifications.
 const REFRESH: Duration = Duration::from_secs(1);
-/// Between two requests to a member. Reads collect meanwhile.
+/// The pause between two requests to a member. Reads collect meanwhile.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// For one peer.

@@ -26,7 +26,7 @@ pub const LEASE_REQUEST_BYTES_MAX: usize = 64 << 10;
 const JSON_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 const PROMOTE: &str = "/members/promote/";
-/// Ours alone: members of etcd do not have it.
+/// A retcd extension; etcd members do not serve this path.
 pub const STATE: &str = "/retcd/state";
 /// `POST` → the [`Redundancy`](retcd_replica::redundancy::Redundancy) as JSON; `null` if this member cannot tell.
 pub(crate) const REDUNDANCY: &str = "/retcd/redundancy";
@@ -76,7 +76,8 @@ fn method_of(path: &str) -> Option<Method> {
     }
 }
 
-/// Each program asks for this before it joins. One that would take observers and arbiters for ordinary members is kept out here.
+/// Every member requests this list before it joins. A caller that does not know observers and arbiters is refused if the
+/// cluster has any.
 fn members(requests: &dyn PeerRequests, cluster_id: u64, head: &Parts) -> Response<Bytes> {
     const REFUSAL: &str = "this cluster has observers or an arbiter: members of etcd and of older releases cannot join it";
     let members = requests.members();

@@ -210,7 +210,7 @@ fn check(
     Some(error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string()))
 }
 
-/// The same for requests with a message, whose senders are added as peers that can be answered.
+/// Like [`check`], for requests with a message, whose senders are added as peers that can be answered.
 fn check_sender(
     shared: &Arc<Shared>,
     method: &Method,
@@ -267,9 +267,8 @@ fn accepted() -> Response<Bytes> {
     response
 }
 
-/// The answer to a message that was not accepted. A member that gets "removed member" takes itself for removed and
-/// stops, so one that only forwarded the message gets a success. etcd stops at any answer with this status, also if it only has the
-/// old address of another member: that has another one.
+/// The response to a refused message. A member stops when it gets "removed member", so a member that only forwarded the message
+/// gets a success. etcd stops on any 403, so a message that merely went to an outdated address gets another status.
 pub(crate) fn forbidden(refusal: Refusal, headers: &HeaderMap) -> Response<Bytes> {
     let is_forwarded = |writer| headers::sender(headers).is_some_and(|(id, _)| id != writer);
     match refusal {

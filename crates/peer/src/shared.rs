@@ -79,7 +79,7 @@ pub(super) struct Peers {
     pub(super) members: BTreeMap<u64, Arc<Peer>>,
     /// Senders that this member does not know as members; they get answers by POST only.
     pub(super) remotes: BTreeMap<u64, Arc<Peer>>,
-    /// Members at this one's own address: it takes their place, and gets what is meant for them until they are removed.
+    /// Former members with this member's address. Their messages arrive here until they are removed.
     pub(super) predecessors: BTreeSet<u64>,
 }
 
@@ -167,13 +167,13 @@ impl Shared {
         Ok(())
     }
 
-    /// Messages to a peer were lost: has that reported to Raft.
+    /// Schedules a report to Raft that messages to a peer were lost.
     pub(crate) fn note_loss(&self, peer: &Peer) {
         peer.outbox.note_loss();
         self.has_work.notify_one();
     }
 
-    /// Whether a member has this one's URLs, which may be spelled otherwise.
+    /// Whether `urls` are this member's URLs, ignoring letter case.
     pub(super) fn is_own_address(&self, urls: &[String]) -> bool {
         let own = &self.settings.peer_urls;
         let is_own = |url: &String| own.iter().any(|own| own.eq_ignore_ascii_case(url));

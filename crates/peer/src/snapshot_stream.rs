@@ -4,7 +4,7 @@
 //! POST /raft/snapshot        length: u64 | raftpb.Message (MsgSnap) | the bbolt file, to the end of the body
 //! ```
 //!
-//! This is how a database travels to and from members of etcd. Our own are first [offered](super::database_offer) one.
+//! etcd members send and receive databases this way. A retcd member first gets an [offer](super::database_offer).
 //!
 //! Neither side has more than a few pieces in memory: a bounded queue ([`Chunks`](super::Chunks)) passes them between
 //! the connection and the thread that reads or writes the file. The receiver steps the message into Raft when the file
@@ -39,7 +39,7 @@ const STALL: Duration = Duration::from_secs(30);
 /// How long the receiver may take to make the file durable after its last byte. A round trip is negligible beside it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The length of the database, so that the receiver knows whether it has room. etcd does not send it, nor look at it.
+/// The length of the database, so that the receiver can check its free space. etcd neither sends nor reads this header.
 const BYTES_HEADER: HeaderName = HeaderName::from_static("x-snapshot-bytes");
 
 /// Index of the state that a snapshot message carries.
@@ -112,7 +112,7 @@ async fn send(shared: &Shared, peer: &Peer, id: &str, message: Message) -> Resul
     Ok(())
 }
 
-/// Has the peer fetch a database, or else sends it one.
+/// Offers the peer a database to fetch, and sends one if the peer cannot fetch it.
 async fn deliver(
     shared: &Shared,
     peer: &Peer,
@@ -142,7 +142,7 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
-    /// Logs it, unless it is the same as before. `source`: the member whose database it is.
+    /// Logs the start of a transfer, unless it was already logged. `source` is the member that has the database.
     pub(crate) fn begins(&mut self, index: u64, bytes: u64, source: u64) {
         if (self.index, self.bytes) == (index, bytes) {
             return;

@@ -43,7 +43,7 @@ impl Status {
         self.active_since().is_some()
     }
 
-    /// A message to the peer and back took so long.
+    /// Records a measured round-trip time.
     pub(crate) fn set_round_trip(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         self.round_trip.store(micros, Ordering::Relaxed);

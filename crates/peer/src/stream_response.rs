@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::wire::chunked;
 
-/// Room for each read from the socket.
+/// The buffer space for each read from the socket.
 const READ_BYTES: usize = 32 << 10;
 /// A buffer that has grown larger than this is freed when it is empty.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;

@@ -1,8 +1,8 @@
 //! The stream writer: the endless response in which a peer reads its messages.
 //!
-//! Messages are encoded and written by the thread that sends them, one system call for all that are sent together. No
-//! task is woken for them. What the socket does not take waits, and the task of the stream, [`run`], writes it when
-//! there is room again. So a slow peer delays only its own queue, and a fast one costs no thread switch.
+//! Messages are encoded and written by the thread that sends them, one system call for all that are sent together. No task is
+//! woken for them. What the socket does not take waits, and the task of the stream, [`run`], writes it when the socket is
+//! writable again. So a slow peer delays only its own queue, and a fast one costs no thread switch.
 
 use std::borrow::Borrow;
 use std::io;
@@ -66,7 +66,7 @@ pub(crate) struct Writer {
     encoder: Encoder,
     /// Encoded, but not taken by the socket yet.
     unsent: BytesMut,
-    /// Of the stream's task, which continues when the socket takes data again, whichever thread has filled it.
+    /// The waker of the stream's task, which continues when the socket takes data again, whichever thread has filled it.
     task: Waker,
     /// Since when the socket has taken nothing of what waits; none while nothing waits.
     stalled_since: Option<Instant>,
@@ -130,7 +130,7 @@ impl Writer {
         self.flush();
     }
 
-    /// Has the stream's task write what is queued.
+    /// Wakes the stream's task to write the queued messages.
     pub(crate) fn continue_later(&mut self) {
         self.stalled_since.get_or_insert_with(Instant::now);
         self.task.wake_by_ref();
@@ -218,7 +218,7 @@ impl Writer {
         }
     }
 
-    /// Ends the response in order, if nothing waits before its end, and has the stream's task end.
+    /// Terminates the response cleanly unless the socket is stalled, and wakes the stream's task so that it exits.
     pub(crate) fn end(mut self) {
         if !self.is_stalled() {
             self.unsent.extend_from_slice(chunked::END);

@@ -16,7 +16,7 @@ use retcd_net::discovery::{self as dns, ClientRecord};
 /// How long connecting to a member may take.
 const DIAL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Where to look, and whom to believe.
+/// The settings of DNS discovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Domain {
     /// Empty: no discovery.

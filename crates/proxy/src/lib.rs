@@ -1,4 +1,4 @@
-//! The proxies in front of a cluster: `etcd grpc-proxy` understands what passes, `etcd gateway` only forwards connections.
+//! The proxies in front of a cluster: `etcd grpc-proxy` handles gRPC calls, `etcd gateway` only forwards connections.
 
 mod discovery;
 pub mod grpc_proxy;

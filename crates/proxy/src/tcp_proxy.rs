@@ -34,7 +34,7 @@ const DIAL_LIMIT: Duration = Duration::from_secs(10);
 const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Kept back for DNS, checks of unreachable endpoints and the log.
 const OWN_DESCRIPTORS: usize = 32;
-/// Before a member is dialled again, when there was no file descriptor for it.
+/// The pause before a member is dialled again, when there was no file descriptor for it.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
 /// The flags of `etcd gateway start`.

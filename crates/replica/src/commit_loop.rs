@@ -1,28 +1,28 @@
 //! [`CommitLoop`]: the only writer of the log and of the state machine.
 //!
-//! Whoever drives it repeats these steps:
+//! The thread that drives the loop repeats these steps:
 //!
-//! 1. write what the last turn has left for the log: one `pwrite`, one `fdatasync` ([`CommitLoop::begin_write`]);
+//! 1. write the outputs of the last turn to the log: one `pwrite`, one `fdatasync` ([`CommitLoop::begin_write`]);
 //! 2. take all requests that wait; under the Raft lock: report the write as durable, propose the requests as one
 //!    message, take Raft's output;
 //! 3. send Raft's messages: those that had to wait for the write, and those that need none;
 //! 4. apply the committed entries in slices, and post their answers: a quorum has them ([`CommitLoop::begin_apply`]).
 //!
-//! Steps 2 and 3 are a [turn](CommitLoop::turn). Under load, the answers of one batch leave right before the next batch goes to
-//! the disk. Without load, a turn that has nothing to write applies what the write before has made durable.
+//! Steps 2 and 3 are a [turn](CommitLoop::turn). Under load, the answers of one batch are sent right before the next batch goes
+//! to the disk. Without load, a turn that has nothing to write applies the entries that the previous write made durable.
 //!
-//! A write and an apply run outside of the loop, so another thread may do the other steps while one of them is slow. Beside a
-//! slow write, what the other members commit is applied and answered before this member's log has it, and the outputs of these
-//! turns make up the next write. Beside a slow apply, votes and entries are written, so elections and replication go on.
+//! Writes and applies run outside the loop's lock, so another thread can take turns while either is slow. During a slow write,
+//! entries that the other members commit are applied and answered before the local log has them, and the outputs of these turns
+//! form the next write. During a slow apply, votes and entries are still written, so elections and replication continue.
 //!
 //! A hard state that only moves the commit index needs no sync: it is written with the next batch, or when the member
 //! has been idle for a moment.
 //!
-//! Proposals that arrive while there is no leader, or while one hands over, wait here until their callers time out or cancel
-//! them. Those that a new leader does not have are proposed again.
+//! Proposals that arrive without a leader or during a leader transfer are held until their callers time out or cancel them.
+//! Proposals that were lost in a leader change are proposed again.
 //!
-//! When the log has no room for Raft's output, the output is kept and tried again. Raft does not hear that it is
-//! written, so nothing is acknowledged or promised meanwhile. New requests are refused.
+//! When the log's disk is full, the write is retried and new requests are refused. The output is not reported as persisted, so
+//! nothing is acknowledged meanwhile.
 
 mod apply;
 
@@ -52,9 +52,9 @@ use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
-/// From so many on, proposals do not wait for those before them: they are a large group already.
+/// A group of this many proposals is proposed without waiting for the previous group.
 const GROUP_COUNT: usize = 16;
-/// How often proposals are tried again while a leader hands over. Only local state is polled.
+/// The retry interval of proposals during a leader transfer. Only local state is polled.
 const TRANSFER_POLL: Duration = Duration::from_millis(10);
 
 /// What is left to do after a turn.
@@ -67,12 +67,12 @@ pub enum Progress {
         has_unwritten: bool,
         /// A turn is needed at this time, by the member's clock, if none comes before.
         due: Option<Duration>,
-        /// So many proposals may come before they need a turn.
+        /// The number of further proposals that may be queued without waking the loop.
         room: usize,
     },
-    /// The log has no room for what has to be written, or too much waits for it: to be tried again after a pause.
+    /// The log's disk is full, or too many bytes wait to be written. Retry after a pause.
     Stalled,
-    /// Nothing is left, and no more will come.
+    /// The request queue is closed, and all work is done.
     Closed,
 }
 
@@ -80,14 +80,14 @@ pub enum Progress {
 pub struct Settings {
     /// Applied entries that stay in memory for followers that lag.
     pub catch_up_entries: u64,
-    /// Between a request and its [deadline](Waiter::deadline).
+    /// The time from a request to its [deadline](Waiter::deadline).
     pub request_timeout: Duration,
     /// `--unsafe-no-fsync`: a crash of the machine may lose what was acknowledged.
     pub is_unsynced: bool,
-    /// Proposals that come closer to those before them than this may wait for others, and leave together. They never wait
-    /// longer.
+    /// A proposal that arrives within this time after the previous group may wait for others, at most until that time has
+    /// passed.
     pub group_wait: Duration,
-    /// How long a follower may not know what is committed, if nobody waits there for it.
+    /// How long a commit notice may be delayed for a follower without waiting clients.
     pub notice_wait: Duration,
 }
 
@@ -107,23 +107,23 @@ pub struct CommitLoop<R> {
     /// Proposals that wait for a leader, or for the group before them.
     held: Vec<Proposal<R>>,
     held_bytes: usize,
-    /// When this leader has last proposed something, and how long the last group took to be committed.
+    /// When this leader proposed its last group, and how long that group took to commit.
     group_began: Duration,
     group_took: Duration,
     is_group_open: bool,
     concurrency: Concurrency,
-    /// When the commit index has last changed, and since when some follower does not know it.
+    /// When the commit index last changed, and since when a commit notice has been pending.
     committed_at: Duration,
     uninformed_since: Option<Duration>,
     /// See [`Progress::Idle`].
     due: Option<Duration>,
     room: usize,
     waiters: Waiters<R>,
-    /// How many more waiters an [`Apply`] has.
+    /// The number of waiters that were moved into the running [`Apply`].
     applying_count: usize,
     /// How many calls may wait.
     waiting_max: usize,
-    /// Of the last applied entry.
+    /// The term of the last applied entry.
     term: u64,
     sweep_due: Duration,
     results: Vec<Applied>,
@@ -133,8 +133,7 @@ pub struct CommitLoop<R> {
 /// By request id.
 type Waiters<R> = HashMap<u64, Proposed<R>, BuildHasherDefault<IdHasher>>;
 
-/// How many proposals were under way at a time lately. As many are expected to come again; a single client never has more
-/// than one.
+/// Recent counts of concurrent proposals, which predict the size of the next group. For a single client the count is 1.
 #[derive(Default)]
 struct Concurrency {
     last: [usize; 8],
@@ -157,7 +156,7 @@ struct Proposed<R> {
     waiter: Waiter<R>,
     /// Raft's term when it was proposed.
     term: u64,
-    /// Its data, if it can be proposed again: then it enters the log in this term or never.
+    /// The encoded request, if it can be retried safely because it can enter the log only in `term`.
     data: Option<Bytes>,
 }
 
@@ -224,13 +223,13 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if !self.has_to_write() {
             return Ok(None);
         }
-        // Since the first try: a leader that cannot write for long hands over.
+        // Timed from the first attempt: a leader whose writes stall transfers the leadership.
         self.replica.write_begins(environment.now());
         hit("raftBeforeSave");
         self.writer.begin(environment)
     }
 
-    /// Takes a write that has run. A turn has to follow.
+    /// Completes a write that has run. A turn must follow.
     ///
     /// # Errors
     /// As [`turn`](Self::turn).
@@ -249,7 +248,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         Ok(())
     }
 
-    /// One turn.
+    /// Passes waiting requests to Raft, and processes Raft's output.
     ///
     /// # Errors
     /// A failure of the disk or damaged data. Nothing may be answered any more; the process must end.
@@ -288,7 +287,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             return Ok(Progress::Closed);
         }
         if retcd_failpoints::IS_ACTIVE && !self.is_writing() {
-            // etcd saves with every heartbeat, and so do these points if the member is idle.
+            // etcd reaches these failpoints with every heartbeat, so an idle member reaches them too.
             hit("raftBeforeSave");
             hit("raftAfterSave");
             self.replica.write_ended();
@@ -297,12 +296,12 @@ impl<R: Copy + Ord> CommitLoop<R> {
         Ok(Progress::Idle { has_unwritten, due, room })
     }
 
-    /// Has a commit index written that has waited for the next entries. To be called when the member is idle.
+    /// Schedules a write of the buffered commit index. Call this when the member is idle.
     pub fn write_commit_index(&mut self) {
         self.writer.hurry();
     }
 
-    /// Refuses the requests that wait: the log has no room for them.
+    /// Refuses all waiting requests, because the log's disk is full.
     fn refuse_all(&mut self, environment: &mut impl CommitEnvironment<ReplyTo = R>) -> Progress {
         let mut requests = std::mem::take(&mut self.requests);
         environment.take_requests(&mut requests, self.backlog());
@@ -418,7 +417,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             }
             Err(refusal) => {
                 if refusal == Refusal::LeaderTransfer {
-                    // Nothing else may follow if the transfer fails.
+                    // If the transfer fails, no other event may wake the loop.
                     self.due = Some(environment.now() + TRANSFER_POLL);
                 }
                 self.held_bytes += data_bytes(proposals);
@@ -427,7 +426,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
     }
 
-    /// Whether so many proposals wait for more, or for those before them to be committed.
+    /// Whether `count` proposals should wait for more proposals, or for the previous group to commit.
     fn waits_for_group(&mut self, raft: &Node, count: usize, now: Duration) -> bool {
         let wait = self.settings.group_wait;
         let is_replicating = raft.is_replicating();
@@ -440,7 +439,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         } else {
             self.concurrency.max().min(GROUP_COUNT)
         };
-        // Alone, a member saves only a write by it.
+        // For a sole voter, grouping saves only a write.
         let is_worth_it = !self.replica.is_sole_voter() || expected > 2;
         if now < until && count < expected && is_worth_it {
             (self.due, self.room) = (Some(until), expected - count - 1);
@@ -452,8 +451,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         false
     }
 
-    /// Sends the commit index: at once where clients wait, and to the others with the next entries. If there are
-    /// none for a moment, or have not been for long, the others learn it without any.
+    /// Sends the commit index at once to followers with waiting clients. The others get it with the next entries, after
+    /// `notice_wait`, or at once if commits are rare.
     fn send_commit_index(&mut self, raft: &mut Node, now: Duration) {
         let wait = self.settings.notice_wait;
         let mut is_due = self.uninformed_since.is_some_and(|since| now >= since + wait);
@@ -470,7 +469,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
     }
 
-    /// Drops the proposals whose callers have timed out or cancelled them. What is in the log already gets no answer.
+    /// Drops the proposals whose callers have timed out or cancelled them. Proposals that are already in the log only lose
+    /// their waiters.
     fn drop_given_up(&mut self, requests: &mut Requests<R>) {
         if requests.given_up.is_empty() {
             return;
@@ -552,8 +552,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         self.writer.push(Unwritten { number, persist, messages })
     }
 
-    /// Replaces the state by the received one. The log confirms the snapshot by now, so the next start completes this
-    /// after a crash.
+    /// Installs the received database. The log already confirms its snapshot, so after a crash the next start completes the
+    /// installation.
     fn install(
         &mut self,
         snapshot: &walpb::Snapshot,
@@ -573,7 +573,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         hit("raftAfterWALRelease");
         self.log.clear();
         if !is_on(Mutant::RepeatInstalled) {
-            // The received database may have what was proposed.
+            // The received database may already contain the pending proposals, so they must not be retried.
             self.waiters.values_mut().for_each(|proposed| proposed.data = None);
         }
         let conf_state = snapshot.conf_state.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! [`DatabaseWriter`]: takes the applied state to the database, which lags behind the log.
+//! [`DatabaseWriter`]: writes the applied state to the database, which lags behind the log.
 //!
 //! A write is durable once it is in the log. The database gets the state after some entry, together with that entry's
 //! index, so a start replays the log from exactly there. Flushes, compactions and Raft snapshots never run at the same
@@ -25,27 +25,27 @@ const SNAPSHOT_BYTES: u64 = 128 << 20;
 pub enum Compaction {
     /// There is nothing to drop.
     Idle,
-    /// It waits for readers of records that it drops.
+    /// The compaction waits for readers of the records that it would drop.
     Held,
     /// The newest records had to be written first.
     Flushed,
-    /// So many records are dropped.
+    /// This many records were dropped.
     Dropped(usize),
-    /// The database has no room for it.
+    /// The database's disk is full.
     NoRoom,
 }
 
 /// Result of [`DatabaseWriter::snapshot`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnapshotSaved {
-    /// At this index.
+    /// A snapshot was saved at this index.
     Yes(u64),
-    /// The database has nothing that the last snapshot had not.
+    /// The database has not advanced since the last snapshot.
     Unneeded,
     NoRoom,
 }
 
-/// The only writer of the database, but for the replacement by a received one.
+/// The only writer of the database, except for the installation of a received database.
 pub struct DatabaseWriter {
     reader: Reader,
     snapshots: Snapshots,
@@ -55,12 +55,12 @@ pub struct DatabaseWriter {
     log_bytes: u64,
     /// Taken from memory, and not in the database yet.
     taken: Option<Flush>,
-    /// A batch of a compaction that the database has no room for.
+    /// A compaction batch that waits for free space.
     delayed_compaction: Option<Batch>,
 }
 
 impl DatabaseWriter {
-    /// `snapshot_index`: of the last Raft snapshot; `log_bytes`: of the log's entries after it.
+    /// `snapshot_index` is the index of the last Raft snapshot, and `log_bytes` the size of the entries after it.
     pub fn new(reader: Reader, snapshots: Snapshots, snapshot_index: u64, log_bytes: u64) -> Self {
         DatabaseWriter {
             reader,
@@ -76,7 +76,7 @@ impl DatabaseWriter {
         self.snapshot_index
     }
 
-    /// Whether something waits for room in the database.
+    /// Whether a flush or a compaction batch waits for a retry.
     pub fn is_delayed(&self) -> bool {
         self.taken.is_some() || self.delayed_compaction.is_some()
     }
@@ -92,8 +92,8 @@ impl DatabaseWriter {
         Ok(())
     }
 
-    /// Writes the batch that was taken, if any. Returns false when the database has no room for it, or the log does not have
-    /// its entries yet: it stays in memory, and the next call tries again.
+    /// Writes the batch that was taken, if any. Returns false if the disk is full or the log lacks the batch's entries; the
+    /// next call retries.
     ///
     /// # Errors
     /// Those of the environment.
@@ -116,7 +116,7 @@ impl DatabaseWriter {
         Ok(true)
     }
 
-    /// Writes everything that was applied until now. Returns false when the database has no room for all of it.
+    /// Writes everything that was applied until now. Returns false if a batch has to be retried.
     ///
     /// # Errors
     /// Those of the environment.
@@ -136,7 +136,7 @@ impl DatabaseWriter {
         }
     }
 
-    /// Drops compacted records, after a look at so many.
+    /// Examines up to `records` records, and drops the compacted ones.
     ///
     /// # Errors
     /// Those of the environment.
@@ -217,7 +217,7 @@ impl DatabaseWriter {
         Ok(SnapshotSaved::Yes(index))
     }
 
-    /// The database is about to be replaced by a received one: what was taken from the old state is dropped with it.
+    /// Discards pending batches, because a received database is about to replace the current database.
     pub fn forget(&mut self) {
         self.taken = None;
         self.delayed_compaction = None;
@@ -230,7 +230,7 @@ impl DatabaseWriter {
     }
 }
 
-/// Whether a batch sets this key of bucket `meta`. Only failpoints ask.
+/// Whether a batch sets this key of bucket `meta`. Only failpoints use this.
 fn sets(batch: &Batch, key: &[u8]) -> bool {
     IS_ACTIVE && batch.changes.iter().any(|change| change.key == key)
 }

@@ -1,7 +1,7 @@
-//! What surrounds a replica: a server with threads, sockets and a disk, or a simulation.
+//! The environment of a replica: a server with threads, sockets and a disk, or a simulation.
 //!
-//! A replica decides what happens and in which order; the environment does it. The methods without a body have to do what
-//! they say, those with one only tell what has happened.
+//! A replica decides what happens and in which order, and the environment carries it out. Required methods are actions;
+//! provided methods are notifications.
 
 use std::time::Duration;
 
@@ -18,21 +18,21 @@ use crate::requests::{Backlog, Proposal, Requests};
 /// The answer to a request.
 pub type Outcome = Result<Response, RpcError>;
 
-/// For any thread that touches Raft.
+/// The operations needed by any thread that calls Raft.
 pub trait Environment {
     /// Where the answer to a call goes.
     type ReplyTo: Copy + Ord;
 
-    /// The member's monotonic clock: leases and deadlines count on it.
+    /// The member's monotonic clock, used for leases and deadlines.
     fn now(&self) -> Duration;
 
-    /// Unique over members and restarts.
+    /// Returns an ID that is unique across members and restarts.
     fn new_request_id(&mut self) -> u64;
 
     /// Sends messages to other members. Any may be lost.
     fn send(&mut self, messages: Vec<Message>);
 
-    /// Has the commit loop take a turn soon.
+    /// Schedules a turn of the commit loop.
     fn wake_commit_loop(&mut self);
 
     /// Another member has forwarded a proposal, which needs a turn like those of this member.
@@ -43,31 +43,31 @@ pub trait Environment {
     /// The state is fresh enough for these reads, or the index is known for these confirmations.
     fn answer_reads(&mut self, reads: Vec<Self::ReplyTo>);
 
-    /// The one of these members to which the connection has lasted longest; `None` if none is connected.
+    /// The member of `members` that has been connected longest; `None` if none is connected.
     fn longest_connected(&self, members: &[u64]) -> Option<u64>;
 
     /// The last measured round-trip time to a member that is connected.
     fn round_trip(&self, member: u64) -> Option<Duration>;
 
-    /// Raft was asked for an index, with this context.
+    /// A read index was requested with this context.
     fn read_index_requested(&mut self, _context: u64) {}
 
-    /// The same, since the last request got no answer within `timeout`.
+    /// A read index is requested again, because the last request got no response within `timeout`.
     fn read_index_overdue(&mut self, _context: u64, _timeout: Duration) {}
 
     fn read_index_answered(&mut self, _state: &ReadState) {}
 
-    /// The log's disk has not finished a write for so long; the leadership goes to another member.
+    /// The leadership is being transferred because a log write has stalled.
     fn leaves_for_stalled_disk(&mut self, _stalled: Duration, _to: u64) {}
 
     /// The leadership goes to a member with a higher priority.
     fn leaves_for_priority(&mut self, _to: u64) {}
 }
 
-/// What the commit loop needs besides.
+/// The additional operations that the commit loop needs.
 pub trait CommitEnvironment: Environment {
-    /// Takes all requests that wait into `requests`, whose vectors are empty and keep their memory. `backlog` is what the
-    /// commit loop has besides.
+    /// Moves all waiting requests into the empty vectors of `requests`. `backlog` describes the requests that the loop already
+    /// holds.
     fn take_requests(&mut self, requests: &mut Requests<Self::ReplyTo>, backlog: Backlog);
 
     /// Keeps an answer until the next [`post`](Self::post).
@@ -85,13 +85,13 @@ pub trait CommitEnvironment: Environment {
     /// The log has all entries up to `index` durably. Later ones may be applied, but must not reach the database yet.
     fn set_logged_index(&mut self, index: u64);
 
-    /// Has the applied state written to the database soon.
+    /// Schedules a flush of the applied state to the database.
     fn flush_soon(&mut self);
 
     /// Replaces the database by the one that was received for the Raft snapshot at `index`, and has `machine` read it.
     ///
     /// # Errors
-    /// Of the disk or of the database: the process must end. The next start recovers from the files.
+    /// A disk or database failure: the process must exit. The next start recovers from the files.
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure>;
 
     /// Whether the log's disk is too full for what has to be written. Called after each write.
@@ -103,7 +103,7 @@ pub trait CommitEnvironment: Environment {
     /// A write was applied that exceeds the quota.
     fn quota_exceeded(&mut self) {}
 
-    /// Raft knows another leader (0: none), or this member another role.
+    /// The leader (0 for none) or this member's role has changed.
     fn leadership_changed(&mut self, _leader: u64, _is_leader: bool, _is_new_leader: bool) {}
 
     /// These requests go into the log together.
@@ -128,7 +128,7 @@ pub trait CommitEnvironment: Environment {
     /// A file of a Raft snapshot that another member has sent was saved.
     fn snapshot_saved(&mut self, _times: SaveTimes) {}
 
-    /// A received database takes the place of the state at `applied`. Called before it and after it.
+    /// Called before and after a received database replaces the state at index `applied`.
     fn installs(&mut self, _applied: u64, _snapshot: &walpb::Snapshot, _is_done: bool) {}
 }
 
@@ -137,11 +137,11 @@ pub trait CommitEnvironment: Environment {
 pub struct LogWrite<'a> {
     /// Entries that had to be synced.
     pub entries: &'a [Entry],
-    /// Of a received snapshot that comes before them.
+    /// The index of a received snapshot that precedes the entries.
     pub snapshot_index: Option<u64>,
     pub bytes: u64,
     pub took: Duration,
-    /// The part of the sync; `None` without one.
+    /// The time spent in the sync; `None` if the write was not synced.
     pub sync_took: Option<Duration>,
 }
 
@@ -150,15 +150,14 @@ pub trait DatabaseEnvironment {
     /// Whether the [log has](CommitEnvironment::set_logged_index) the entries up to `index`. May wait for its disk.
     fn is_logged(&mut self, index: u64) -> bool;
 
-    /// Writes a batch atomically, and durably when this returns. Returns false when there is no room for it: then nothing
-    /// has changed.
+    /// Writes a batch atomically, and durably when this returns. Returns false and changes nothing if the disk is full.
     ///
     /// # Errors
     /// The content of the disk is unknown: the process must end.
     fn commit(&mut self, batch: &Batch) -> Result<bool, Failure>;
 
-    /// The last committed state as a Raft snapshot; its index, term and members all belong to that state. `None` before
-    /// there is one, or while it cannot be read for want of something.
+    /// The last committed state as a Raft snapshot; its index, term and members all belong to that state. `None` before the
+    /// first commit, or while a resource shortage prevents reading it.
     ///
     /// # Errors
     /// As [`commit`](Self::commit).

@@ -1,4 +1,4 @@
-//! Fast failover: the followers of a leader whose process has ended do not wait for an election timeout.
+//! Fast failover: the followers of a leader whose process has exited do not wait for an election timeout.
 //!
 //! They campaign one after the other, by their ids, since two candidates at the same time would split the votes. With pre-vote
 //! this is harmless if the leader still runs. The pauses grow with the measured round-trip time between the voters.
@@ -13,9 +13,9 @@ use retcd_mutants::{Mutant, is_on};
 use crate::environment::Environment;
 use crate::replica::Replica;
 
-/// Is added to a round trip between two followers' campaigns: they do not detect the loss at the same moment.
+/// Added to the round trip between two followers' campaigns, because they do not detect the loss at the same moment.
 const STAGGER_MARGIN: Duration = Duration::from_millis(25);
-/// Is added to the round trips of an election: candidate and voter sync their votes.
+/// Added to the round trips of an election: candidate and voter sync their votes.
 const SYNC_MARGIN: Duration = Duration::from_millis(150);
 /// Pre-vote, vote, and the first append.
 const ELECTION_ROUND_TRIPS: u32 = 3;
@@ -42,7 +42,7 @@ impl EarlyElection {
 }
 
 impl<R: Copy + Ord> Replica<R> {
-    /// The process of member `id` has ended. Returns this member's schedule, if `id` was its leader and may be replaced early.
+    /// The process of member `id` has exited. Returns this member's schedule, if `id` was its leader and may be replaced early.
     pub fn forget_leader(
         &self,
         id: u64,

@@ -1,4 +1,4 @@
-//! What follows from the leader's clock: the ends of leases, and notes of how long the others still live.
+//! Proposals driven by the leader's clock: lease expiry and lease checkpoints.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use retcd_api::etcdserverpb::{LeaseCheckpointRequest, LeaseRevokeRequest};
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::Reader;
 
-/// At once: with two calls a second, at most a thousand revokes a second.
+/// The maximum per call. With two calls a second, at most a thousand leases are revoked per second.
 const REVOKES_MAX: usize = 500;
 const CHECKPOINTS_MAX: usize = 1000;
 
-/// Has leases revoked that have ended by the leader's clock. Each revocation goes through the log, so every member deletes
-/// the keys at the same revision. A refused proposal is repeated: the lessor hands the lease out again after a while.
+/// Proposes to revoke the leases that have expired by the leader's clock. Each revocation goes through the log, so every member
+/// deletes the keys at the same revision. A refused proposal is repeated: the lessor hands the lease out again after a while.
 pub fn revoke_expired(reader: &Reader, now: Duration, mut propose: impl FnMut(LeaseRevokeRequest)) {
     let now = if is_on(Mutant::ExpireEarly) { now + Duration::from_secs(1) } else { now };
     let expired = reader.lessor().take_expired(now, REVOKES_MAX);
@@ -20,8 +20,8 @@ pub fn revoke_expired(reader: &Reader, now: Duration, mut propose: impl FnMut(Le
     }
 }
 
-/// The same for those of these leases that have ended, without waiting for their turn. Their renewals wait for the revocation, and
-/// hold up later responses on their streams.
+/// Proposes at once to revoke those of `leases` that have expired. Their renewals wait for the revocation, and block later
+/// responses on their streams.
 pub fn revoke_if_expired(
     reader: &Reader,
     leases: impl Iterator<Item = i64>,
@@ -34,13 +34,13 @@ pub fn revoke_if_expired(
     }
 }
 
-/// Has the remaining times of long leases written to the log, for the next leader.
+/// Proposes checkpoints with the remaining TTLs of long leases, for the next leader.
 pub fn write_checkpoints(
     reader: &Reader,
     now: Duration,
     propose: impl FnOnce(LeaseCheckpointRequest),
 ) {
-    // Proposed under the lessor's lock: a renewal that comes now has its own checkpoint behind this one in the log.
+    // Proposed under the lessor's lock, so that the checkpoint of a concurrent renewal follows this checkpoint in the log.
     let mut lessor = reader.lessor();
     let checkpoints = lessor.due_checkpoints(now, CHECKPOINTS_MAX);
     if !checkpoints.is_empty() {

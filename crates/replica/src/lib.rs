@@ -15,13 +15,14 @@
 //! and [`DatabaseEnvironment`]. So what is simulated is what ships.
 //!
 //! Invariants
-//! - **A promise leaves after its sync.** Raft hears that an output is written only when the log has it durably; only then
-//!   do its messages and the answers to its requests leave.
-//! - **An answer to a write leaves after its entry was applied**, and watchers are woken with it.
+//! - **Votes and acknowledgements are sent after their sync.** An output is reported to Raft as persisted only when it is
+//!   durable.
+//! - **A write is answered after its entry was applied**, and watchers are woken with it.
 //! - **The log confirms a received database before it is installed**, and a start completes what a crash has interrupted
 //!   ([`start`]).
-//! - **The database never leads the log.** The state in memory may, by entries that a quorum of other members has synced.
-//! - **A failure ends the process.** A lack of room does not: what has no room changes nothing and is tried again.
+//! - **The database is never ahead of the log.** The state in memory may be, by entries that a quorum of other members has
+//!   synced.
+//! - **A failure ends the process.** A full disk does not: the write changes nothing and is retried.
 
 pub mod commit_loop;
 mod database;

@@ -1,13 +1,13 @@
-//! [`LogWriter`]: takes Raft's outputs to the log, in their order, with one write for all that wait.
+//! [`LogWriter`]: writes Raft's outputs to the log in order, with one write for all waiting outputs.
 //!
 //! ```text
 //!   push ─► queued ─ begin ─► batch, in the log's buffer ─ Write::run, end ─► written ─► take_written
 //!              └── nothing to sync, and nothing before it ──────────────────────┘
 //! ```
 //!
-//! A [`Write`] takes the log with it and needs nothing else, so the commit loop can go on while a slow disk works.
+//! A [`Write`] owns the log while it runs, so the commit loop can continue while a slow disk works.
 //!
-//! A batch that has no room stays in the buffer, and the next write tries again.
+//! If the disk is full, the batch stays in the buffer, and the next write retries it.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use retcd_storage::wal::{self, EntryRef, Flushed, Wal};
 use crate::environment::{CommitEnvironment, LogWrite};
 use crate::start::wal_record;
 
-/// What may wait behind a write. Beyond that the commit loop waits for the disk.
+/// The most bytes that may be queued during a write. Above this limit the commit loop waits for the disk.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
-/// What an output or an entry takes besides its data, roughly.
+/// The approximate memory overhead of an output or an entry.
 const OVERHEAD_BYTES: usize = 128;
 
 /// One write of the log, with its sync.
@@ -48,7 +48,7 @@ pub(crate) struct Unwritten {
     /// Raft's number of the output.
     pub(crate) number: u64,
     pub(crate) persist: Persist,
-    /// To be sent when it is written.
+    /// Messages to send once the output is persisted.
     pub(crate) messages: Vec<Message>,
 }
 
@@ -64,14 +64,14 @@ pub(crate) struct Batch {
     pub(crate) number: u64,
     pub(crate) messages: Vec<Message>,
     entries: Vec<Entry>,
-    /// Of a database that another member has sent.
+    /// The snapshot of a database that another member has sent.
     snapshot: Option<walpb::Snapshot>,
 }
 
 /// How a write has ended.
 pub(crate) enum Ended {
     NoRoom,
-    /// With the snapshot of a received database, if it had one: that has to be installed now.
+    /// The write succeeded. If it included a received snapshot, that snapshot's database must be installed now.
     Written(Option<walpb::Snapshot>),
 }
 
@@ -92,16 +92,16 @@ pub(crate) struct LogWriter {
     release_to: Option<u64>,
     buffer: Buffer,
     is_full: bool,
-    /// Of the last write that had to sync.
+    /// The duration of the last write that needed a sync.
     took: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Buffer {
     Empty,
-    /// What it has can wait for the next entries.
+    /// The buffered records can wait for the next entries.
     Waiting,
-    /// It is to be written without them.
+    /// The buffered records must be written now.
     Due,
 }
 
@@ -127,7 +127,7 @@ impl LogWriter {
         self.wal.is_none()
     }
 
-    /// Whether a write should begin now. Not before the last one is reported: its messages would wait for this one.
+    /// Whether a write should begin now. The previous write must be reported to Raft first, or its messages would be delayed.
     pub(crate) fn has_to_write(&self) -> bool {
         let has_work = self.batch.is_some()
             || !(self.queued.is_empty() && self.saved.is_empty())
@@ -140,12 +140,12 @@ impl LogWriter {
         self.buffer != Buffer::Empty
     }
 
-    /// Whether an output has found no room.
+    /// Whether the last write of an output failed because the disk was full.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// Whether so much waits behind a write that no more should come.
+    /// Whether the queue behind the running write exceeds [`QUEUED_BYTES_MAX`].
     pub(crate) fn is_congested(&self) -> bool {
         self.is_writing() && self.queued_bytes > QUEUED_BYTES_MAX
     }
@@ -155,7 +155,7 @@ impl LogWriter {
         self.took
     }
 
-    /// Takes the next output.
+    /// Queues the next output.
     pub(crate) fn push(&mut self, output: Unwritten) -> Result<(), Failure> {
         let entries = output.persist.entries.iter();
         let bytes: usize = entries.map(|entry| entry.data.len() + OVERHEAD_BYTES).sum();
@@ -164,24 +164,24 @@ impl LogWriter {
         self.skip_sync()
     }
 
-    /// Takes the record of a snapshot that this member has saved.
+    /// Queues the record of a snapshot that this member has saved.
     pub(crate) fn push_snapshot(&mut self, record: walpb::Snapshot) {
         self.saved.push(record);
     }
 
-    /// Has what could wait written without further entries.
+    /// Marks the buffered records as due, so that they are written without further entries.
     pub(crate) fn hurry(&mut self) {
         if self.has_unwritten() && !self.is_writing() {
             self.buffer = Buffer::Due;
         }
     }
 
-    /// The outputs that are written. Raft has to learn it before their messages are sent.
+    /// Takes the written outputs. They must be reported to Raft before their messages are sent.
     pub(crate) fn take_written(&mut self) -> Option<Batch> {
         self.written.take()
     }
 
-    /// Puts all that waits into the log's buffer. `None`: there is no room for the file of a received snapshot.
+    /// Buffers all queued records, and returns their write. `None` if the disk is too full for the file of a received snapshot.
     pub(crate) fn begin(
         &mut self,
         environment: &mut impl CommitEnvironment,
@@ -216,7 +216,7 @@ impl LogWriter {
         self.wal = Some(wal);
         let result = result.expect("a write is run before it ends");
         let has_room = !result.as_ref().is_err_and(wal::Error::is_shortage);
-        // Anything but an output can wait for the next entries.
+        // Only an unwritten output marks the log as full. Other records can wait for the next entries.
         if self.batch.is_some() {
             self.is_full = !has_room;
             environment.set_log_full(self.is_full);
@@ -254,7 +254,7 @@ impl LogWriter {
         self.wal.as_mut().expect("no write is under way")
     }
 
-    /// Takes outputs for written that only move the commit index, if nothing is before them.
+    /// Treats outputs that only advance the commit index as written, unless an earlier output is still unwritten.
     fn skip_sync(&mut self) -> Result<(), Failure> {
         let is_free = !self.is_writing() && self.batch.is_none();
         if is_free && !self.queued.is_empty() && !self.queued.iter().any(Unwritten::must_sync) {
@@ -298,8 +298,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Saves a snapshot that another member has sent, and its record in the log's buffer. Its database is on disk
-    /// already. Returns false when there is no room for the file.
+    /// Saves a snapshot that another member has sent, and its record in the log's buffer. Its database is on disk already.
+    /// Returns false when the disk is too full for the file.
     ///
     /// A crash before the hard state is written leaves all as it was: the log does not confirm the snapshot then.
     fn save_received(
@@ -322,8 +322,8 @@ impl LogWriter {
     fn buffer_saved(&mut self, record: &walpb::Snapshot) -> Result<(), Failure> {
         hit("raftBeforeWALSaveSnaphot");
         self.buffer_snapshot(record)?;
-        // After a crash the log may lack a commit index that the database has reached. It would not take the snapshot for
-        // valid then, and what is needed without it is about to be removed.
+        // After a crash the log may lack a commit index that the database has reached. The snapshot would then count as
+        // invalid, although the segments before it are about to be removed.
         let state = self.wal().hard_state();
         if state.commit < record.index && !is_on(Mutant::CutUnconfirmed) {
             let confirmation = HardState { commit: record.index, ..state };

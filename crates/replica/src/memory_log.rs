@@ -6,7 +6,7 @@ use retcd_api::raftpb::Entry;
 
 /// Payloads of applied entries that stay in memory for followers that lag.
 const BYTES_MAX: usize = 16 << 20;
-/// The same while another member receives the database: it needs the entries after it next.
+/// The limit while another member receives the database, because that member needs the following entries next.
 const NEEDED_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) struct MemoryLog {

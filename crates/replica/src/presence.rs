@@ -1,14 +1,15 @@
-//! [`Presence`]: what a leader has seen of the other members over time, and what follows from it: who gives its place to a
-//! newcomer, to whom the leadership goes, and the cluster's [`Redundancy`].
+//! [`Presence`]: the leader's record of the other members over time. It decides which absent member a joining member replaces,
+//! which member gets the leadership, and the cluster's [`Redundancy`].
 //!
-//! A new leader begins with nothing, so it waits the whole time again. So does one that was paused.
+//! A new leader has no record, so its timeouts start again. The same holds for a leader that was paused.
 //!
 //! Invariants of a replacement
-//! - **The members that answer are a majority**, before and after it.
-//! - **One at a time, and not against an operator.** Each change of the voters or of their URLs starts the time again, and a removal
-//!   is proposed only if no change of members was applied or proposed since it was decided.
-//! - **A newcomer takes one place.** It keeps in its plan which one.
-//! - **A newcomer that waits keeps nobody out.** If another host needs its learner slot, it becomes an additional voter.
+//! - **The members that respond form a quorum**, before and after the replacement.
+//! - **One at a time, and not against an operator.** Each change of the voters or of their URLs restarts the timeout, and a
+//!   removal is proposed only if no membership change was applied or proposed since it was decided.
+//! - **A joining member replaces at most one member**, which it records in its plan.
+//! - **A joining member that waits blocks no other host.** If another host needs its learner slot, it becomes an additional
+//!   voter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,22 +23,23 @@ use crate::redundancy::{Progress, Redundancy, Voter};
 use crate::replacement::removal;
 use crate::replica::Replica;
 
-/// For so many election timeouts a preferred member has to keep up before it gets the leadership.
+/// A preferred member must stay caught up for this many election timeouts before it gets the leadership.
 const STEADY_TIMEOUTS: u32 = 5;
-/// Each hand-over that has not lasted doubles that time, at most so often.
+/// Each short-lived leader transfer doubles that time, at most this many times.
 const DOUBLINGS_MAX: u32 = 7;
-/// For so many election timeouts after its last request a host counts as waiting for a learner slot.
+/// For this many election timeouts after its last request a host counts as waiting for a learner slot.
 const QUEUED_TIMEOUTS: u32 = 10;
-/// Further hosts make no difference.
+/// The most waiting hosts that are tracked. More would not change any decision.
 const QUEUED_MAX: usize = 16;
 
-/// Asks the leader for the place of a newcomer.
+/// A joining member's question to the leader: which member, if any, does it replace?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceRequest {
     pub newcomer: u64,
-    /// The member whose place it has been given before.
+    /// The member that the leader has already chosen for replacement.
     pub chosen: Option<u64>,
-    /// Of a host that waits for a learner slot: the kind of place that it will ask for. `None` if it returns to its own.
+    /// For a host that waits for a learner slot: the kind of member that it will be. `None` if it replaces its own former
+    /// member.
     #[serde(default)]
     pub wanted: Option<Kind>,
 }
@@ -54,15 +56,15 @@ pub struct Removal {
 pub(crate) struct Presence {
     election_timeout: Duration,
     members: Vec<Member>,
-    /// How often the members have changed.
+    /// The number of membership changes so far.
     changes: u64,
-    /// The term in which the following was seen, and when last.
+    /// The term and the time of the last observation.
     term: u64,
     observed: Duration,
     peers: BTreeMap<u64, Peer>,
     /// When the voters have last changed; `None` if that was after the last tick.
     voters_changed: Option<Duration>,
-    /// When this member has last handed over to a preferred one, and how often in a row.
+    /// The time of the last transfer to a preferred member, and the number of consecutive transfers.
     handed_over: Option<(Duration, u32)>,
     /// Hosts that wait for a learner slot: when each has last asked, and for what.
     queued: BTreeMap<u64, (Duration, Option<Kind>)>,
@@ -71,13 +73,13 @@ pub(crate) struct Presence {
 struct Peer {
     known_since: Duration,
     heard: Option<Duration>,
-    /// A commit index that it has to reach, and since when.
+    /// The commit index that the peer has to reach next, and when it was set.
     mark: (u64, Duration),
-    /// Since when it keeps up and reports a priority.
+    /// Since when the peer has been caught up and has reported a priority.
     steady_since: Option<Duration>,
-    /// When the newest commit index that it has reached was current.
+    /// The last time at which the leader had committed no more than the peer now has.
     current_at: Option<Duration>,
-    /// It has all entries up to this one.
+    /// The peer has all entries up to this index.
     position: u64,
     report: Report,
 }
@@ -162,7 +164,8 @@ impl Presence {
         }
     }
 
-    /// Whether this member has not looked for a while: it was paused, or leads no more. Then silence proves nothing.
+    /// Whether the last observation is too old to tell that a peer is absent, because this member was paused or no longer
+    /// leads.
     fn is_outdated(&self, now: Duration) -> bool {
         now.saturating_sub(self.observed) > self.election_timeout
     }
@@ -206,7 +209,7 @@ impl Presence {
         Some(Redundancy { voters: peers.iter().map(voter).collect::<Option<_>>()? })
     }
 
-    /// The member to hand over to now, for its priority.
+    /// The member with a higher priority to which the leadership should be transferred now.
     pub(crate) fn take_preferred(&mut self, status: &Status, now: Duration) -> Option<u64> {
         let steady = |doublings: u32| self.election_timeout * (STEADY_TIMEOUTS << doublings);
         let is_recent = |(at, _): &(Duration, u32)| now < *at + 2 * steady(DOUBLINGS_MAX);
@@ -232,8 +235,8 @@ impl Presence {
         (!self.is_present(peer, now)).then(|| now.saturating_sub(since))
     }
 
-    /// Whether a member that was lost before this newcomer came would be missed by now. Raft takes up to an election timeout to
-    /// forget that a member has answered, and it counts as present for another one.
+    /// Whether a member that failed before `newcomer` joined would count as absent by now. Raft keeps a member active for up to
+    /// one election timeout, and the member counts as present for one more.
     fn would_have_missed(&self, newcomer: u64, now: Duration) -> bool {
         let known_since = self.peers.get(&newcomer).map_or(now, |peer| peer.known_since);
         now.saturating_sub(known_since) > 3 * self.election_timeout
@@ -262,7 +265,7 @@ impl Presence {
         let fitting = missed.iter().filter(|(member, _)| {
             member.kind == newcomer.kind && chosen.is_none_or(|chosen| chosen == member.id)
         });
-        // Hosts that would wait for the same places lose no time behind this one, as long as there is a place for each.
+        // Queued hosts of the same kind lose no time by waiting, as long as there is an absent member for each to replace.
         let is_in_the_way = !self.queued.is_empty()
             && (self.queued.values().any(|(_, wanted)| *wanted != Some(newcomer.kind))
                 || self.queued.len() >= fitting.clone().count());
@@ -278,10 +281,10 @@ impl Presence {
 }
 
 impl<R: Copy + Ord> Replica<R> {
-    /// The place of a newcomer that has caught up, and what the commit loop has to propose for it.
-    /// `replace_after`: for how long a member must be gone to lose its place; `None` for ever.
+    /// Decides which member a caught-up joining member replaces, and returns the removal to propose. `replace_after` is how
+    /// long a member must be absent to be replaced; `None` disables replacement.
     ///
-    /// A newcomer that is no member yet waits for room among the learners: then a learner that is gone is removed.
+    /// For a host that is not a member yet and waits for a learner slot, an absent learner is removed.
     pub fn place_for(
         &self,
         request: PlaceRequest,
@@ -309,7 +312,8 @@ impl<R: Copy + Ord> Replica<R> {
         self.leader().filter(|leader| !self.presence.lock().is_arbiter(*leader))
     }
 
-    /// Raft refuses it while another change is under way. The newcomer asks again.
+    /// Proposes the removal unless it is outdated. Raft refuses it while another change is pending; the joining member then
+    /// asks again.
     pub(crate) fn propose_removal(&self, raft: &mut Node, decided: Removal) {
         let is_current = self.presence.lock().changes == decided.changes;
         if is_current && raft.is_leader() && raft.term() == decided.term {

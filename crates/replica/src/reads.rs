@@ -134,7 +134,7 @@ impl<R: Copy + Ord> Rounds<R> {
         if !is_needed {
             requests.clear();
         }
-        // Not the first: `awaited` has its index.
+        // The first element stays, because `awaited` holds its index.
         let mut is_first = true;
         unapplied.retain_mut(|(_, reads)| {
             reads.retain(is_wanted);
@@ -167,7 +167,8 @@ impl<R: Copy + Ord> Rounds<R> {
         true
     }
 
-    /// Takes Raft's response. Returns the callers that waited only for the index; `None` if it belongs to no open request.
+    /// Handles a read index response. Returns the callers that waited only for the index, or `None` if no open request has this
+    /// context.
     fn answered(&self, context: &[u8], index: u64) -> Option<Vec<R>> {
         let mut state = self.state.lock();
         let position = state.requests.iter().rposition(|request| {
@@ -214,7 +215,7 @@ impl<R: Copy + Ord> Rounds<R> {
         !(state.requests.is_empty() && state.unapplied.is_empty())
     }
 
-    /// At least the index that a caller was answered for.
+    /// The highest read index so far, which is at least the index of any answered caller.
     pub(crate) fn highest_index(&self) -> u64 {
         self.highest.load(Ordering::Acquire)
     }
@@ -284,7 +285,7 @@ impl<R: Copy + Ord> Replica<R> {
         self.react(raft, environment);
     }
 
-    /// Takes Raft's answers to requests for an index.
+    /// Handles Raft's read index responses.
     pub(crate) fn answer_reads(
         &self,
         states: &[ReadState],

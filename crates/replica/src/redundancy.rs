@@ -33,13 +33,13 @@ pub struct Voter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Progress {
-    /// It does not answer, so its disk may be gone.
+    /// The voter does not respond, so its disk may be lost.
     Missing,
-    /// It lacks entries that only members with keys have.
+    /// The voter lacks entries that only members with keys have.
     Lagging,
-    /// It lacks only entries that this arbiter has.
+    /// The voter lacks only entries that this arbiter has.
     CoveredBy(u64),
-    /// It has everything that was committed two election timeouts ago.
+    /// The voter has everything that was committed two election timeouts ago.
     CaughtUp,
 }
 
@@ -53,7 +53,7 @@ pub enum Shortfall {
 }
 
 impl Voter {
-    /// Whether it answers, is caught up, and has intact files.
+    /// Whether the voter responds, is caught up, and has intact files.
     pub fn is_healthy(&self) -> bool {
         self.progress == Progress::CaughtUp && !self.is_damaged
     }
@@ -83,7 +83,8 @@ impl Redundancy {
 
     /// Checks that the others go on if this member stops.
     ///
-    /// Damaged members stop by themselves, in the order of their IDs. So they count only for one whose turn is earlier.
+    /// Damaged members stop by themselves, in the order of their IDs. A damaged member therefore counts as remaining only for a
+    /// damaged member with a lower ID.
     ///
     /// # Errors
     /// What the others would lack.
@@ -112,7 +113,7 @@ impl Redundancy {
         is_usable(voter, &self.voters) && self.check_stop(voter.id).is_err()
     }
 
-    /// Takes a member for missing at once. Raft needs up to two election timeouts to notice a closed connection.
+    /// Marks members as missing at once. Raft needs up to two election timeouts to notice a closed connection.
     pub fn set_missing(&mut self, is_missing: impl Fn(u64) -> bool) {
         for voter in self.voters.iter_mut().filter(|voter| is_missing(voter.id)) {
             voter.progress = Progress::Missing;

@@ -36,7 +36,7 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// Whether this member has obtained it as the leader of `term`.
+    /// Whether this member obtained the confirmation as the leader of `term`.
     pub fn is_of_leader(self, term: u64) -> bool {
         self.leading_term == Some(term)
     }
@@ -49,18 +49,18 @@ impl Confirmation {
 /// The state of a lease as of a [`Confirmation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseState {
-    /// It may have expired, but is not revoked.
+    /// The lease may have expired, but is not revoked.
     Exists,
-    /// It was revoked, or never granted.
+    /// The lease was revoked, or never granted.
     Gone,
     /// This member has to receive or apply more entries first.
     Undecided,
 }
 
-/// What the committed entries behind the applied index mean for renewals. It is filled only when a renewal needs it.
+/// What the committed entries after the applied index mean for renewals. It is filled only when a renewal needs it.
 #[derive(Default)]
 pub(crate) struct Unapplied {
-    /// The entries behind `applied` and up to `scanned` are recorded.
+    /// The entries after `applied` and up to `scanned` are recorded.
     applied: u64,
     scanned: u64,
     /// The indexes of each lease's grants, revocations and checkpoints, ascending.

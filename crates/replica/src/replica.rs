@@ -1,4 +1,4 @@
-//! [`Replica`]: Raft and what all threads of a member know of it.
+//! [`Replica`]: the Raft node, and the state that all threads of a member share.
 //!
 //! Messages of other members, ticks and reads may come from any thread, also while the log is being written. They take the
 //! Raft lock for microseconds and send what needs no sync at once, so heartbeats, elections and answers to reads never wait
@@ -27,7 +27,7 @@ pub struct Replica<R> {
     is_arbiter: bool,
     pub(crate) election_timeout: Duration,
     pub(crate) reader: Reader,
-    /// Locked after Raft, if both are.
+    /// Lock order: Raft first, then this.
     pub(crate) presence: Mutex<Presence>,
     /// Held for microseconds, never while the disk works.
     raft: Mutex<Node>,
@@ -36,7 +36,7 @@ pub struct Replica<R> {
     pub(crate) unapplied: Mutex<Unapplied>,
     term: AtomicU64,
     committed: AtomicU64,
-    /// 0 is none.
+    /// 0 if no leader is known.
     leader: AtomicU64,
     is_learner: AtomicBool,
     is_observer: AtomicBool,
@@ -51,7 +51,8 @@ pub struct Replica<R> {
     /// Since when committed entries wait to be applied, encoded like `unwritten_since`.
     unapplied_since: AtomicU64,
     has_leases: AtomicBool,
-    /// The entry that the other members were sent to see whose disk works, while this leader's stalls; 0 is none.
+    /// While this leader's disk stalls: the index of an empty entry whose acknowledgements show which followers can write.
+    /// Otherwise 0.
     disk_probe: AtomicU64,
 }
 
@@ -85,12 +86,12 @@ impl<R: Copy + Ord> Replica<R> {
         replica
     }
 
-    /// To be followed by [`react`](Self::react) if it is changed.
+    /// Locks Raft. A caller that changes it must call [`react`](Self::react) afterwards.
     pub fn raft(&self) -> MutexGuard<'_, Node> {
         self.raft.lock()
     }
 
-    /// As of the last output, like the following.
+    /// The term as of the last output. The following getters are equally recent.
     pub fn term(&self) -> u64 {
         self.term.load(Ordering::Relaxed)
     }
@@ -103,7 +104,7 @@ impl<R: Copy + Ord> Replica<R> {
         Some(self.leader.load(Ordering::Relaxed)).filter(|id| *id != 0)
     }
 
-    /// Never true for an arbiter, which decides nothing while Raft has it lead.
+    /// Whether this member leads. False for an arbiter, which makes no decisions even while it is Raft's leader.
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.id) && self.may_lead()
     }
@@ -120,7 +121,7 @@ impl<R: Copy + Ord> Replica<R> {
         }
     }
 
-    /// The term in which this member leads. To be asked before looking at what a leader decides alone.
+    /// The term in which this member leads. Read it before the state on which a leader-only decision rests.
     pub fn leading_term(&self) -> Option<u64> {
         let term = self.term();
         self.is_leader().then_some(term)
@@ -139,7 +140,7 @@ impl<R: Copy + Ord> Replica<R> {
         self.is_linearizable.load(Ordering::Acquire)
     }
 
-    /// For how long the log has had something to write without a write coming to its end.
+    /// How long the log has had unwritten data without completing a write.
     pub fn stalled_for(&self, now: Duration) -> Duration {
         time_since(&self.unwritten_since, now)
     }
@@ -149,19 +150,18 @@ impl<R: Copy + Ord> Replica<R> {
         time_since(&self.unapplied_since, now)
     }
 
-    /// As of the last apply.
+    /// Whether any lease existed after the last apply.
     pub fn has_leases(&self) -> bool {
         self.has_leases.load(Ordering::Relaxed)
     }
 
-    /// Raft's present state, with the progress of each peer on the leader.
+    /// Raft's current state, with the progress of each peer on the leader.
     pub fn status(&self) -> Status {
         self.raft().status()
     }
 
-    /// Takes a message of another member; [`react`](Self::react) follows after the last of several. While this member can
-    /// neither write entries nor keep them in memory, messages with some are dropped: Raft takes them for lost, and sends
-    /// the entries again.
+    /// Steps a peer message. Call [`react`](Self::react) after the last message of a batch. While this member can neither write
+    /// nor buffer entries, messages with entries are dropped as if they were lost.
     ///
     /// # Errors
     /// Those of [`Node::step`]; the message is dropped.
@@ -199,7 +199,7 @@ impl<R: Copy + Ord> Replica<R> {
     pub fn tick(&self, environment: &mut impl Environment<ReplyTo = R>) -> bool {
         let _no_store = NoStoreLock::enter();
         let mut raft = self.raft();
-        // Before the tick, which may forget who has answered.
+        // Observe first: the tick may reset the followers' activity flags.
         let preferred = raft.is_leader().then(|| self.observe(&raft.status(), environment.now()));
         raft.tick();
         let is_leader = raft.is_leader();
@@ -256,15 +256,15 @@ impl<R: Copy + Ord> Replica<R> {
         })
     }
 
-    /// Looks at the other members. Returns the one to hand over to, for its priority.
+    /// Records the followers' progress. Returns the member that should lead because of its priority.
     fn observe(&self, status: &Status, now: Duration) -> Option<u64> {
         let mut presence = self.presence.lock();
         presence.observe(status, now);
         presence.take_preferred(status, now)
     }
 
-    /// The leader's heartbeats go on while its disk stalls, so no other member would start an election. It leads on when the
-    /// disks of the others stall, too: they could not even vote. An empty entry shows whose disk works.
+    /// Transfers the leadership if this leader's disk stalls. Its heartbeats continue, so no follower would campaign. An empty
+    /// entry shows which followers can write; if none can, the leader stays.
     fn transfer_if_disk_stalls(&self, environment: &mut impl Environment<ReplyTo = R>) {
         let (stalled, timeout) = (self.stalled_for(environment.now()), self.election_timeout);
         if stalled < timeout / 2 {
@@ -294,7 +294,7 @@ impl<R: Copy + Ord> Replica<R> {
 
 /// For the commit loop.
 impl<R: Copy + Ord> Replica<R> {
-    /// The log has something to write from now on, if it had not before.
+    /// Starts the stall timer of the log, unless it is already running.
     pub(crate) fn write_begins(&self, now: Duration) {
         if self.unwritten_since.load(Ordering::Relaxed) == 0 {
             self.unwritten_since.store(millis(now) + 1, Ordering::Relaxed);
@@ -325,7 +325,7 @@ impl<R: Copy + Ord> Replica<R> {
         self.committed.store(committed, Ordering::Relaxed);
     }
 
-    /// Returns whether the leader is another one than before.
+    /// Returns true if the leader changed.
     pub(crate) fn leadership_changed(
         &self,
         leader: u64,
@@ -377,12 +377,12 @@ impl<R: Copy + Ord> Replica<R> {
         self.is_alone.store(is_alone(self.id, conf_state), Ordering::Relaxed);
     }
 
-    /// `applied_term`: of the last applied entry.
+    /// Enables reads without `ReadIndex` once they are safe. `applied_term` is the term of the last applied entry.
     pub(crate) fn check_linearizable(&self, applied_term: u64) {
         if self.is_linearizable() || !self.is_alone.load(Ordering::Relaxed) {
             return;
         }
-        // A member that was just removed may have applied entries behind its removal.
+        // A member that was just removed may have applied entries after its removal.
         let is_caught_up = self.reader.applied_index() >= self.raft().commit_index();
         if self.is_leader() && applied_term == self.term() && is_caught_up {
             self.is_linearizable.store(true, Ordering::Release);

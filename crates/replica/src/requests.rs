@@ -7,10 +7,11 @@ use retcd_api::{raftpb, walpb};
 
 use crate::presence::Removal;
 
-/// As many as etcd lets run ahead of apply: a single slow write refuses nobody.
+/// The lowest limit of waiting requests, equal to etcd's limit of unapplied entries. A single slow write thus causes no
+/// refusals.
 const COUNT_MIN: usize = 5_000;
-/// How long the answer to a write may take because others are in front of it. Few clients wait for less than a second.
-/// A longer election timeout raises it, since the round trips of a distant cluster are no sign of overload.
+/// The target for the queueing delay of a write. Few clients wait for less than a second. A longer election timeout raises it,
+/// since the round trips of a distant cluster are no sign of overload.
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(500);
 
 /// One request on its way into the log.
@@ -22,7 +23,8 @@ pub struct Proposal<R> {
     pub data: Bytes,
     /// The call that waits for the answer; `None` for requests of the member itself.
     pub waiter: Option<Waiter<R>>,
-    /// The term of the leader from whose own clock it follows: dropped if this member does not lead any more, or again.
+    /// Set for a proposal that follows from the leader's clock. The proposal is dropped unless this member still leads in this
+    /// term.
     pub leaders_term: Option<u64>,
 }
 
@@ -46,7 +48,7 @@ pub struct Waiter<R> {
     pub deadline: Duration,
 }
 
-/// Requests to the commit loop that are no proposals of clients.
+/// Requests to the commit loop other than client proposals.
 #[derive(Debug, Clone)]
 pub enum Command<R> {
     /// The database holds everything up to this snapshot, and its `.snap` file is on disk: write its record to the log
@@ -63,9 +65,10 @@ pub enum Command<R> {
 pub struct Requests<R> {
     pub proposals: Vec<Proposal<R>>,
     pub commands: Vec<Command<R>>,
-    /// Calls that wait no more, sorted. Their proposals may be among these, or with the commit loop.
+    /// Calls that have timed out or were cancelled, sorted. Their proposals may be in `proposals` or already in the commit
+    /// loop.
     pub given_up: Vec<R>,
-    /// No more will come.
+    /// The queue is closed.
     pub is_closed: bool,
 }
 
@@ -86,19 +89,19 @@ impl<R> Requests<R> {
     }
 }
 
-/// What the commit loop has taken and not answered, and how much may wait besides.
+/// The unanswered requests that the commit loop holds, and the limit of waiting requests.
 #[derive(Debug, Clone, Copy)]
 pub struct Backlog {
     /// Requests that wait for a leader, or for their entries to be applied.
     pub count: usize,
-    /// Of the requests that wait for a leader, and of the entries.
+    /// The size of the requests that wait for a leader, and of the unapplied entries.
     pub bytes: usize,
     /// How many requests may wait altogether.
     pub count_max: usize,
 }
 
 impl Backlog {
-    /// As many requests as etcd lets run ahead of apply, times the members of a batch in flight.
+    /// The highest limit of waiting requests: ten times etcd's limit of unapplied entries.
     pub const COUNT_MAX: usize = 50_000;
 }
 

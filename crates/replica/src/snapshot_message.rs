@@ -3,7 +3,7 @@
 use retcd_api::raftpb::{Message, Snapshot};
 use retcd_mutants::{Mutant, is_on};
 
-/// Why a database does not fit to Raft's message. Nothing is sent; a leader tries again.
+/// Why a database does not match Raft's message. Nothing is sent; a leader tries again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// Raft waits until the member has reached the index of its message.
@@ -35,11 +35,12 @@ pub fn with_snapshot(
     if found < wanted {
         return Err(Unfit::Behind { found, wanted });
     }
-    // Another member leads by now: its entries are no part of what this message may say.
+    // A later leader has written entries, which a message of this older term must not carry.
     if term > message.term {
         return Err(Unfit::NewerTerm { found: term, led: message.term });
     }
-    // The receiver confirms the last entry to the sender, whose log must have it. That is certain for the sender's own entries.
+    // The receiver acknowledges the last entry to the sender, whose log must have it. That is certain for the sender's own
+    // entries.
     if term < message.term && source != message.from {
         return Err(Unfit::OlderTerm { found: term, led: message.term });
     }

@@ -69,7 +69,7 @@ pub fn open_log(
 
 /// Raft's state in a log that was opened at the snapshot `from`.
 pub fn initial_state(from: &walpb::Snapshot, mut replayed: Replayed) -> InitialState {
-    // What is forgotten is in the database, like that before a snapshot.
+    // Forgotten entries are in the database, like the entries before a snapshot.
     let last = replayed.entries.drain(..replayed.forgotten).next_back();
     InitialState {
         hard_state: replayed.hard_state,
@@ -86,10 +86,10 @@ pub trait Databases {
     type Database;
     type Error;
 
-    /// The member's own, and the last entry whose effects it has.
+    /// Opens the member's own database, and returns it with its applied index.
     fn open_own(&self) -> Result<(Self::Database, u64), Self::Error>;
 
-    /// Replaces the member's own by the one that was received for `snapshot`. `applied`: what the own one has.
+    /// Replaces the member's database, which is at index `applied`, with the database that was received for `snapshot`.
     fn take_received(
         &self,
         applied: u64,
@@ -120,7 +120,7 @@ pub fn open_database<D: Databases>(
     Ok(database)
 }
 
-/// Builds the Raft node that goes on behind what the state machine has applied.
+/// Builds a Raft node that continues after the state machine's applied index.
 ///
 /// # Errors
 /// When log and database do not fit together.

@@ -1,4 +1,4 @@
-//! What differs for an arbiter: where its files are, how much of the log it keeps, and reading that for a member that lags.
+//! An arbiter's files: their location, the retention of its log, and reading the log for a lagging member.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use crate::node::NodeHandle;
 const SEGMENT_BYTES_MIN: u64 = 4_000_000;
 /// A longer log gets larger segments, since a reader keeps all of them open.
 const SEGMENTS_MAX: u64 = 150;
-/// Of entries that are read and sent at once.
+/// The most bytes of entries that are read and sent at once.
 const EXCERPT_BYTES: usize = 512 << 10;
-/// How often it looks for a member that lags while it leads, and otherwise whether it leads. Both poll only local state.
+/// How often a leading arbiter checks for lagging members, and a following arbiter for leadership. Both poll only local state.
 const LEADING_POLL: Duration = Duration::from_millis(2);
 const FOLLOWING_POLL: Duration = Duration::from_millis(20);
 
@@ -73,7 +73,7 @@ pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
         bytes += path.metadata().map_or(0, |file| file.len());
         newer < log_bytes
     };
-    // The newest one may be empty, whatever its size.
+    // The newest segment may be empty despite its size.
     1 + segments.iter().rev().skip(1).take_while(is_needed).count()
 }
 
@@ -101,7 +101,7 @@ pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     loop {
         let leads = node.leader() == Some(node.member_id());
         if !leads {
-            // It would keep purged segments on the disk.
+            // An open reader would keep purged segments on the disk.
             reader = None;
         }
         tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
@@ -130,7 +130,7 @@ pub(crate) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
             Err(_) => return,
         };
         let oldest = excerpt.as_ref().map_or(missing.until.0, |excerpt| excerpt.before.0);
-        // The first time its log may reach further than it knows to be committed.
+        // Log only on the second attempt: the member's log may extend past its reported commit index.
         if oldest > missing.after && warned.replace(missing) == Some(missing) {
             tracing::error!(
                 member_id = %format!("{:x}", missing.member),

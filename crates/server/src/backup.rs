@@ -25,7 +25,7 @@ use crate::background;
 use crate::node::NodeHandle;
 use crate::storage_thread::{Destination, Export};
 
-/// Clients come first. Compression is most of what the thread does.
+/// The backup thread mostly compresses, and has a lower priority than client work.
 const NICE: i32 = 10;
 /// A backup that is further behind is reported like an alarm.
 const LAG_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ pub(crate) struct BackupStatus {
 
 impl Backup {
     /// # Errors
-    /// No such kind of location; no key in the key file; there is no room for a thread.
+    /// The location's scheme is unknown, the key file has no key, or the thread cannot be started.
     pub(crate) fn start(
         config: Arc<Config>,
         backup: &config::Backup,
@@ -78,7 +78,7 @@ impl Backup {
                 Ok(runtime) => {
                     let writer = Writer::new(place, member, tail, status, settings);
                     runtime.block_on(writer.run(stop.cancelled()));
-                    // A directory of another machine may not answer any more.
+                    // A network file system may hang.
                     runtime.shutdown_background();
                 }
                 Err(error) => {
@@ -96,7 +96,7 @@ impl Backup {
         BackupStatus { tail: self.tail.clone(), status: self.status.clone() }
     }
 
-    /// Stores what was applied last, and ends.
+    /// Backs up the last applied entries, and stops the thread.
     pub(crate) fn stop(self) {
         self.stop.cancel();
         let _ = self.thread.join();
@@ -115,7 +115,7 @@ impl BackupStatus {
         metrics.backup_last_copy_timestamp_seconds.set_count(u64::try_from(copied).unwrap_or(0));
     }
 
-    /// What operators have to know, as an error of the member's status.
+    /// The backup's problem, if any, for the errors in the member's status.
     pub(crate) fn complaint(&self) -> Option<String> {
         if let Some(problem) = &*self.status.problem.lock() {
             return Some(format!("etcdserver: backup: {problem}"));
@@ -134,7 +134,7 @@ impl BackupStatus {
 
 struct Member {
     config: Arc<Config>,
-    /// Of the backup.
+    /// The location of the backup.
     location: String,
     node: NodeHandle,
     reader: Reader,
@@ -189,7 +189,7 @@ impl writer::Member for Member {
 
     async fn remember_copy(&self, is_mounted: bool) {
         let (node, reader, config) = (self.node.clone(), self.reader.clone(), self.config.clone());
-        // It ends with this call, which does not wait for a quorum for ever.
+        // The task is aborted with this call, so it does not wait for a quorum forever.
         let publish = AbortOnDropHandle::new(self.background.spawn(async move {
             background::publish_backup_copy(&node, &reader, &config, is_mounted).await;
         }));

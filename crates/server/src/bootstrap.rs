@@ -7,7 +7,7 @@
 //! - **existing**: a running cluster has added this member before. Another member returns the member list; this member
 //!   finds its id by its peer URLs, and gets everything else from the leader.
 //!
-//! With `--join` none of these flags counts: [`replacement`](crate::replacement) has the member added, or has it found a cluster.
+//! With `--join` none of these flags counts: [`replacement`](crate::replacement) joins a cluster or bootstraps one.
 //!
 //! `--force-new-cluster` restarts with this member only: it drops uncommitted entries and adds some that remove all
 //! others.
@@ -120,7 +120,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the files do not have what was written to them.
+    /// Whether the error means that files are damaged.
     pub(crate) fn is_damage(&self) -> bool {
         match self {
             Error::Wal(error) | Error::Log(start::Error::Wal(error)) => error.is_damage(),
@@ -143,7 +143,7 @@ pub(crate) struct Boot {
     pub(crate) machine: StateMachine,
     pub(crate) raft: retcd_consensus::Node,
     pub(crate) snapshots: Snapshots,
-    /// Of the newest snapshot that the log confirms.
+    /// The index of the newest snapshot that the log confirms.
     pub(crate) snapshot_index: u64,
     /// Bytes of the log's entries after it.
     pub(crate) log_bytes: u64,
@@ -180,7 +180,7 @@ impl Start {
     }
 }
 
-/// What a start needs beside the configuration: the means for requests to other members, and the keys of the files.
+/// What a start needs besides the configuration: access to other members, and the encryption keys.
 pub(crate) struct PeerAccess<'a> {
     pub(crate) keys: &'a Keys,
     pub(crate) runtime: &'a Runtime,
@@ -192,7 +192,7 @@ pub(crate) struct PeerAccess<'a> {
 }
 
 impl PeerAccess<'_> {
-    /// Waits for other members, until the start is given up.
+    /// Runs a task that waits for other members, unless the start is cancelled first.
     pub(crate) fn block_on<T, E: From<GivenUp>>(
         &self,
         task: impl Future<Output = Result<T, E>>,
@@ -200,7 +200,7 @@ impl PeerAccess<'_> {
         self.lifeline.block_on(self.runtime, task)
     }
 
-    /// Answers at the peer ports that this host is no member yet, for as long as the result exists.
+    /// Responds on the peer ports that this host is not a member yet, until the returned tasks are dropped.
     pub(crate) fn answer_as(
         &self,
         host: Option<&WaitingHost>,
@@ -336,7 +336,7 @@ fn first_start(
 /// A member that others have added to their cluster.
 pub(crate) struct Joined {
     pub(crate) ids: Ids,
-    /// All of them.
+    /// All members of the cluster, including this member.
     pub(crate) members: Vec<Member>,
 }
 
@@ -385,7 +385,7 @@ fn restart(
         peer_access.block_on(etcd_members::refuse_old(&old_members, config, peer_access.dialer))?;
     }
     let applied = applied_index(layout, peer_access.keys);
-    // The other members are removed by their entries, so all are needed for that.
+    // `--force-new-cluster` needs all entries to find the members that it must remove.
     let forgotten = if config.force_new_cluster { 0 } else { applied };
     let options = wal::Options { applied_index: forgotten, ..peer_access.log_options(config) };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
@@ -495,8 +495,8 @@ impl FirstMembers {
 
 /// Requests the member list from the other members of `--initial-cluster`, and finds this member in it.
 ///
-/// A member that lags may not list this one yet, or still list the one that ran here before. So the first answer counts only if it
-/// has this member as one that has not started.
+/// A lagging member may not list this member yet, or may still list its predecessor. So the first response is final only if it
+/// lists this member as unstarted.
 async fn find_running_cluster(
     config: &Config,
     dialer: &Dialer,
@@ -587,7 +587,7 @@ async fn next_members(requests: &mut MemberRequests) -> Option<Membership> {
     None
 }
 
-/// What the removal of all other members has to know of the database.
+/// The database state that [`force_new_cluster`] needs.
 struct Database {
     applied: u64,
     members: Vec<u64>,
@@ -602,8 +602,8 @@ impl Database {
 
 /// Makes this member the only one: drops uncommitted entries, and adds committed removals of all others.
 ///
-/// What the database has applied was committed, also when the log does not tell: that record is written without a sync. It may
-/// list members that the log does not know.
+/// Entries that the database has applied are committed, even if the log's commit index, which is written without a sync, is
+/// lower. The database may list members that the log does not know.
 fn force_new_cluster(
     wal: &mut Wal,
     initial: &mut InitialState,

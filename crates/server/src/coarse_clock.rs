@@ -1,5 +1,5 @@
-//! Clocks that move only with the ticks of the kernel, every few milliseconds. The exact ones take several times as long to read,
-//! which counts in every put.
+//! Coarse clocks, which advance with the kernel's ticks. Precise clocks take several times as long to read, and every put reads
+//! one.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 #[cfg(target_os = "linux")]
 const CLOCKS: (ClockId, ClockId) = (ClockId::MonotonicCoarse, ClockId::RealtimeCoarse);
-/// There are only exact ones.
+/// Other systems use the precise clocks.
 #[cfg(not(target_os = "linux"))]
 const CLOCKS: (ClockId, ClockId) = (ClockId::Monotonic, ClockId::Realtime);
 

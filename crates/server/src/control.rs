@@ -34,7 +34,7 @@ impl Control {
         self.services.node.campaign();
     }
 
-    /// Whether this member leads, as confirmed by a majority after this call.
+    /// Whether this member leads, as confirmed by a quorum after this call.
     pub fn confirm_leadership(&self) -> impl Future<Output = bool> + use<> {
         let node = self.services.node.clone();
         let confirm = async move { node.read_barrier().await.is_ok() && node.is_leader() };
@@ -42,7 +42,7 @@ impl Control {
         async { confirmed.await.unwrap_or(false) }
     }
 
-    /// Lets so much time pass for the leases. On the leader the future ends when those that have expired are revoked.
+    /// Advances the lease clock. On the leader, the future completes when the expired leases are revoked.
     pub fn advance_lease_clock(&self, by: Duration) -> impl Future<Output = ()> + use<> {
         let Services { node, reader, .. } = &*self.services;
         let advance = background::advance_lease_clock(node.clone(), reader.clone(), by);

@@ -19,12 +19,12 @@ use std::sync::Arc;
 use retcd_storage::data_dir::{self, Layout};
 use tokio::sync::SetOnce;
 
-/// In the data directory.
+/// The name of the damage note in the data directory.
 const NOTE: &str = "damage.txt";
-/// A database file that has changed so much later than the note is another one.
+/// A database file that changed this long after the note was written counts as replaced.
 const REPLACED_SECS: i64 = 2;
 
-/// Takes reports of damage. Clones share them. The default one is for a member that is not replaced: it leaves no note.
+/// Collects damage reports; clones share them. The default reporter is for a member that is never replaced, and leaves no note.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reporter(Arc<Shared>);
 
@@ -65,7 +65,7 @@ impl Reporter {
         self.0.reported.wait().await
     }
 
-    /// Leaves a note for the next start, durably. Returns whether there is one: otherwise a restart finds nothing new.
+    /// Leaves a note for the next start, durably. Returns true if the note was written.
     pub(crate) fn leave_note(&self, damage: &str) -> bool {
         let Some(data_dir) = &self.0.data_dir else { return false };
         let written = write_durably(&data_dir.join(NOTE), damage.as_bytes());
@@ -79,16 +79,16 @@ impl Reporter {
 /// What an earlier run has noted.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// Something in its files. They may be whole by now.
+    /// Damage in the member's files, which may have been repaired since.
     Files(String),
-    /// A majority of the others has other data. The files alone do not show that.
+    /// The data differed from that of a majority. A check of the files cannot detect this.
     OtherData(String),
 }
 
 /// The note of a member that has other data than a majority.
 pub(crate) const OTHER_DATA: &str = "the data of this member differ from those of the others";
 
-/// The note of an earlier run, also if it is damaged itself.
+/// Reads the note of an earlier run, even if the note itself is damaged.
 pub(crate) fn read_note(layout: &Layout) -> Option<Note> {
     let path = layout.data_dir().join(NOTE);
     let text = String::from_utf8_lossy(&std::fs::read(&path).ok()?).into_owned();
@@ -114,7 +114,7 @@ pub(crate) fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
     .map_err(|source| data_dir::Error::Io { operation: "remove", path, source })
 }
 
-/// Writes a file that is whole after a crash, or as it was.
+/// Replaces a file atomically and durably.
 ///
 /// # Errors
 /// I/O.

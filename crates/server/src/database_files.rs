@@ -1,4 +1,4 @@
-//! [`MemberFiles`]: this member's parts when a database travels as the file in which it is stored.
+//! [`MemberFiles`]: this member's roles in the transfer of an LMDB file between members.
 //!
 //! As the leader it names sources and keeps its log; as a source it pins its file and reads from it; as the receiver it saves the
 //! file ([`Importer`]). The transport has the protocol.
@@ -31,7 +31,7 @@ use crate::storage_thread::{Hold, Importer, snapshot_of};
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Polls only local state.
 const APPLY_POLL: Duration = Duration::from_millis(5);
-/// Receivers at a time.
+/// The maximum of concurrent receivers.
 const PINNED_MAX: usize = 16;
 
 #[derive(Clone)]
@@ -39,7 +39,7 @@ pub(crate) struct MemberFiles {
     node: NodeHandle,
     reader: Reader,
     importer: Importer,
-    /// By their receivers.
+    /// The pinned files, by the receiver's member ID.
     pinned: Arc<Mutex<BTreeMap<u64, Export>>>,
 }
 
@@ -55,10 +55,10 @@ impl MemberFiles {
         MemberFiles { node, reader, importer, pinned: Arc::default() }
     }
 
-    /// Checks that an export fits, and counts that as a use.
+    /// Checks that the receiver can use the export, and resets the export's idle timer.
     fn describe(&self, export: &mut Export, open: &Open) -> io::Result<Opened> {
         let format = export.file.format();
-        // Without checksums the receiver could not tell what it has got.
+        // Without checksums the receiver could not verify the file.
         if format == Format::Plain || format as u32 > open.format_max {
             let text = format!("the receiver does not take a database of format {}", format as u32);
             return Err(io::Error::other(text));
@@ -120,7 +120,7 @@ impl MemberFiles {
         Ok(opened)
     }
 
-    /// What an arbiter keeps of the present state.
+    /// Reads the rows of the current state that an arbiter stores.
     async fn open_rows(&self, message: Message) -> io::Result<Opened> {
         let state = self.node.storage().pin().await;
         let state = state

@@ -1,16 +1,16 @@
-//! Disk room: whether this member's files can still grow, and what is refused when they cannot.
+//! Free disk space: whether this member's files can still grow, and what is refused when they cannot.
 //!
-//! Both the log and the database file have room in advance, so a full disk is known before anything fails:
+//! Both the log and the database file preallocate space, so a full disk is known before anything fails:
 //!
 //! | | the disk is full, what is allocated lasts | nothing fits any more |
 //! |---|---|---|
-//! | clients | writes that take room are refused; deletes, compactions, revocations go on | log: all writes are refused |
+//! | clients | writes that need space are refused; deletes, compactions, revocations go on | log: all writes are refused |
 //! | log | goes on in its last segment | the commit loop tries again until the entries fit |
 //! | database file | is written from its reserve and its free pages | changes stay in memory and in the log |
 //! | cluster | a leader hands over; a follower goes on | a follower takes no entries, and catches up later |
 //!
-//! This is no NOSPACE alarm: that would stop the writes of the whole cluster for one member's disk, until an operator
-//! disarms it. Here everything goes on by itself when there is room.
+//! A full disk raises no NOSPACE alarm, which would stop the writes of the whole cluster. The member resumes once there is free
+//! space.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,14 +18,14 @@ use retcd_api::error::{Code, RpcError};
 use retcd_replica::commit_loop::LOG_IS_FULL;
 use retcd_storage::wal::Shortage;
 
-/// The room of this member's files, as the threads that write them know it.
+/// Whether this member's files can grow, as reported by the threads that write them.
 #[derive(Debug, Default)]
 pub(crate) struct DiskRoom {
     log: Shortage,
-    /// Entries wait for room in the log.
+    /// A log write waits for free space.
     is_log_full: AtomicBool,
     is_database_short: AtomicBool,
-    /// The leadership was transferred since the disk is full.
+    /// The leadership was already transferred during this shortage.
     has_handed_over: AtomicBool,
 }
 
@@ -46,17 +46,17 @@ impl DiskRoom {
         self.is_database_short.load(Ordering::Relaxed)
     }
 
-    /// Returns whether that is news.
+    /// Returns true if the value changed.
     pub(crate) fn set_log_full(&self, is_full: bool) -> bool {
         set(&self.is_log_full, is_full)
     }
 
-    /// Returns whether that is news.
+    /// Returns true if the value changed.
     pub(crate) fn set_database_short(&self, is_short: bool) -> bool {
         set(&self.is_database_short, is_short)
     }
 
-    /// Refuses writes that take room while there is none.
+    /// Refuses a write that needs space while the disk is full.
     pub(crate) fn check(&self) -> Result<(), RpcError> {
         self.shortage().map_or(Ok(()), |text| Err(RpcError::other(Code::ResourceExhausted, text)))
     }
@@ -72,7 +72,8 @@ impl DiskRoom {
         }
     }
 
-    /// Whether a leader should hand over now: once, since the others' disks may be full, too.
+    /// Whether a leader should transfer the leadership now. It does so once per shortage, because the other disks may be full
+    /// too.
     pub(crate) fn may_hand_over(&self) -> bool {
         if self.shortage().is_none() {
             self.has_handed_over.store(false, Ordering::Relaxed);
@@ -86,7 +87,7 @@ impl DiskRoom {
     }
 }
 
-/// Most calls change nothing, and then nothing is written to memory that other threads read.
+/// Reads first, so that an unchanged flag does not invalidate other threads' cache lines.
 fn set(flag: &AtomicBool, value: bool) -> bool {
     flag.load(Ordering::Relaxed) != value && flag.swap(value, Ordering::Relaxed) != value
 }

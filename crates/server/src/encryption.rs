@@ -1,7 +1,7 @@
 //! [`Encryption`]: the keys of the data directory while the member runs.
 //!
-//! A task reads the keys again and again. When another one is current, new data gets it at once, and the storage thread retires the
-//! former ones (`storage_thread/rekeying.rs`). What is left to do is read from the files, so a crash loses no step.
+//! A task reloads the keys periodically. A new current key is used for new data at once, and the storage thread retires the
+//! former keys (`storage_thread/rekeying.rs`). The remaining work is derived from the files, so a crash loses no step.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use crate::services::{Services, inspection};
 use crate::waiting_ports::WaitingPorts;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
-/// A vault may count the calls.
+/// The interval between runs of the key command. A key service may meter its calls.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
-/// After the command has failed.
+/// The pause after a failed attempt to read the keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a start repeats a command that fails: the vault or its agent may be starting, too.
 const START_PATIENCE: Duration = Duration::from_secs(20);
-/// Between two entries that let the log of an idle member move on.
+/// The interval of the entries that advance an idle member's log.
 const ENTRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a member does not start. Nothing has changed then.
@@ -53,9 +53,9 @@ pub(crate) struct Encryption {
     pub(crate) problem: Mutex<Option<String>>,
     /// The keys other than the current one that files may have.
     former: Mutex<Vec<KeyId>>,
-    /// How often the current key has changed. It may be the same again.
+    /// The number of key changes, which also reveals a change back to an earlier key.
     changes: AtomicU64,
-    /// Segments of the log have former keys. They can only be removed behind newer entries.
+    /// Log segments use former keys, and can be removed only after newer entries are written.
     pub(crate) needs_entries: AtomicBool,
     /// The log may lose the entries up to this one. An arbiter keeps what other members lack.
     pub(crate) dispensable_index: AtomicU64,
@@ -117,7 +117,7 @@ impl Encryption {
         self.keys.set_all_encrypted(self.is_on() && !former.contains(&KeyId::NONE));
     }
 
-    /// All files have only the key that was [current](Self::current).
+    /// Records that all files use only the given key, unless the [current](Self::current) key has changed since.
     pub(crate) fn note_completion(&self, (id, changes): (KeyId, u64), layout: &Layout) {
         let mut former = self.former.lock();
         if changes != self.changes.load(Ordering::Relaxed) {
@@ -134,7 +134,7 @@ impl Encryption {
         }
     }
 
-    /// Takes keys that were read again. Refuses them if the next start could not read the files with them.
+    /// Adopts reloaded keys, unless they lack a key that the next start would need.
     fn take(&self, list: &KeyList) -> Result<(), String> {
         let (mut former, current) = (self.former.lock(), self.keys.current());
         if let Some(id) = former.iter().chain([&current]).find(|id| !list.has(**id)) {
@@ -162,7 +162,7 @@ impl Encryption {
     }
 }
 
-/// What a member has set aside for the operator: etcd's database, damaged files, a torn tail of the log.
+/// The files that a member has set aside for the operator: etcd's database, damaged files, a torn tail of the log.
 fn kept_files(layout: &Layout) -> impl Iterator<Item = PathBuf> {
     let dirs = [layout.data_dir().to_owned(), layout.snap_dir(), layout.wal_dir()];
     let files = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
@@ -193,7 +193,7 @@ async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyLi
 async fn read(source: &Source) -> Result<KeyList, SourceError> {
     loop {
         let (source, (sender, read)) = (source.clone(), tokio::sync::oneshot::channel());
-        // Not a task of the runtime, which would wait for a command that hangs at the member's stop.
+        // A separate thread: at shutdown, the runtime would wait for a blocking task whose command hangs.
         let _ = std::thread::Builder::new()
             .name("keys".to_owned())
             .spawn(move || drop(sender.send(source.read())));
@@ -220,7 +220,7 @@ pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
     }
 }
 
-/// Lets the log move on while it has former keys. Runs until it is dropped.
+/// Proposes entries while the log has former keys, so that old segments can be removed. Runs until it is dropped.
 pub(crate) async fn move_log_on(services: Arc<Services>) {
     let Services { encryption, node, config, .. } = &*services;
     while encryption.has_source() {
@@ -228,7 +228,7 @@ pub(crate) async fn move_log_on(services: Arc<Services>) {
         if !encryption.needs_entries.swap(false, Ordering::Relaxed) {
             continue;
         }
-        // It asks for the alarms, which changes nothing.
+        // A request that lists the alarms serves as a no-op entry.
         let _ = node.propose_unattended(Request::Alarm, &AlarmRequest::default(), None);
         if config.is_arbiter {
             let applied = inspection::applied_by_other_voters(&services).await;

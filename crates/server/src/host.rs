@@ -20,7 +20,7 @@ pub struct Host {
     pub listeners: Listeners,
     pub files: Files,
     pub lifeline: Lifeline,
-    /// How many restarts after damage or a crash have led to this start, each soon after the one before.
+    /// The number of consecutive restarts after damage or a crash that preceded this start.
     pub restarts: u64,
 }
 
@@ -29,7 +29,7 @@ pub struct Host {
 pub struct Files {
     /// Writes the log and the snapshot files.
     pub log: Arc<dyn Fs>,
-    /// Each segment of the log is filled with zeros before its use, which takes time and room.
+    /// Each segment of the log is filled with zeros before its use, which takes time and disk space.
     pub segment_bytes_max: u64,
     /// The address space for the database.
     pub map_bytes: usize,
@@ -53,14 +53,14 @@ impl Default for Files {
 #[derive(Clone)]
 pub struct Lifeline {
     pub supervisor: Arc<dyn Supervisor>,
-    /// Stops the member in order: it transfers the leadership, and lets running calls end.
+    /// Stops the member gracefully: it transfers the leadership, and lets running calls end.
     pub stop: CancellationToken,
-    /// Ends it at once. To clients and other members that looks like a crash. A failure triggers this, too.
+    /// Stops the member at once. To clients and other members that looks like a crash. A failure triggers this, too.
     pub halt: CancellationToken,
 }
 
 impl Lifeline {
-    /// Runs a task of the start, until the start is given up.
+    /// Runs a startup task, unless the member is stopped or halted first.
     pub(crate) fn block_on<T, E: From<GivenUp>>(
         &self,
         runtime: &Runtime,
@@ -71,21 +71,21 @@ impl Lifeline {
     }
 }
 
-/// Learns what becomes of a member.
+/// Receives the lifecycle events of a member.
 pub trait Supervisor: Send + Sync {
-    /// Its files are read, and its threads run. Called on its background runtime.
+    /// The member has read its files and started its threads. Called on its background runtime.
     ///
     /// # Errors
-    /// They end the member.
+    /// An error stops the member.
     fn started(&self, control: Control) -> io::Result<()>;
 
-    /// It accepts clients: it is ready, or has waited too long for a majority.
+    /// The member accepts clients: it is ready, or has timed out waiting for a quorum.
     fn accepts_clients(&self) {}
 
-    /// It has a leader, and the cluster knows its name and its URLs.
+    /// The member has a leader, and the cluster knows its name and its URLs.
     fn ready(&self) {}
 
-    /// It cannot go on. Called once, on the thread that has found the failure, before the member halts; need not return.
+    /// The member has failed. Called once, on the thread that has found the failure, before the member halts; need not return.
     fn failed(&self, _: &Failed) {}
 }
 
@@ -94,7 +94,7 @@ pub trait Supervisor: Send + Sync {
 #[error("{reason}")]
 pub struct Failed {
     pub reason: String,
-    /// Its files are damaged, and a note says so: a restart replaces the member, or finds them whole again.
+    /// A damage note was written: a restart replaces the member, unless the files are intact by then.
     pub is_noted: bool,
 }
 

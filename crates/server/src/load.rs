@@ -1,7 +1,7 @@
 //! Load of the member since its start: some of its metrics, measured every few seconds and kept in little memory.
 //!
-//! When the list is full, the older half is merged in pairs. So the last minutes are known in detail, and the beginning is never
-//! forgotten. What counts something holds the difference to the measurement before, so that merging is adding.
+//! When the list is full, the older half is merged in pairs. So the last minutes are known in detail, and the beginning is
+//! never forgotten. Counters are stored as deltas, so merging adds them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -47,7 +47,7 @@ pub(crate) struct Load {
     samples: Mutex<Vec<Sample>>,
 }
 
-/// What has happened since the sample before, and how it is at `time`.
+/// The counter deltas since the previous sample, and the gauges at `time`.
 #[derive(Debug, Clone)]
 struct Sample {
     time: i64,
@@ -163,7 +163,7 @@ impl Totals {
     }
 
     fn since(&self, before: Option<&Totals>, gauges: [f64; GAUGES.len()]) -> Sample {
-        // What was there at the first measurement came from the log, or in the moment before.
+        // The first sample has no deltas: earlier counts mostly come from replaying the log.
         let before = before.unwrap_or(self);
         let difference =
             |now: &u64, then: Option<&u64>| now.saturating_sub(then.copied().unwrap_or(0));
@@ -217,7 +217,7 @@ fn float(count: u64) -> f64 {
     count as f64
 }
 
-/// The upper end of the bucket in which this part of the observations ends; 0 without any.
+/// The upper bound of the bucket that contains the quantile `part`; 0 without observations.
 fn quantile(bounds: &[f64], buckets: &[u32], part: f64) -> f64 {
     let all: u64 = buckets.iter().map(|count| u64::from(*count)).sum();
     let mut below = 0;

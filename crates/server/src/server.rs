@@ -1,4 +1,4 @@
-//! Start and stop of a member. [`run`] is the entrance for every program, `etcd` included.
+//! Start and stop of a member. [`run`] is the entry point for every program, `etcd` included.
 //!
 //! Start: the [`Host`] has bound the ports (one that is in use must fail before any file is changed); lock the data dir, read
 //! the state, build the node, start its threads, connect to the other members, publish this member once there is a leader,
@@ -55,7 +55,7 @@ pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
 ///
-/// It leaves state in this thread's own variables, so each run needs a new thread.
+/// The member leaves thread-local state behind, so each run needs a new thread.
 pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
     // Before any file is changed.
     let shares = Shares::new(1 + config.client_threads())?;
@@ -95,9 +95,9 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
 /// How a member has ended without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// By its host.
+    /// The host program stopped the member.
     Stopped,
-    /// It was removed from the cluster.
+    /// The member was removed from the cluster.
     Removed,
 }
 
@@ -156,7 +156,7 @@ impl Member {
             self.until_stop(member_thread::deliver_answers(node.clone(), self.client_threads)),
         );
         background::start(&self.config, node, reader, self.tracer.as_ref(), &self.stop, &tasks);
-        // It locks the store, which the background runtime must not.
+        // This task locks the store, which the background runtime must not.
         let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
@@ -199,7 +199,7 @@ impl Member {
         };
         let (metrics, clients): (Vec<_>, Vec<_>) =
             clients.into_iter().partition(|listener| listener.scope == Scope::Metrics);
-        // Probes ask there whether the member lives, which it does while it waits for the others.
+        // Liveness probes use these ports, and must succeed while the member waits for the others.
         accept(metrics, &ConnectionLimit::new("readers of metrics", shares.metrics))?;
         let serve = async {
             let mut ready = std::pin::pin!(background::publish(node, reader, &self.config));

@@ -46,7 +46,8 @@ impl Layout {
         Layout { data_dir: data_dir.into(), wal_dir, member: "member" }
     }
 
-    /// The same with `arbiter` in the place of `member`: no program takes these files for those of a member with keys.
+    /// An arbiter's layout, with `arbiter` instead of `member`, so that no program mistakes its files for those of a full
+    /// member.
     pub fn of_arbiter(data_dir: impl Into<PathBuf>) -> Self {
         Layout { data_dir: data_dir.into(), wal_dir: None, member: "arbiter" }
     }
@@ -124,9 +125,9 @@ impl DataDir {
         &self.layout
     }
 
-    /// Moves all that the member has written out of the way: `member` to `member.damaged`. What lies on a disk of its own stays there, in
-    /// a directory `damaged` beside the new files: a log in a directory of its own, and what is a mount point or a link. What was there
-    /// from the last time is removed. If this is broken off, it can be repeated. Returns the places.
+    /// Moves the member's files aside, from `member` to `member.damaged`, and returns the new locations. A separate WAL
+    /// directory, a mount point or a symbolic link keeps its files, in a subdirectory `damaged`. Files set aside earlier are
+    /// removed. An interrupted call can be repeated.
     ///
     /// # Errors
     /// I/O.

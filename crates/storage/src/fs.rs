@@ -94,9 +94,8 @@ pub trait DirectFile: Send + Sync + Debug {
     fn write_blocks(&self, blocks: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// Whether an operation failed only because something ran out: room on the disk, a limit of file sizes, descriptors,
-/// memory. It may succeed later. Of a failed sync this is never true, whatever its error: what it should have written
-/// may be lost.
+/// Whether an operation failed only because something ran out: disk space, a limit of file sizes, descriptors, memory. It may
+/// succeed later. Of a failed sync this is never true, whatever its error: what it should have written may be lost.
 pub fn is_shortage(error: &io::Error) -> bool {
     const SHORTAGES: [i32; 7] = [
         libc::ENOSPC,
@@ -120,7 +119,7 @@ pub(crate) fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
-/// The error of an operation that would need more room than there is.
+/// The error for a full disk.
 pub(crate) fn no_room() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOSPC)
 }

@@ -6,10 +6,10 @@
 //!                           db: the state machine's data  backend/     lags behind the log
 //! ```
 //!
-//! The three parts are independent. The log and the snapshot files use a small file system interface ([`fs`]), with a
-//! real implementation and a simulated one that loses unsynced writes in a crash. A failed sync is never
-//! retried: the content of the disk is unknown after it, so the caller must end the process and read everything again.
-//! What only had no room has changed nothing, and may be repeated. With keys, all three use [`encryption`].
+//! The three parts are independent. The log and the snapshot files use a small file system interface ([`fs`]), with a real
+//! implementation and a simulated one that loses unsynced writes in a crash. A failed sync is never retried: the content of the
+//! disk is unknown after it, so the caller must end the process and read everything again. An operation that failed on a full
+//! disk has changed nothing, and may be retried. With keys, all three use [`encryption`].
 
 pub mod backend;
 pub mod data_dir;

@@ -46,7 +46,7 @@ pub struct SaveTimes {
 }
 
 impl Error {
-    /// Whether there was only no room for a file, or no descriptor. Nothing has changed, and it may be repeated later.
+    /// Whether disk space or file descriptors ran out. Nothing has changed, and a retry may succeed.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Error::Io { operation, source, .. } if *operation != "sync" && is_shortage(source))
     }

@@ -1,4 +1,4 @@
-//! System calls that std does not have: file locks, room on the disk, limits.
+//! System calls that std does not have: file locks, disk space, limits.
 //!
 //! JUSTIFICATION: the locks that Go etcd uses (open file description locks; std has only `flock`) have no safe
 //! interface in std, nor has ignoring a signal. Each unsafe call below is one line, takes borrowed handles or none, and
@@ -86,7 +86,7 @@ pub(crate) fn direct_block_bytes(file: &File) -> Option<usize> {
     // A disk that accepts less may write as much all the same, and so does the page cache.
     const BYTES_MIN: usize = 4096;
     let found = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok();
-    // Before Linux 6.1 nobody knows.
+    // Kernels before Linux 6.1 do not report the alignment.
     let found = found.filter(|found| found.stx_mask & StatxFlags::DIOALIGN.bits() != 0);
     let Some(found) = found else { return Some(BYTES_MIN) };
     let bytes = usize::try_from(found.stx_dio_offset_align.max(found.stx_dio_mem_align)).ok()?;
@@ -115,11 +115,11 @@ fn free_in(found: &rustix::fs::StatVfs) -> u64 {
     blocks.saturating_mul(found.f_frsize)
 }
 
-/// Allocates room for a range of a file, whose content stays as it is. With `keeps_size` its length does, too, when the
-/// range ends behind it.
+/// Preallocates a range of a file without changing its content. With `keeps_size`, a range past the end does not extend the
+/// file.
 ///
 /// # Errors
-/// No room; or [`io::ErrorKind::Unsupported`] where the file system cannot do it.
+/// A full disk; or [`io::ErrorKind::Unsupported`] where the file system cannot do it.
 #[cfg(target_os = "linux")]
 pub(crate) fn allocate(file: &File, from: u64, to: u64, keeps_size: bool) -> io::Result<()> {
     use rustix::fs::FallocateFlags;
@@ -128,13 +128,13 @@ pub(crate) fn allocate(file: &File, from: u64, to: u64, keeps_size: bool) -> io:
     Ok(())
 }
 
-/// macOS has no such call. Callers go on without it, and notice a full disk only by its free room.
+/// macOS has no such call. Callers go on without it, and notice a full disk only by its free space.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn allocate(_: &File, _: u64, _: u64, _: bool) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Has the disk begin to write a range of a file, so that a sync after much data is short. It promises nothing.
+/// Starts the writeback of a range, so that a later sync is short. This gives no durability.
 pub fn start_writeback(file: &File, offset: u64, len: u64) {
     #[cfg(target_os = "linux")]
     if let (Ok(offset), Ok(len)) = (offset.try_into(), len.try_into()) {

@@ -15,7 +15,7 @@ impl Relay {
         self.sources.contains_key(&observer)
     }
 
-    /// Who has to learn that the proposal of this member is committed: its source, or it itself.
+    /// The member to notify when a proposal of `proposer` commits: an observer's source, or else the proposer.
     pub(crate) fn informant(&self, proposer: u64) -> u64 {
         self.sources.get(&proposer).copied().unwrap_or(proposer)
     }
@@ -26,7 +26,7 @@ impl Relay {
 }
 
 impl Node {
-    /// Takes a response to a heartbeat of this term.
+    /// Records the source that an observer names in a heartbeat response of this term.
     pub(crate) fn note_source(&mut self, response: &eraftpb::Message) {
         let observer = response.from;
         if !self.observers.contains(&observer) {
@@ -50,8 +50,8 @@ impl Node {
         }
     }
 
-    /// Puts the commit index into heartbeats to observers. Of those that confirm reads, for which observers do not count, one in a
-    /// tick is enough.
+    /// Adds the commit index to heartbeats for observers. Observers cannot confirm reads, so they get at most one read
+    /// heartbeat per tick.
     pub(crate) fn adapt_heartbeats(&mut self, messages: &mut Vec<eraftpb::Message>) {
         if self.observers.is_empty() {
             return;

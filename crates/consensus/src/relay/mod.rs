@@ -13,9 +13,9 @@
 //! snapshot.
 //!
 //! Invariants
-//! - **Only committed entries are relayed.** They are the same in every log, so it does not matter who sends them, in which term, or
-//!   how often. What the observer has from a leader at their place is replaced.
-//! - **No majority depends on an observer**, so its messages wait for no sync.
+//! - **Only committed entries are relayed.** They are the same in every log, so it does not matter who sends them, in which
+//!   term, or how often. They replace conflicting entries in the observer's log.
+//! - **No quorum depends on an observer**, so its messages wait for no sync.
 //!
 //! The two messages have types of their own, and reach only observers and their sources:
 //!
@@ -45,14 +45,14 @@ const RELAYED: i32 = 7002;
 pub(crate) struct Relay {
     max_message_bytes: u64,
     max_inflight: usize,
-    /// After so many ticks the other side counts as gone, or as lagging.
+    /// The number of ticks after which a source or observer counts as unreachable or lagging.
     patience: usize,
     outbox: Vec<raftpb::Message>,
-    /// Of an observer.
+    /// Used by an observer.
     subscription: Subscription,
-    /// Of a source.
+    /// Used by a source.
     subscribers: BTreeMap<u64, Subscriber>,
-    /// Of a leader: the source of each observer that has one, and those that have got a heartbeat since the last tick.
+    /// Used by a leader: the source of each observer, and the observers that were sent a heartbeat since the last tick.
     sources: BTreeMap<u64, u64>,
     beaten: BTreeSet<u64>,
 }

@@ -1,4 +1,4 @@
-//! The observer's part in a relay: chooses a source, and appends what that sends.
+//! The observer's part in a relay: chooses a source, and appends the relayed entries.
 
 use raft::eraftpb;
 use retcd_api::raftpb;
@@ -10,14 +10,14 @@ use crate::{Error, check, convert};
 
 #[derive(Debug, Default)]
 pub(super) struct Subscription {
-    /// The follower that is being asked; 0 for none.
+    /// The follower to which the observer subscribes; 0 for none.
     source: u64,
-    /// Ticks since it was chosen.
+    /// Ticks since the source was chosen.
     age: usize,
-    /// Ticks since its last answer; `None` before the first one, and after a refusal.
+    /// Ticks since the source's last response; `None` before its first response and after a refusal.
     silence: Option<usize>,
     is_refused: bool,
-    /// Its commit index.
+    /// The source's commit index.
     commit: u64,
     /// A commit index of the leader that no source has reached, and for how many ticks.
     unreached: Option<(u64, usize)>,
@@ -37,25 +37,25 @@ impl Node {
         (answers && !lags || is_on(Mutant::KeepRefusingSource)).then_some(source)
     }
 
-    /// The source's place among the voters, from 1 on, or 0: an id would be too large for an index.
+    /// The source's 1-based position among the voters, or 0. A member ID could exceed the range allowed for `index`.
     pub(crate) fn source_number(&self) -> u64 {
         let Some(source) = self.source() else { return 0 };
         let voters = self.conf_state().voters.iter();
         voters.zip(1..).find(|(voter, _)| **voter == source).map_or(0, |(_, number)| number)
     }
 
-    /// Takes a heartbeat. Only one to an observer has an index.
+    /// Records the leader's commit index, which only heartbeats to observers carry in `index`.
     pub(crate) fn note_leaders_commit(&mut self, heartbeat: &eraftpb::Message) {
         if heartbeat.index != 0 && heartbeat.term >= self.term() {
             self.relay.subscription.unreached.get_or_insert((heartbeat.index, 0));
-            // Appends may never come to say that.
+            // An observer with a source gets no appends from which to learn this.
             self.note_strict_term(heartbeat.term);
         }
     }
 
     pub(super) fn tick_observer(&mut self) {
         let raft = &self.raft.raft;
-        // The library lets a learner keep its leader for ever.
+        // In the library a learner never forgets a silent leader.
         if raft.election_elapsed >= raft.election_timeout() {
             self.forget_leader();
         }
@@ -69,7 +69,7 @@ impl Node {
         self.subscribe(true, has_gap);
     }
 
-    /// Goes on to the next follower if the present one does not serve.
+    /// Switches to the next follower if the current source does not serve this observer.
     fn choose_source(&mut self) {
         let Subscription { source, age, is_refused, unreached, .. } = self.relay.subscription;
         let followers: Vec<u64> =
@@ -79,7 +79,7 @@ impl Node {
         if position.is_some() && may_serve {
             return;
         }
-        // Observers begin with different ones.
+        // Spreads observers over the followers.
         let first = usize::try_from(self.id() % 1021).unwrap_or_default();
         let next = position.map_or(first, |position| position + 1) % followers.len().max(1);
         let source = followers.get(next).copied().unwrap_or_default();
@@ -113,14 +113,14 @@ impl Node {
         subscription.silence = Some(0);
         subscription.commit = subscription.commit.max(message.commit);
         if message.index > commit {
-            // Reported with the next tick, not for each message that is under way.
+            // The gap is reported on the next tick, not once per in-flight message.
             subscription.has_gap = true;
             return Ok(());
         }
         let entries = message.entries.as_slice();
         let new = &entries[entries.partition_point(|entry| entry.index <= commit)..];
         if let Some(last) = new.last() {
-            // No log has entries of a term that its member does not know.
+            // A member's term must not be lower than the term of its last entry.
             if message.term > self.term() {
                 self.raft.raft.become_follower(message.term, raft::INVALID_ID);
             }

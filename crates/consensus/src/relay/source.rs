@@ -12,9 +12,9 @@ use crate::node::Node;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriber {
-    /// The last entry that it has, or that is on its way.
+    /// The last entry that the observer has or was sent.
     sent: u64,
-    /// The last entry of each message that it has not confirmed.
+    /// The last index of each unacknowledged message.
     inflight: VecDeque<u64>,
     silent_ticks: usize,
 }
@@ -48,7 +48,7 @@ impl Node {
         self.relay.subscribers = subscribers;
     }
 
-    /// `None` if this member cannot serve it any more.
+    /// Sends newly committed entries. Returns `None` if this member can no longer serve the observer.
     fn relay_to(&mut self, observer: u64, subscriber: &mut Subscriber) -> Option<()> {
         let end =
             if is_on(Mutant::RelayUncommitted) { self.last_index() } else { self.commit_index() };
@@ -65,7 +65,8 @@ impl Node {
         Some(())
     }
 
-    /// A message for the entries after `sent`, without them. If this member cannot give them, a refusal is sent instead.
+    /// Builds the header of a message for the entries after `sent`. If this member cannot relay them, sends a refusal and
+    /// returns `None`.
     fn relayed_after(&mut self, observer: u64, sent: u64) -> Option<raftpb::Message> {
         let (raft, commit) = (&self.raft.raft, self.commit_index());
         let follows = raft.state == StateRole::Follower && self.leader() != 0 && !self.is_arbiter();

@@ -138,7 +138,7 @@ impl Decoder {
         }
     }
 
-    /// A message without entries that continues at the present position.
+    /// A message without entries that continues at the current position.
     fn next_message(&self) -> Message {
         Message {
             r#type: MessageType::MsgApp.into(),

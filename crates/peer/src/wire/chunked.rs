@@ -52,7 +52,7 @@ pub enum Error {
 #[derive(Debug, Default)]
 pub struct Decoder {
     state: State,
-    /// Of the present chunk: what is still to come.
+    /// The remaining bytes of the current chunk.
     missing: u64,
     /// Bytes since the last data.
     lines_bytes: usize,

@@ -12,11 +12,11 @@ const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
 const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
-/// Ours: the sender knows observers and arbiters.
+/// A retcd extension: the sender knows observers and arbiters.
 pub const KNOWS_KINDS: HeaderName = HeaderName::from_static("x-retcd-kinds");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
-/// Ours alone: the sender's term.
+/// A retcd extension: the sender's term.
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 /// The oldest cluster that a member may be in, here and at etcd 3.x.
@@ -114,7 +114,7 @@ pub fn sender(headers: &HeaderMap) -> Option<(u64, Vec<String>)> {
     Some((id, peer_urls(headers)))
 }
 
-/// Who has sent a renewal to `/leases`. Only older releases say it.
+/// The sender of a renewal to `/leases`. Only older retcd releases send these headers.
 pub fn follower(headers: &HeaderMap) -> Option<Follower> {
     let id = text(headers, &SERVER_FROM).and_then(parse_id)?;
     let term = text(headers, &RAFT_TERM)?.parse().ok()?;

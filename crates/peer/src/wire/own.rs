@@ -55,10 +55,10 @@ pub struct Offer {
     /// The same in all repetitions.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Raft's, without a database.
+    /// Raft's snapshot message, without a database.
     #[prost(message, required, tag = "2")]
     pub message: raftpb::Message,
-    /// Who may have one, best first.
+    /// The members that may have the database, in order of preference.
     #[prost(message, repeated, tag = "3")]
     pub sources: Vec<Source>,
 }
@@ -71,12 +71,12 @@ pub struct Source {
     pub urls: Vec<String>,
 }
 
-/// How far the member is with an offer. A failure of its own is an HTTP error.
+/// The receiver's progress with an offer. Local failures are returned as HTTP errors.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Progress {
     #[prost(enumeration = "Stage", tag = "1")]
     pub stage: i32,
-    /// Of the database, once one is opened; 0 before.
+    /// The index of the database; 0 until a source has opened it.
     #[prost(uint64, tag = "2")]
     pub index: u64,
     #[prost(uint64, tag = "3")]
@@ -97,12 +97,12 @@ pub enum Stage {
     Unavailable = 2,
 }
 
-/// The receiver asks a source for a database that fits to the leader's message.
+/// The receiver asks a source for a database that matches the leader's message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Open {
     #[prost(message, required, tag = "1")]
     pub message: raftpb::Message,
-    /// The newest file format that it takes.
+    /// The newest file format that the receiver supports.
     #[prost(uint32, tag = "2")]
     pub format_max: u32,
     /// The receiver is an arbiter: it wants no file, but the few rows that are not about keys.
@@ -126,7 +126,7 @@ pub struct Opened {
     /// For an arbiter, in the place of the file.
     #[prost(message, repeated, tag = "4")]
     pub rows: Vec<Row>,
-    /// The key that the file has. A release without keys sends none, and takes no notice of that of the receiver.
+    /// The ID of the file's encryption key. A release without encryption sends none, and ignores the receiver's key.
     #[prost(fixed32, tag = "5")]
     pub key_id: u32,
 }
@@ -134,7 +134,7 @@ pub struct Opened {
 /// An entry of a database.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Row {
-    /// Its name.
+    /// The name of the bucket.
     #[prost(string, tag = "1")]
     pub bucket: String,
     #[prost(bytes = "vec", tag = "2")]

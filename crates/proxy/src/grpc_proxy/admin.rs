@@ -1,4 +1,4 @@
-//! The HTTP endpoints of the proxy: health and metrics of the cluster behind it, and its own below `/proxy/`.
+//! The HTTP endpoints of the proxy: health and metrics of the cluster behind it, and its own under `/proxy/`.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(super) async fn answer(proxy: &Proxy, request: &Request<()>) -> Response<Byt
 async fn read(proxy: &Proxy) -> Result<(), String> {
     let client = proxy.users.anonymous().client(false, Some(READ_LIMIT));
     match client.range(Get::key(CHECKED_KEY)).await {
-        // The cluster works, and knows its users.
+        // An authorization error also proves that the cluster works.
         Ok(_) | Err(Error::Rpc(RpcError::PermissionDenied | RpcError::UserEmpty)) => Ok(()),
         Err(error) => Err(format!("GET ERROR:{}", errors::rpc(error).message())),
     }

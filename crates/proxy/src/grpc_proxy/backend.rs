@@ -117,7 +117,7 @@ impl Proxy {
         Body::Stream(if self.settings.logs_calls { log::answers(rpc, stream) } else { stream })
     }
 
-    /// Whether calls about keys have to be read here.
+    /// Whether the proxy must decode KV requests.
     fn is_typed(&self) -> bool {
         let settings = &self.settings;
         settings.is_ordered || !settings.namespace.is_empty() || !settings.leasing_prefix.is_empty()
@@ -144,7 +144,7 @@ impl Proxy {
             },
             _ => {
                 let answer = forward(&client, rpc, &message).await;
-                // A lease takes its keys with it, and users may read something else from now on.
+                // Revoking a lease deletes keys, and an auth change may change what users can read.
                 let is_about_users = rpc.service() == "etcdserverpb.Auth";
                 if rpc == Rpc::LeaseRevoke || is_about_users && rpc != Rpc::Authenticate {
                     cache.clear();

@@ -15,10 +15,10 @@ use retcd_net::discovery as dns;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long calls wait for a cluster that cannot be reached.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two attempts to find out how new the reads of this proxy must be.
+/// The pause between attempts to read the cluster's revision at startup.
 const ORDER_PAUSE: Duration = Duration::from_secs(1);
 
-/// The client of the cluster, which all users' are made of.
+/// The base client of the cluster, from which each user's client is derived.
 pub(super) async fn client(settings: &Settings) -> Result<Client, Error> {
     let discovered = clients::find::<Error>(&settings.domain).await?;
     let mut endpoints: Vec<String> = discovered.iter().map(dns::ClientRecord::url).collect();

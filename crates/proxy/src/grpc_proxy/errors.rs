@@ -3,7 +3,7 @@
 use retcd_api::error::{Code, RpcError};
 use retcd_client::Error;
 
-/// What a member has answered stays as it is.
+/// Errors from a member are passed on unchanged.
 pub(super) fn rpc(error: Error) -> RpcError {
     match error {
         Error::Rpc(error) => error,

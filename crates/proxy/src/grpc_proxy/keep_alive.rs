@@ -29,7 +29,7 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 /// A stream answers in order, so one client's expired lease holds up the others until it is revoked. After this time a renewal is also
 /// sent on a stream of its own. The first answer counts, so a cluster that is further away only gets it twice.
 const STALL: Duration = Duration::from_millis(500);
-/// Between a lost leader and the question for the next one.
+/// The pause after a lost leader, before the proxy watches for the next loss.
 const LOST_PAUSE: Duration = Duration::from_millis(100);
 
 /// The keep-alive stream of a client.
@@ -134,7 +134,7 @@ impl MessageStream for KeepAlive {
     }
 }
 
-/// Tells streams that the cluster has lost its leader. Asks the cluster from the first stream on.
+/// Notifies streams when the cluster loses its leader. Monitoring begins with the first such stream.
 pub(super) struct LeaderNotice {
     client: Client,
     runtime: Handle,

@@ -1,4 +1,4 @@
-//! Calls about keys. Those that nothing here looks into are passed on as they are.
+//! KV calls. Calls that the proxy need not decode are forwarded unchanged.
 
 use bytes::Bytes;
 use prost::Message;

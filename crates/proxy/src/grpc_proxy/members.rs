@@ -12,7 +12,7 @@ use retcd_client::naming::{Endpoint, Endpoints, Update};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-/// Between two attempts to register, or to follow the others.
+/// The pause between attempts to register, or to watch the other proxies.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 /// How long the registration may take to end when the proxy stops.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -118,7 +118,7 @@ impl Members {
                             }
                         }
                     }
-                    // Another watch begins with all that are there.
+                    // The next watch starts with a full list.
                     self.registered.lock().clear();
                 }
                 Err(error) => tracing::warn!(%error, "failed to establish endpoint watch"),

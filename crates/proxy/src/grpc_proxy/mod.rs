@@ -10,8 +10,7 @@
 //!                                         └─► streams, and the rest ┘
 //! ```
 //!
-//! Connections are served by threads of their own. What comes from the cluster without being asked for, the events of
-//! watches, arrives on one more.
+//! Connections are served by threads of their own. Watch events from the cluster arrive on one more thread.
 
 mod admin;
 mod backend;

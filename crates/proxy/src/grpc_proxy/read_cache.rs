@@ -1,4 +1,4 @@
-//! Cache of serializable reads, which may be a little old by their nature.
+//! Cache of serializable reads, which may be stale by definition.
 //!
 //! An answer is given to everyone who sends the same request with the same token, and reads that come while it is on its
 //! way share it. It is dropped by every write to its keys that passes the proxy or shows in one of its watches, before the
@@ -45,7 +45,7 @@ struct State {
     last_id: u64,
 }
 
-/// Who reads, and the encoded request.
+/// The user's ID and the encoded request.
 type Request = (u64, Bytes);
 
 struct Entry {
@@ -151,7 +151,7 @@ impl ReadCache {
         self.len.load(Ordering::Acquire) == 0
     }
 
-    /// Drops what a write to these keys makes wrong, also answers that are still on their way.
+    /// Invalidates the cached and in-flight reads that a write to these keys affects.
     pub(super) fn written(&self, key: &[u8], end: &[u8]) {
         self.drop_where(|state| {
             let of_key = (Bytes::copy_from_slice(key), 0);

@@ -17,12 +17,12 @@ pub struct Settings {
     /// Members of the cluster. Used if DNS discovery finds none.
     pub endpoints: Vec<String>,
     pub domain: Domain,
-    /// How often the members are asked for their present URLs; zero: never.
+    /// How often the members are asked for their current URLs; zero: never.
     pub auto_sync_interval: Duration,
-    /// Silence after which a member is asked whether it is still there; zero for the client library's default.
+    /// The idle time after which a member is pinged; zero for the client library's default.
     pub dial_keepalive_time: Duration,
     pub dial_keepalive_timeout: Duration,
-    /// Also ask on connections without calls.
+    /// Also ping connections without calls.
     pub permit_without_stream: bool,
     /// Where self-signed certificates are kept.
     pub data_dir: PathBuf,
@@ -48,7 +48,7 @@ pub struct Settings {
     pub enable_pprof: bool,
     /// Log all requests and answers.
     pub logs_calls: bool,
-    /// Silence after which a client is asked whether it is still there; zero never asks.
+    /// The idle time after which a client is pinged; zero disables pings.
     pub keepalive_interval: Duration,
     pub keepalive_timeout: Duration,
     pub streams_max: u32,

@@ -1,4 +1,4 @@
-//! The users of the proxy: those who send the same token share connections, streams and watches to the cluster.
+//! The users of the proxy: clients that send the same token share connections, streams and watches to the cluster.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::sync::{OnceCell, oneshot};
 
 use super::errors;
 
-/// Tokens that are remembered. Whoever comes after their removal shares nothing with those before.
+/// The maximum of cached tokens. After a token is evicted, its new clients share nothing with its earlier clients.
 const TOKENS_MAX: usize = 4096;
 /// Time to live of the lease under leasing keys, in seconds: that of sessions in etcd.
 const LEASING_TTL: i64 = 60;
@@ -30,7 +30,7 @@ pub(super) struct Users {
     by_token: Mutex<HashMap<Box<str>, Arc<User>>>,
 }
 
-/// Those who send the same token, or none.
+/// All clients that send the same token, or none.
 pub(super) struct User {
     /// Never used twice.
     id: u64,
@@ -39,12 +39,12 @@ pub(super) struct User {
     limit_checked: Mutex<Option<Instant>>,
     /// Has the token, the namespace and the order of reads.
     client: Client,
-    /// For watches that begin in the past, so that theirs do not hold up the events of others.
+    /// A separate client for watches that start in the past, so that their backlog does not delay other watches.
     historian: Client,
     /// `--experimental-leasing-prefix`
     leasing_prefix: Option<Bytes>,
     leasing: OnceCell<Leasing>,
-    /// Questions whether a range may be read that wait for the next call.
+    /// Permission checks that wait for the next call to the cluster.
     questions: Mutex<HashMap<Question, Vec<oneshot::Sender<Answer>>>>,
 }
 
@@ -63,7 +63,7 @@ impl Users {
         Users { anonymous, by_token: Mutex::default() }
     }
 
-    /// Those without a token.
+    /// The user of clients without a token.
     pub(super) fn anonymous(&self) -> &Arc<User> {
         &self.anonymous
     }
@@ -163,7 +163,7 @@ impl User {
 
     /// Asks the cluster whether this user may read a range. The answer has a revision that the store had after the call.
     ///
-    /// Those who ask the same meanwhile share the next call: there is one at a time for each question.
+    /// Equal checks that arrive meanwhile share the next call, so at most one call per check is in flight.
     pub(super) fn may_read(
         self: &Arc<Self>,
         key: &Bytes,

@@ -16,7 +16,7 @@ use crate::requests::{LATENCY_MAX, Proposal, fitting_count};
 
 /// Applied bytes that are not in the database yet, at which a flush is requested early.
 const FLUSH_BYTES: usize = 16 << 20;
-/// How often waiters are dropped whose deadline has passed by that much. It only frees memory.
+/// The interval at which expired waiters are dropped, and their grace period. The sweep only frees memory.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The apply of one slice of entries. It has the state machine until it is [ended](CommitLoop::end_apply).
@@ -31,7 +31,7 @@ pub struct Apply<R> {
 }
 
 impl<R> Apply<R> {
-    /// Applies the slice, which is empty if a long entry is left.
+    /// Applies the slice. Nothing is applied if the first entry is long and `long_entry` leaves it to another thread.
     ///
     /// # Errors
     /// As [`CommitLoop::turn`].
@@ -74,7 +74,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         })
     }
 
-    /// Takes an apply that has run, and posts its answers.
+    /// Completes an apply that has run, and posts its answers.
     ///
     /// # Errors
     /// As [`turn`](Self::turn).
@@ -116,7 +116,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         replica.answer_applied_reads(environment);
         let (revision, compacted) = before;
         environment.post(reader.revision() != revision);
-        // Old records can be dropped behind the flush.
+        // Compacted records can be dropped only after a flush.
         if pending_bytes >= FLUSH_BYTES || reader.compacted_revision() != compacted {
             environment.flush_soon();
         }
@@ -140,7 +140,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
     }
 
-    /// Empties `results`.
+    /// Answers the waiters of the applied entries, and empties `results`.
     fn answer_applied(
         &mut self,
         machine: &mut StateMachine,
@@ -186,8 +186,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
         }
     }
 
-    /// A new leader's first entry is applied. Proposals of earlier terms that did not come before it are proposed again if
-    /// it is certain that they never will be applied. The other callers need not wait for the timeout.
+    /// Handles proposals of earlier terms once a new leader's first entry is applied. Those that can no longer commit are
+    /// proposed again. The others fail now instead of timing out.
     fn repeat_lost_proposals(&mut self, environment: &mut impl CommitEnvironment<ReplyTo = R>) {
         let term = self.term;
         let mut lost: Vec<_> =

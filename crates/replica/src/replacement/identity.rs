@@ -44,9 +44,9 @@ pub enum Answer {
 pub struct Waiting {
     /// Its first peer URL.
     pub url: String,
-    /// It will hold keys and vote.
+    /// The host will store keys and vote.
     pub may_bootstrap: bool,
-    /// It has a sign of an existing cluster.
+    /// The host has seen a sign of an existing cluster.
     pub knows_of_cluster: bool,
 }
 
@@ -79,7 +79,8 @@ pub enum Obstacle {
 
 /// What the host `own` does next.
 ///
-/// `answers`: of all addresses that it was given. `callers`: the clusters whose members call it and list its peer URL.
+/// `answers` has one element per configured address. `callers` are the clusters whose members call the host and list its peer
+/// URL.
 pub fn decide(own: &Waiting, pin: Pin, answers: &[Answer], callers: &[u64]) -> Decision {
     let pin = if is_on(Mutant::IgnorePin) { Pin::None } else { pin };
     let respects_signs = !is_on(Mutant::IgnoreSignsOfCluster);

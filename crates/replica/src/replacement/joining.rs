@@ -1,7 +1,7 @@
-//! Joining: a machine without files becomes a member, by the [stages](super) and with the invariants of a replacement.
+//! Joining: a host without files becomes a member, by the [stages](super) and with the invariants of a replacement.
 //!
-//! It remembers nothing, so it may have been a member before, and may have lost its disk again while it joined. All that counts is
-//! who has its peer URL: these *former members* never run again.
+//! The host has no state, so it may have been a member before, and may have lost its disk again while joining. Members with its
+//! peer URL are its *former members*, which never run again.
 //!
 //! ```text
 //!  before the start    remove a former learner; be added as a learner or an observer
@@ -21,7 +21,7 @@ use crate::PlaceRequest;
 use super::{Plan, Reason, Refusal, Stage, Step, Task, has, has_room, removal, save};
 
 impl Plan {
-    /// A plan to join as `own`, of which nobody knows yet. Its peer URLs are sorted. An empty name is not checked.
+    /// A plan to join as `own`, which the cluster does not know yet. Its peer URLs are sorted. An empty name is not checked.
     pub fn to_join(cluster: u64, own: &Member) -> Self {
         let none = Member { id: 0, is_learner: own.kind == Kind::Observer, ..own.clone() };
         let name = Some(own.name.clone()).filter(|name| !name.is_empty());
@@ -29,7 +29,7 @@ impl Plan {
         Plan { is_newcomer: true, name, removes_old: true, ..plan }
     }
 
-    /// The request of a host that waits for a learner slot. `members`: as one of them knows them.
+    /// The request of a host that waits for a learner slot. `members` is the member list of any member.
     pub fn slot_request(&self, members: &[Member]) -> PlaceRequest {
         let is_returning = !self.is_newcomer || members.iter().any(|it| self.is_former(it));
         let wanted = (!is_returning).then_some(self.kind);
@@ -40,13 +40,13 @@ impl Plan {
         self.is_newcomer
     }
 
-    /// Whether a member is another one at the same address.
+    /// Whether `member` has one of this host's peer URLs, but another ID.
     pub fn is_former(&self, member: &Member) -> bool {
         let is_own = |url: &String| self.peer_urls.iter().any(|own| own.eq_ignore_ascii_case(url));
         member.id != self.new && member.peer_urls.iter().any(is_own)
     }
 
-    /// Has the others add the new member. Any of them may lag, so the caller varies which answer is the first.
+    /// The next step towards adding the new member. Any member list may be stale, so the caller varies the order of `answers`.
     pub(super) fn apply(&self, answers: &[Vec<Member>], learners_max: usize) -> Step {
         if answers.iter().any(|members| has(members, self.new)) {
             return save(self.at(Stage::Added));
@@ -89,8 +89,8 @@ impl Plan {
         Step::Propose(self.addition(members))
     }
 
-    /// A member on another host that has this one's name, by all answers: a single one may still list a member that was removed. A
-    /// host that has had the name before keeps it.
+    /// A member on another host that has this host's name. It must be in every list, because a single list may be stale. A host
+    /// whose former member had the name keeps it.
     fn namesake(&self, answers: &[Vec<Member>]) -> Option<u64> {
         let has_name = |member: &&Member| Some(&member.name) == self.name.as_ref();
         let mut namesakes = answers.iter().flatten().filter(has_name);
@@ -105,7 +105,7 @@ impl Plan {
     pub(super) fn settle(&self, new: &Member, members: &[Member]) -> Task {
         let former = members.iter().find(|member| self.is_former(member));
         match former {
-            // It was added a moment before this machine asked, which is not meant to vote.
+            // The host was added as an observer just before this attempt, so it must not become a voter.
             Some(former)
                 if former.kind == Kind::Observer && new.is_promotable() && self.kind.is_full() =>
             {

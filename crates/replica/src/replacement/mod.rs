@@ -1,7 +1,7 @@
-//! Replacement of a member whose files are damaged, by a new one on the same machine: the next step, by all that is known.
+//! Replacement of a member with damaged files by a new member on the same host. This module decides the next step.
 //!
-//! A log that has lost an entry or a vote may have promised it to the others, which count on that. So its member never takes part
-//! under its old id again. A new member has promised nothing.
+//! A damaged log may have lost a vote or an acknowledged entry on which other members rely. So the member never takes part
+//! under its old ID again. A new member has made no such promises.
 //!
 //! ```text
 //!  stage     members of the cluster             files
@@ -15,17 +15,18 @@
 //! ```
 //!
 //! Invariants
-//! - **Nothing is given up before the cluster has accepted the new member.** That takes a majority without this one, so it also proves
-//!   that there is one. Until then a start with repaired files goes on as if nothing had happened.
-//! - **At each moment the cluster tolerates as many failures as if the old member had simply stopped.** So the old one is removed
-//!   before the new one is a voter: with both, a majority would be larger.
-//! - **Who was removed by others stays out.** If the old member vanishes before the new one has asked for that, the new one
-//!   leaves, too.
+//! - **No file is given up before the cluster has added the new member.** The addition needs a quorum without this member, and
+//!   so proves that one exists. Until then, a start with repaired files continues normally.
+//! - **At each moment the cluster tolerates as many failures as if the old member had simply stopped.** So the old member is
+//!   removed before the new member is promoted: with both voting, the quorum could be larger.
+//! - **A member that an operator removed stays out.** If the old member is removed before the new member asks for that, the new
+//!   member leaves too.
 //! - **A log that was lost is never begun again under the same id**, neither that of the old member nor that of the new one.
 //!
-//! Two members cannot have the same peer URL. Until the old one is removed, the new one has its URLs with the scheme in other letters.
+//! Two members cannot have the same peer URL. Until the old member is removed, the new member uses the same URLs with a
+//! different letter case in the scheme.
 //!
-//! A machine without files joins by the same stages. The server carries the steps out, and so does the simulation.
+//! A host without files joins by the same stages. The server carries the steps out, and so does the simulation.
 
 pub mod identity;
 mod joining;
@@ -37,7 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use joining::stray_learner;
 
-/// How far a replacement is. What a stage says is durable before the next step.
+/// The progress of a replacement. Each stage is durable before the next step begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Stage {
@@ -47,39 +48,39 @@ pub enum Stage {
     Running,
 }
 
-/// What survives a crash on the way.
+/// The durable state of a replacement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own, and they are stored")]
 pub struct Plan {
     pub cluster: u64,
-    /// The member whose place is taken. 0 while a newcomer knows of none.
+    /// The member being replaced. 0 while a joining member replaces none.
     pub old: u64,
     pub new: u64,
-    /// Whether it was a voter, and becomes one again.
+    /// Whether the new member is to become a voter.
     pub is_voter: bool,
     #[serde(default)]
     pub kind: Kind,
-    /// The machine had no files when the plan was made.
+    /// The host had no files when the plan was made.
     #[serde(default)]
     is_newcomer: bool,
-    /// The name of a newcomer, if no other member may have it.
+    /// The name of a joining member, if no other member may have it.
     #[serde(default)]
     name: Option<String>,
     pub peer_urls: Vec<String>,
-    /// Where the others are.
+    /// The peer URLs of the other members.
     pub others: Vec<String>,
     /// All members, once the new one is among them and the old files are set aside.
     pub members: Vec<Member>,
-    /// The plans of the first releases have none.
+    /// `None` in plans that the first releases wrote.
     #[serde(default)]
     stage: Option<Stage>,
-    /// The old member is removed by this plan, not by others. So it was in the first releases, as the first step.
+    /// This plan removes the old member. The default is true, because the first releases removed it as their first step.
     #[serde(default = "yes")]
     removes_old: bool,
-    /// The old member runs again with repaired files, and has the new one removed.
+    /// The old member runs again with repaired files, and removes the new member.
     #[serde(default)]
     is_abandoned: bool,
-    /// New members of abandoned plans. If the cluster still gets one, it is removed.
+    /// The new members of abandoned plans. If a late proposal adds one of them, it is removed.
     #[serde(default)]
     abandoned: Vec<u64>,
 }
@@ -93,7 +94,7 @@ fn yes() -> bool {
 pub enum Files {
     Missing,
     Damaged,
-    /// As far as anybody can know. With the member that has written them.
+    /// No damage was found. Holds the ID of the member that wrote the files.
     Whole(u64),
 }
 
@@ -104,18 +105,18 @@ pub enum Step {
     Start,
     /// Start the new member with an empty log.
     StartEmpty,
-    /// Store this plan in the place of the present one.
+    /// Replace the stored plan with this plan.
     Save(Box<Plan>),
-    /// Remove the plan, which nobody needs any more, and start like any other member.
+    /// Remove the obsolete plan, and start normally.
     Forget,
-    /// Make another plan, with another new member: the present one may be removed any time.
+    /// Make a new plan with a new member ID, because the current ID may be removed at any time.
     Renew,
     /// Set all files aside.
     SetAside,
-    /// Have the others make this change. It may come to nothing; then the same step is the next one again.
+    /// Ask the other members to propose this change. If it is lost, the same step is returned again.
     Propose(ConfChange),
     Wait(Reason),
-    /// End, after an attempt at the change.
+    /// Exit, after one attempt to propose the change, if there is one.
     Refuse(Refusal, Option<ConfChange>),
 }
 
@@ -124,8 +125,8 @@ pub enum Step {
 pub enum Task {
     Save(Box<Plan>),
     Propose(ConfChange),
-    /// Ask the leader for a [place](crate::Replica::place_for), and go on with [`Plan::placed`]. With the member whose place it has
-    /// named before.
+    /// Ask the leader for a [place](crate::Replica::place_for), and go on with [`Plan::placed`]. Holds the member that the
+    /// leader has already chosen for replacement.
     AskLeader(Option<u64>),
     Wait,
     /// All is done: remove the plan.
@@ -143,7 +144,7 @@ pub enum Reason {
     OtherLearner,
 }
 
-/// A reason that waiting does not change.
+/// A permanent reason why a replacement cannot continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
@@ -169,24 +170,25 @@ pub enum Refusal {
     NameInUse(u64),
 }
 
-/// A disk that damages files again and again is no place for a member.
+/// The most replacements in a day. Repeated damage indicates a failing disk.
 pub const REPLACEMENTS_MAX: usize = 3;
 const DAY_SECS: u64 = 24 * 60 * 60;
 
-/// Whether a member may not be replaced again now. `earlier`: when it was, in seconds by the same clock.
+/// Whether the limit of replacements is reached. `earlier` has the times of past replacements, in seconds on the clock of
+/// `now`.
 pub fn is_too_often(earlier: &[u64], now: u64) -> bool {
     let recent = earlier.iter().filter(|time| now.abs_diff(**time) < DAY_SECS);
     recent.count() >= REPLACEMENTS_MAX && !is_on(Mutant::ReplaceWithoutLimit)
 }
 
-/// Whether files count as damaged. What an earlier run has noted is a reason to read all of them again, and no more: they may have
-/// been repaired.
+/// Whether the files count as damaged. A damage note from an earlier run only triggers a full check: the files may have been
+/// repaired.
 pub fn is_damaged(has_note: bool, is_whole: bool) -> bool {
     !is_whole || has_note && is_on(Mutant::TrustOldNote)
 }
 
 impl Plan {
-    /// A plan to replace `old`, of which nobody knows yet.
+    /// A plan to replace `old` with `new`, which the cluster does not know yet.
     pub fn new(cluster: u64, old: &Member, new: u64, others: Vec<String>) -> Self {
         Plan {
             cluster,
@@ -206,7 +208,7 @@ impl Plan {
         }
     }
 
-    /// The same plan, in the place of an abandoned one.
+    /// Makes this plan the successor of an abandoned plan.
     #[must_use]
     pub fn instead_of(mut self, abandoned: &Plan) -> Self {
         self.abandoned.clone_from(&abandoned.abandoned);
@@ -225,7 +227,7 @@ impl Plan {
         self.stage.unwrap_or(of_first_releases)
     }
 
-    /// Whether the old member is removed by this plan. Otherwise others do that, if it happens.
+    /// Whether this plan removes the old member. If not, a removal was someone else's decision.
     pub fn removes_old(&self) -> bool {
         self.removes_old
     }
@@ -237,14 +239,14 @@ impl Plan {
 
     /// The next step of a member that does not run.
     ///
-    /// `answers`: the members that each of the others knows now. `learners_max`: how many learners the cluster may have.
+    /// `answers` are the member lists of the other members. `learners_max` is the cluster's limit of learners.
     pub fn before_start(&self, files: Files, answers: &[Vec<Member>], learners_max: usize) -> Step {
         match (self.stage(), files) {
             (Stage::Running, Files::Whole(_)) => Step::Start,
             (_, Files::Whole(id)) if id == self.new => save(self.at(Stage::Running)),
-            // A part of them may be set aside already: what is left only looks whole.
+            // Some files may already be set aside, so the rest only appears intact.
             (Stage::Added, Files::Damaged | Files::Whole(_)) => Step::SetAside,
-            // They were repaired.
+            // The files were repaired.
             (_, Files::Whole(_)) => Step::Start,
             _ if self.is_abandoned => Step::Renew,
             (Stage::Asking, _) if is_on(Mutant::GiveUpFilesEarly) && files == Files::Damaged => {
@@ -266,7 +268,7 @@ impl Plan {
         }
     }
 
-    /// Has the others add the new member.
+    /// The next step towards adding the new member.
     fn ask(&self, files: Files, answers: &[Vec<Member>], learners_max: usize) -> Step {
         if let Some(removal) = self.leftover(answers.iter().flatten()) {
             return Step::Propose(removal);
@@ -278,7 +280,7 @@ impl Plan {
             }
             return self.stay_out(files, answers);
         }
-        // A member that has just joined knows of nobody.
+        // A member that has just joined has an empty member list.
         let voters = |members: &Vec<Member>| members.iter().filter(|m| !m.is_learner).count();
         let longest = answers.iter().max_by_key(|members| voters(members));
         let Some(members) = knows(self.old).or(longest).filter(|members| voters(members) > 0)
@@ -288,7 +290,7 @@ impl Plan {
         let (voters, majority) = (voters(members), voters(members) / 2 + 1);
         let is_known = has(members, self.old);
         if !is_known && !self.removes_old && !is_on(Mutant::JoinThoughRemoved) {
-            // One of them may not know it yet.
+            // A single member list may be stale.
             if answers.iter().filter(|members| !members.is_empty()).count() < majority {
                 return Step::Wait(Reason::NoMajority);
             }
@@ -309,7 +311,7 @@ impl Plan {
         if !has_room(self.kind, others, learners_max) && !is_on(Mutant::LeaveBeforeJoining) {
             return Step::Wait(Reason::OtherLearner);
         }
-        // There may be no room for two learners. One that is missing costs no majority.
+        // A learner leaves first: the limit may not allow two learners, and its removal does not affect the quorum.
         let leaves_first = !self.is_voter || is_on(Mutant::LeaveBeforeJoining);
         match is_known && leaves_first {
             true if self.removes_old => Step::Propose(removal(self.old)),
@@ -355,7 +357,8 @@ impl Plan {
         if !is_known && !answers.is_empty() {
             return self.stay_out(files, answers);
         }
-        // Without it the cluster is as before, and has room for another learner; unless the old member may vanish any time.
+        // Removing the new member restores the earlier membership and frees the learner slot, unless the old member's removal
+        // is pending.
         let is_learner = known.clone().any(|member| member.id == self.new && member.is_learner);
         let departure = self.departure(answers).filter(|_| is_learner && !self.removes_old);
         Step::Refuse(Refusal::NotCaughtUp, departure)
@@ -375,7 +378,7 @@ impl Plan {
         if own != self.new {
             return self.abandon(members, removed, learners_max);
         }
-        // Without an entry for itself it was removed, and ends.
+        // A member that is not in its own list was removed, and exits.
         let Some(new) = members.iter().find(|member| member.id == own) else { return Task::Wait };
         if self.is_newcomer {
             return self.settle(new, members);
@@ -388,7 +391,7 @@ impl Plan {
             (_, true) => Task::Save(Box::new(Plan { removes_old: true, ..self.clone() })),
             (false, false) if is_on(Mutant::JoinThoughRemoved) => Task::Propose(self.promotion()),
             (false, false) if self.removes_old => Task::Propose(self.promotion()),
-            // Others have removed the old member, and mean this machine.
+            // An operator removed the old member, so this host must leave the cluster.
             (false, false) => Task::Propose(removal(own)),
         }
     }
@@ -426,7 +429,7 @@ impl Plan {
     }
 }
 
-/// Whether a new member of this kind can be added to these.
+/// Whether the limit of learners allows another member of this kind.
 pub fn has_room<'a>(
     kind: Kind,
     members: impl IntoIterator<Item = &'a Member>,
@@ -455,7 +458,7 @@ pub(crate) fn removal(id: u64) -> ConfChange {
 /// Every scheme has at least four letters.
 const SPELLINGS: usize = 16;
 
-/// The same URL, whose scheme has other letters: as it is for 0, all of them changed for 1, and some for the other variants.
+/// Changes the letter case of the URL's scheme: variant 0 changes no letter, variant 1 all, and the other variants some.
 fn respelled(url: &str, variant: usize) -> String {
     let (scheme, rest) = url.split_at(url.find(':').unwrap_or(0));
     let changed = (SPELLINGS - variant) % SPELLINGS;

@@ -1,7 +1,6 @@
-//! [`Calls`]: copies of what the lines of ended calls will say.
+//! [`Calls`]: the unformatted data of finished calls.
 //!
-//! A thread that serves calls has other things in its caches, and would take several times as long to format a line as one that
-//! formats a thousand in a row. So it only copies.
+//! Client threads only copy the data. Formatting there would take several times as long as in batches, because of cache misses.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +16,7 @@ pub(super) struct Calls {
     heads: Vec<Head>,
     /// For each call its user, address, keys with their range ends, names and error message; each after its length in two bytes.
     texts: Vec<u8>,
-    /// Those of all transactions, one for each range.
+    /// The operations of all transactions, one per range.
     operations: Vec<u8>,
 }
 
@@ -88,7 +87,7 @@ impl Calls {
         prefetch(self.texts.as_ptr_range().end.wrapping_add(64));
     }
 
-    /// One byte more than a line has tells that the text is cut.
+    /// Copies up to one byte more than the limit, so that the formatter can tell that the text was truncated.
     #[inline]
     #[allow(clippy::cast_possible_truncation, reason = "the text is cut before")]
     fn push_text(&mut self, text: &[u8]) {

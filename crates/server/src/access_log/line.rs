@@ -20,15 +20,15 @@ pub(super) struct Line<'a> {
     pub(super) address: &'a [u8],
     pub(super) rpc: Rpc,
     pub(super) subject: &'a Subject<'a>,
-    /// 0 without one.
+    /// 0 if the call has no revision.
     pub(super) revision: i64,
-    /// With its message.
+    /// The status code and message of a failed call.
     pub(super) error: Option<(Code, &'a [u8])>,
 }
 
-/// Formats the lines of calls that have ended shortly before it was made.
+/// Formats the lines of calls that ended shortly before the formatter was created.
 pub(super) struct Formatter {
-    /// One moment on both clocks.
+    /// The creation time, on the monotonic clock and on the wall clock.
     made: Instant,
     since_epoch: Duration,
     /// The second of the last line, and what lines of that second begin with.
@@ -57,7 +57,7 @@ impl Formatter {
 }
 
 impl Line<'_> {
-    /// What follows the digits of the time.
+    /// Appends the part of the line after the timestamp.
     fn append_rest(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Z\",\"user\":");
         push_text(out, self.user);
@@ -146,7 +146,7 @@ fn push_text(out: &mut Vec<u8>, whole: &[u8]) {
     let text = &whole[..whole.len().min(TEXT_BYTES_MAX)];
     let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !matches!(byte, b'"' | b'\\');
     out.push(b'"');
-    // Without an early end the compiler looks at many bytes at once.
+    // Without an early exit, the compiler can vectorize the loop.
     if text.iter().fold(true, |all, byte| all & is_plain(byte)) {
         out.extend_from_slice(text);
     } else {
@@ -161,7 +161,7 @@ fn push_text(out: &mut Vec<u8>, whole: &[u8]) {
 fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // Also those that end a line for some readers, or turn its text round.
+            // Unicode line separators and bidirectional controls are escaped too.
             let is_hidden = character.is_control()
                 || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
             let _ = match character {

@@ -1,8 +1,8 @@
 //! Access log: one JSON line per call.
 //!
 //! The thread that serves a call finds out what its request is about (`subject.rs`), and copies that (`calls.rs`) into a buffer
-//! (`queue.rs`). Another thread formats the lines (`line.rs`) and writes them. So a call never waits for the disk: a line that finds no
-//! room is counted.
+//! (`queue.rs`). Another thread formats the lines (`line.rs`) and writes them. So a call never waits for the disk: if the
+//! buffer is full, the line is dropped and counted.
 //!
 //! Only keys, names and ids are taken from requests, and only revisions and ids from answers.
 
@@ -31,14 +31,14 @@ use self::queue::Queue;
 use self::subject::{Class, Subject};
 use crate::services::{Answer, HeaderKind, Services, known_user};
 
-/// The keys of a line, before they are escaped. A call that has failed gets less, since anyone can make one.
+/// The most bytes of keys in a line, before escaping. The limit is lower for failed calls, which need no login.
 const KEYS_BYTES_MAX: usize = 32 << 10;
 const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
 
 pub(crate) struct AccessLog {
     settings: retcd_config::AccessLog,
     queue: Arc<Queue>,
-    /// Until the thread has it.
+    /// `None` once the writer thread has taken the output.
     output: Mutex<Option<LineOutput>>,
 }
 
@@ -56,7 +56,7 @@ impl AccessLog {
         std::thread::Builder::new().name("access-log".to_owned()).spawn(write).map(drop)
     }
 
-    /// Ends that thread, after the lines so far.
+    /// Stops the writer thread after it has written the queued lines.
     pub(crate) fn finish(&self) {
         self.queue.finish();
     }
@@ -83,7 +83,7 @@ pub(crate) struct Entry<'a> {
     metadata: &'a Metadata,
     request: &'a Bytes,
     started: Instant,
-    /// As of the beginning: the call may end the token.
+    /// The user at the start of the call, which may itself invalidate the token.
     user: Option<String>,
     is_ended: bool,
 }
@@ -103,13 +103,13 @@ impl<'a> Entry<'a> {
         Some(Entry { services, rpc, metadata, request, started, user, is_ended: false })
     }
 
-    /// Says that [`end`](Self::end) follows soon.
+    /// Prefetches the request, shortly before [`end`](Self::end).
     #[inline]
     pub(crate) fn prepare_end(&self) {
         prefetch::prefetch(self.request.as_ptr());
     }
 
-    /// To be called once. A stream has no answer.
+    /// Logs the call. Must be called only once. For a stream, `outcome` has no answer.
     pub(crate) fn end(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
         self.is_ended = true;
         let Some(log) = &self.services.access_log else { return };
@@ -164,7 +164,7 @@ pub(crate) fn note_watch(
     }
 }
 
-/// Has a call with a stream of responses logged at its end.
+/// Wraps a response stream, so that the call is logged when the stream ends.
 pub(crate) fn wrap(
     body: Result<Body, RpcError>,
     services: &Arc<Services>,
@@ -208,7 +208,7 @@ struct LoggedStream {
     metadata: Metadata,
     request: Bytes,
     started: Instant,
-    /// As of the beginning: the token may end before the stream does.
+    /// The user at the start of the call: the token may expire before the stream ends.
     user: Option<String>,
     outcome: Result<(), RpcError>,
 }

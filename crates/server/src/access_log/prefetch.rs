@@ -2,7 +2,7 @@
 //!
 //! At the end of a call, its request and the end of the queue have left the cache. Waiting for them is a sixth of what a line costs.
 
-/// Begins to load the memory at this address, which may be any. Does nothing on other processors than x86-64.
+/// Prefetches the memory at `address`, which need not be valid. Does nothing except on x86-64.
 #[inline]
 #[allow(unsafe_code, reason = "std has no safe function for it yet")]
 pub(super) fn prefetch<T>(address: *const T) {

@@ -9,11 +9,11 @@ use parking_lot::{Condvar, Mutex};
 use super::calls::Calls;
 use super::line::{Formatter, Line};
 
-/// More than half a second at full load. Beyond it lines are dropped.
+/// The queue's capacity: over half a second of calls at full load. Further lines are dropped.
 const BYTES_MAX: usize = 8 << 20;
-/// How long lines collect: a crash of the process loses those of this time.
+/// How long lines are buffered. A crash loses the lines of this period.
 const COLLECT: Duration = Duration::from_millis(100);
-/// Of one write. A file is rotated, and a failure is counted, for so much at once.
+/// The size of one write, which is the unit of rotation and of counting lost lines.
 const PIECE_BYTES: usize = 128 << 10;
 /// How long a stop waits for an output that hangs.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);

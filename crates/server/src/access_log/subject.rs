@@ -13,7 +13,7 @@ const TXN_LEVELS_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// Of the state; also logins, and snapshots, which take all data away.
+    /// A state change, a login, or a snapshot, which exposes all data.
     Change,
     Read,
     /// Never logged.
@@ -99,14 +99,14 @@ type Range<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Subject<'a> {
-    /// Most calls have one, which needs no allocation.
+    /// Most calls have a single range, which needs no allocation.
     first: Option<Range<'a>>,
     others: Vec<Range<'a>>,
-    /// The key stands for all that begin with it.
+    /// The key is a prefix.
     is_prefix: bool,
-    /// Of users and roles; URLs of members.
+    /// Names of users and roles, or URLs of members.
     pub(super) names: Vec<&'a [u8]>,
-    /// Of a lease or a member, with that word.
+    /// The field name and the ID of a lease or a member.
     pub(super) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
     pub(super) succeeded: Option<bool>,
@@ -117,7 +117,7 @@ pub(super) struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// `answer`: without its header. The numbers are those of fields in `proto/`.
+    /// Parses a call. `answer` is the response without its header. The field numbers are those in `proto/`.
     pub(super) fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
         let names = |numbers: &[u32]| numbers.iter().map(|field| bytes(request, *field)).collect();
         let none = Subject::default();
@@ -212,7 +212,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Keeps the first range, and as many others as fit into so many bytes.
+    /// Keeps the first range, and as many others as fit into `bytes_max`.
     pub(super) fn truncate(&mut self, bytes_max: usize) {
         /// Quotes, commas and the operation.
         const RANGE_BYTES: usize = 16;
@@ -240,7 +240,7 @@ impl<'a> Subject<'a> {
         self.first.iter().chain(&self.others).copied()
     }
 
-    /// Whether the call is about no keys, or about some below one of these prefixes. No prefix stands for all keys.
+    /// Whether the call has no keys, or has keys under one of these prefixes. An empty list matches all keys.
     pub(super) fn concerns(&self, prefixes: &[String]) -> bool {
         let overlaps = |prefix: &[u8], (key, end): Range<'_>| {
             key.starts_with(prefix)
@@ -304,7 +304,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// As for the decoder, the last one counts.
+/// The value of a bytes field. As in the decoder, the last occurrence counts.
 fn bytes(message: &[u8], wanted: u32) -> &[u8] {
     Fields(message).fold(b"", |found, (field, value)| match value {
         Value::Bytes(bytes) if field == wanted => bytes,

@@ -1,4 +1,4 @@
-//! Alarms of members that were removed, which cannot end them any more.
+//! Alarms of removed members, which can no longer disarm them.
 //!
 //! Corrupt data has left with its member. A full database has not, since the others have the same keys: [`space`](super::space) ends
 //! that alarm once they have free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
@@ -9,7 +9,7 @@ use retcd_state_machine::cluster::Kind;
 
 use crate::node::{NodeHandle, Request};
 
-/// Those that this member may end: none unless it votes and has keys.
+/// The alarms of removed members that this member may disarm. Only full voters may.
 pub(super) fn of_removed_members(node: &NodeHandle, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
     let may_end = !node.is_learner() && node.kind() == Kind::Full;

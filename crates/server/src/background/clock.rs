@@ -8,7 +8,7 @@ use crate::node::NodeHandle;
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 const PEERS_POLL: Duration = Duration::from_millis(10);
 
-/// Never ends.
+/// Ticks until it is dropped.
 pub(super) async fn tick(node: NodeHandle, interval: Duration) {
     let mut interval = tokio::time::interval(interval);
     // As in etcd. A burst of ticks after a pause would leave no time for a round trip.
@@ -19,8 +19,7 @@ pub(super) async fn tick(node: NodeHandle, interval: Duration) {
     }
 }
 
-/// Brings the first election forward, as soon as a majority of the members is connected: an earlier one could not
-/// succeed.
+/// Brings the first election forward, as soon as a quorum is connected: an earlier election could not succeed.
 pub(super) async fn advance_ticks(node: NodeHandle, election_ticks: usize) {
     let begun = Instant::now();
     while begun.elapsed() < PEERS_TIMEOUT {

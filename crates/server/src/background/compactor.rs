@@ -16,7 +16,7 @@ use crate::node::{NodeHandle, Request};
 pub(super) enum Retention {
     /// Revisions younger than this.
     Periodic(Duration),
-    /// The newest so many revisions.
+    /// This many of the newest revisions.
     Revisions(i64),
 }
 
@@ -94,7 +94,7 @@ impl Compactor {
         Some(target)
     }
 
-    /// Takes the result of the compaction that [`advance`](Self::advance) has returned.
+    /// Records the result of the compaction that [`advance`](Self::advance) has returned.
     pub(super) fn finished(&mut self, revision: i64, is_done: bool) {
         self.is_retry = !is_done;
         if is_done {
@@ -119,7 +119,7 @@ impl Compactor {
             };
             let request = pb::CompactionRequest { revision, physical: false };
             let outcome = match node.propose(Request::Compaction, &request.encode_to_vec(), None) {
-                // At a stop nobody delivers the answer.
+                // A stopping member delivers no answers.
                 Ok(pending) => match stop.run_until_cancelled(pending).await {
                     Some(outcome) => outcome.map(drop),
                     None => return,

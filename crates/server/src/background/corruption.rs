@@ -6,9 +6,9 @@
 //! - the leader periodically compares the hashes at its current revision, for which every member reads all its data;
 //! - the leader periodically compares the hashes that each member has kept of its last compactions, which costs little.
 //!
-//! A member whose data differ gets the alarm CORRUPT, which the state machine enforces. A learner or an observer must not stop the
-//! voters, so it gets none: it compares its own data with theirs, and ends if they differ. Members that do not answer are
-//! ignored. Revisions without keys are not compared: at [rules level](retcd_state_machine::rules) 0 they have another hash
+//! A member whose data differ gets the alarm CORRUPT, which the state machine enforces. A learner or an observer must not stop
+//! the voters, so it gets none: it compares its own data with theirs, and exits if they differ. Members that do not answer are
+//! ignored. Revisions without keys are not compared: at [feature level](retcd_state_machine::rules) 0 they have another hash
 //! after a compaction than before it.
 
 use std::collections::BTreeMap;
@@ -84,8 +84,8 @@ fn is_outvoted(hash: u32, compact_revision: i64, peers: &[PeerHash]) -> bool {
     holders.into_values().max() > Some(voters.count().div_ceil(2))
 }
 
-/// Ends this member as one with damaged files when it has the alarm CORRUPT, and a majority of the others has equal data. It
-/// would still answer reads.
+/// Stops this member as damaged if it has the CORRUPT alarm and a majority of the voters agrees on other data. Otherwise it
+/// would keep serving reads.
 pub(super) async fn check_own_alarm(node: NodeHandle, reader: Reader, limit: Duration) {
     const PERIOD: Duration = Duration::from_secs(1);
     let alarm =
@@ -196,8 +196,7 @@ pub(super) fn report_non_voter(id: u64) {
     );
 }
 
-/// Ends this learner or observer as one with damaged files, if all voters that can be compared have equal data that differ from
-/// its own.
+/// Stops this learner or observer as damaged if all voters that can be compared have equal data that differ from its own.
 async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, limit: Duration) {
     if !own.has_keys {
         return;
@@ -466,7 +465,7 @@ async fn fetch_hashes(
     hashes
 }
 
-/// Requests the hash of one member at one of its URLs after the other.
+/// Requests a member's hash, trying its URLs in order.
 pub(super) async fn fetch_hash(
     dialer: &Dialer,
     cluster_id: u64,

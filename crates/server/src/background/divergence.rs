@@ -16,7 +16,7 @@ use super::corruption::{fetch_hash, raise_alarm, report_non_voter};
 use crate::node::NodeHandle;
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
-/// etcd reads its whole database for a hash. The pause is so many times longer than the last comparison.
+/// etcd reads its whole database for a hash. The pause is this many times as long as the last comparison.
 const PAUSE_FACTOR: u32 = 30;
 
 /// The result of one round, by member ids.

@@ -1,4 +1,4 @@
-//! Lease expiry: the leader looks now and then for leases that have ended by its clock.
+//! Lease expiry: the leader periodically revokes the leases that have expired by its clock.
 
 use std::time::Duration;
 
@@ -35,10 +35,10 @@ pub(super) async fn expire_leases(
     }
 }
 
-/// Lets so much time pass for the leases. A leader returns when those that have expired are revoked, or it leads no more.
+/// Advances the lease clock. A leader returns once the expired leases are revoked, or it has lost the leadership.
 pub(crate) async fn advance_lease_clock(node: NodeHandle, reader: Reader, by: Duration) {
     const POLL: Duration = Duration::from_millis(1);
-    // A new leader starts the time of all leases with its first entry.
+    // A new leader restarts all TTLs with its first entry.
     if node.is_leader() {
         let _ = node.read_barrier().await;
     }

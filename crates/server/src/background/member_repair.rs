@@ -29,7 +29,7 @@ const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 /// Compares the member list with that of each other member that was known at the start, until each has agreed once.
 pub(super) async fn repair(node: NodeHandle, reader: Reader) {
     let others = reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.member_id());
-    // What each of them lacked in the last round.
+    // The changes that each member lacked in the last round.
     let mut open: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
     let mut pause = PAUSE_MIN;
     while !open.is_empty() {
@@ -73,7 +73,7 @@ pub(super) async fn repair(node: NodeHandle, reader: Reader) {
     }
 }
 
-/// The list of a member of this cluster that has itself in it.
+/// Fetches a member's member list. The list must belong to this cluster and contain that member.
 async fn fetch_list(node: &NodeHandle, member: &Member) -> Option<Vec<Member>> {
     let (dialer, limit) = (node.network().dialer(), node.peer_timeout());
     for url in member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
@@ -115,7 +115,7 @@ pub(super) async fn adopt_advertised_urls(node: &NodeHandle, reader: &Reader, co
     if !is_provisional || own.peer_urls == peer_urls || peer_urls == [DEFAULT_PEER_URL] {
         return;
     }
-    // The log may still have a change of members that is not applied.
+    // The log may still have a membership change that is not applied.
     if node.read_barrier().await.is_err() || reader.members() != [own.clone()] {
         return;
     }

@@ -79,18 +79,18 @@ pub(crate) async fn publish_backup_copy(
     propose_attributes(node, config, levels_to_publish(node, reader), Some(is_mounted)).await;
 }
 
-/// An arbiter has none, so that clients which use all members leave it out.
+/// The client URLs to publish. An arbiter has none, so clients that use all members skip it.
 fn client_urls(config: &Config) -> Vec<String> {
     if config.is_arbiter { Vec::new() } else { config.advertise_client_urls.to_strings() }
 }
 
-/// Never none: whoever publishes itself without one lets all members forget theirs.
+/// The feature levels to publish. Never empty: a publication without a level resets the levels of all members.
 fn levels_to_publish(node: &NodeHandle, reader: &Reader) -> &'static [u32] {
     let missing = reader.missing_rules_levels(node.member_id());
     if missing.is_empty() { &[NEWEST_LEVEL] } else { missing }
 }
 
-/// Publishes this member again whenever the rules levels of all were forgotten. Runs until it is dropped.
+/// Publishes this member again whenever the members' feature levels were reset. Runs until it is dropped.
 pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, config: &Config) {
     loop {
         // Publish without delay: if this member fails first, the cluster stays at level 0 until it returns.
@@ -102,8 +102,8 @@ pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, con
     }
 }
 
-/// Proposes them once with each of these rules levels. `mounted_backup`: the backup has a copy, and whether its directory is
-/// mounted.
+/// Proposes this member's attributes once per feature level. `mounted_backup` is set if the backup has a copy, and tells
+/// whether its directory is a mount point.
 async fn propose_attributes(
     node: &NodeHandle,
     config: &Config,
@@ -137,7 +137,7 @@ async fn propose_until_done(node: &NodeHandle, request: Request, message: &[u8])
         let outcome = match node.propose(request, message, None) {
             Ok(pending) => tokio::select! {
                 outcome = pending => outcome.map(drop),
-                // If it has the request, no answer will come.
+                // If the installed database already contains the request, no answer will come.
                 () = installed => continue,
             },
             Err(error) => Err(error),

@@ -1,4 +1,4 @@
-//! Room in the database file: what compaction has freed is given back to the disk, and the alarm NOSPACE ends once there is room again.
+//! Database size: returns space that compaction has freed to the disk, and disarms NOSPACE once the database fits its quota.
 
 use std::time::{Duration, Instant};
 
@@ -11,11 +11,11 @@ use super::alarms;
 use crate::node::NodeHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// Between two attempts to make the file smaller, which write all that is in use.
+/// The pause between automatic defragmentations, each of which rewrites all live data.
 const SHRINK_PAUSE: Duration = Duration::from_secs(600);
-/// The same while the alarm is on.
+/// The pause while NOSPACE is raised.
 const ALARM_SHRINK_PAUSE: Duration = Duration::from_secs(60);
-/// Less free room than this is left where it is.
+/// Less free space than this is not worth a defragmentation.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// Whether it pays to rewrite a file: half of it is free.
@@ -29,7 +29,7 @@ fn percent(quota: u64, part: u64) -> u64 {
     quota / 100 * part
 }
 
-/// `patience`: how long there must be room before the alarm ends; `None` for never. Runs until it is dropped.
+/// Runs until it is dropped. `patience` is how long the data must fit the quota before the alarm is disarmed; `None` for never.
 pub(super) async fn keep_room(
     node: NodeHandle,
     reader: Reader,

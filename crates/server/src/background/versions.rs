@@ -17,7 +17,7 @@ use crate::node::{NodeHandle, Request};
 
 /// Pause between two rounds in which the leader requests the versions. A round waits for its responses.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// The same while the version could rise, but some member has not answered.
+/// The pause while the version could rise, but some member has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 /// How often a member checks whether it leads.
 const POLL: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader) {
             continue;
         }
         if std::mem::replace(&mut downgrade, reader.downgrade()) != downgrade {
-            // Whoever has enabled it by mistake has a moment to cancel it.
+            // An operator who enabled the downgrade by mistake gets a moment to cancel it.
             due = Some(Instant::now() + INTERVAL);
         }
         if due.is_some_and(|due| Instant::now() < due) {

@@ -21,7 +21,7 @@ use retcd_client::{Client, Get, Put, Tls};
 use retcd_config::{InitialCluster, Registry, RegistryEndpoint};
 use retcd_net::tls::{self, Connector};
 
-/// Between two requests for a list that is not complete.
+/// The polling interval while the list is incomplete.
 const POLL: Duration = Duration::from_millis(500);
 /// The n-th attempt in a row that fails is followed by a pause of 2ⁿ seconds, up to this n.
 const PAUSE_EXPONENT_MAX: u32 = 8;

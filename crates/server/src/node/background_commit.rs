@@ -1,7 +1,7 @@
 //! Background commit: while there is little to do, the background thread takes the turns of the commit loop.
 //!
-//! In a cluster most of what a turn needs or results in is a message of another member. The background thread has read it
-//! or will send it, so each turn on the commit thread costs two thread switches, which take longer than the turn.
+//! In a cluster, most inputs and outputs of a turn are peer messages, which the background thread handles. A turn on the commit
+//! thread would cost two thread switches, which take longer than the turn.
 //!
 //! ```text
 //!   message, proposal ─► background thread leaves its runtime ─► a turn, with its messages and its sync ─► back
@@ -9,10 +9,9 @@
 //!                                └─► the commit thread runs the runtime meanwhile
 //! ```
 //!
-//! Heartbeats must not wait for a disk that hangs. So the turns are taken outside of the runtime, which another thread can
-//! run meanwhile: as long as the background thread takes turns, the commit thread looks after it once in a
-//! [`watch_interval`]. The tasks of the runtime find their waiting calls on whichever thread runs them
-//! ([`WaitingCalls`]).
+//! Heartbeats must not wait for a disk that hangs. So the turns are taken outside the runtime, and the commit thread acts as a
+//! watchdog: once per [`watch_interval`] it checks whether the background thread is stuck, and if so runs its runtime. The
+//! runtime's [`WaitingCalls`] move to the thread that runs it.
 //!
 //! After several turns in a row, a slow sync, or at a long entry, the commit thread takes over, and the two work side by side. The
 //! tasks of the runtime never lock the store, which [`NoStoreLock`] checks.
@@ -37,19 +36,19 @@ use super::short_timer::ShortTimer;
 /// After a sync that took longer, the commit thread takes the turns.
 const SYNC_MAX: Duration = Duration::from_millis(2);
 
-/// How often the commit thread looks whether the background thread is stuck: twice between two heartbeats.
+/// How often the commit thread checks whether the background thread is stuck: twice between two heartbeats.
 pub(super) fn watch_interval(node: &NodeHandle) -> Duration {
     node.shared.limits.heartbeat_interval / 2
 }
 
 /// The background thread runs its runtime.
 const IN_RUNTIME: u8 = 0;
-/// It has to take a turn.
+/// A turn was requested.
 const REQUESTED: u8 = 1;
-/// It takes turns.
+/// The background thread has left its runtime to take turns.
 const AWAY: u8 = 2;
 
-/// What the background thread and those that have work for it share.
+/// The state that the background thread shares with the threads that request turns.
 #[derive(Default)]
 pub(crate) struct BackgroundCommit {
     /// The number of the thread's mailbox, and its runtime.
@@ -58,15 +57,15 @@ pub(crate) struct BackgroundCommit {
     /// The disk is fast, and other members take part in commits.
     is_fit: AtomicBool,
     state: AtomicU8,
-    /// Of the future that the runtime blocks on.
+    /// The waker of the future that the runtime blocks on.
     waker: Mutex<Option<Waker>>,
-    /// Since when the thread is in a turn, in milliseconds of the node's clock, plus one; 0: it is in none.
+    /// When the current turn began, in milliseconds of the node's clock plus one; 0 outside a turn.
     away_since: AtomicU64,
-    /// The thread has taken turns since the commit thread has looked after it.
+    /// The background thread has taken turns since the watchdog's last check.
     is_active: AtomicBool,
-    /// The commit thread looks after it.
+    /// The commit thread's watchdog is armed.
     is_watched: AtomicBool,
-    /// During a turn.
+    /// The runtime's waiting calls, parked here during a turn.
     calls: Mutex<Option<WaitingCalls>>,
     calls_are_back: Condvar,
     has_returned: Notify,
@@ -78,12 +77,12 @@ impl BackgroundCommit {
         self.is_fit.load(Ordering::Relaxed) && self.is_running.load(Ordering::Acquire)
     }
 
-    /// Decides by the last sync whether it does.
+    /// Decides from the duration of the last sync whether the background thread takes turns.
     pub(super) fn note_sync(&self, took: Duration, is_sole_voter: bool) {
         self.is_fit.store(took <= SYNC_MAX && !is_sole_voter, Ordering::Relaxed);
     }
 
-    /// Has the background thread take turns soon.
+    /// Asks the background thread to take turns.
     pub(super) fn request(&self) {
         if self.state.swap(REQUESTED, Ordering::AcqRel) == IN_RUNTIME
             && let Some(waker) = &*self.waker.lock()
@@ -109,16 +108,16 @@ impl BackgroundCommit {
         }
     }
 
-    /// For the commit thread: whether it has to look after the background thread, since that has taken turns after the last
-    /// call.
+    /// Called by the commit thread. Returns true if the background thread has taken turns since the last call, and needs the
+    /// watchdog.
     pub(super) fn needs_watch(&self) -> bool {
         let is_active = self.is_active.swap(false, Ordering::SeqCst);
         self.is_watched.store(is_active, Ordering::SeqCst);
-        // It may have begun to take turns just before.
+        // Check again: the thread may have begun a turn while `is_watched` was still set.
         is_active || self.is_active.load(Ordering::SeqCst)
     }
 
-    /// For the commit thread: runs the runtime of the background thread as long as that is stuck in a turn.
+    /// Called by the commit thread. Runs the background runtime for as long as its thread is stuck in a turn.
     pub(super) fn stand_in(&self, now: Duration, watch_interval: Duration) {
         let since = self.away_since.load(Ordering::Acquire);
         if since == 0 || millis(now).saturating_sub(since) < millis(watch_interval) / 2 {
@@ -199,7 +198,7 @@ pub(crate) fn run<T>(
         }
         background.state.store(AWAY, Ordering::Release);
         due = take_turns(node, committer);
-        // Otherwise there is more to do.
+        // The exchange fails if another turn was requested meanwhile.
         let _ = background.state.compare_exchange(
             AWAY,
             IN_RUNTIME,
@@ -208,12 +207,12 @@ pub(crate) fn run<T>(
         );
     };
     background.is_running.store(false, Ordering::Release);
-    // For what was requested since.
+    // The commit thread serves any request that is still pending.
     node.shared.proposals.wake_commit_thread();
     ended.ok()
 }
 
-/// Takes the turns that are to be taken now. Returns when the next one is due, if one is.
+/// Takes the pending turns. Returns when the next turn is due, if ever.
 fn take_turns(node: &NodeHandle, committer: &Mutex<Committer>) -> Option<Duration> {
     let background = node.shared.proposals.background();
     background.is_active.store(true, Ordering::SeqCst);

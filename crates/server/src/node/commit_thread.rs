@@ -1,6 +1,5 @@
-//! The commit thread: takes the turns of the [`CommitLoop`], except for calls that are alone
-//! ([`inline_commit`](super::inline_commit)) and in a cluster that has little to do
-//! ([`background_commit`](super::background_commit)).
+//! The commit thread: takes the turns of the [`CommitLoop`], except for a client thread with few calls
+//! ([`inline_commit`](super::inline_commit)) and in a lightly loaded cluster ([`background_commit`](super::background_commit)).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -21,9 +20,9 @@ use super::slow_disk::STEP_MAX;
 
 /// How long a commit index may wait for entries to be written with, before it is written by itself.
 const IDLE_WRITE: Duration = Duration::from_millis(100);
-/// So many turns in a row mean that there is much to do. A put needs up to four.
+/// After this many consecutive turns the commit thread takes over. A put needs up to four.
 const TURNS_MAX: usize = 12;
-/// Between two tries to write what the log has no room for.
+/// The pause before a stalled loop is retried, such as on a full disk.
 const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
 /// The commit loop with all that it needs of this server.
@@ -34,12 +33,12 @@ pub(crate) struct Loop {
 }
 
 impl Loop {
-    /// The thread that does so has released the loop for that time.
+    /// Whether another thread has released the loop's lock to write or apply.
     pub(super) fn is_writing_or_applying(&self) -> bool {
         self.commit.is_writing() || self.commit.is_applying()
     }
 
-    /// The write that is due, if any, one turn, and the apply of what is committed. With [`LongEntry::Leave`] only one slice is
+    /// Runs the pending write, takes one turn, and applies the committed entries. With [`LongEntry::Leave`] only one slice is
     /// applied, and [`Progress::Stalled`] asks for the commit thread if more is left.
     ///
     /// # Errors
@@ -52,7 +51,7 @@ impl Loop {
             let Loop { commit, node, .. } = &**locked;
             let is_late =
                 commit.is_applying() || commit.write_took().is_some_and(|took| took > STEP_MAX);
-            // Alone, a member can commit nothing meanwhile.
+            // A sole voter can commit nothing during its own write.
             node.shared.proposals.slow_disk().set_late(is_late && !node.is_sole_voter());
             MutexGuard::unlocked(locked, || write.run());
             locked.step(|commit, environment| commit.end_write(write, environment))?;
@@ -68,7 +67,7 @@ impl Loop {
             if long_entry == LongEntry::Leave && locked.commit.has_to_apply() {
                 return Ok(Progress::Stalled);
             }
-            // Raft has to learn what is applied.
+            // Another turn must report the applied index to Raft.
             progress = Progress::Busy;
         }
         Ok(progress)
@@ -91,14 +90,14 @@ impl Loop {
     }
 }
 
-/// A thread that takes a turn has more to put back than unwinding does.
+/// Converts a panic to a failure. Unwinding would skip the state that the calling thread must restore after its turn.
 fn catch_panic<T>(step: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     let done = catch_unwind(AssertUnwindSafe(step));
     done.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")))
 }
 
-/// Who has this writes the log and takes the turns. The loop itself is free during a write or an apply, for the thread of
-/// [`slow_disk`](super::slow_disk) alone.
+/// The right to drive the commit loop. Its lock is taken before the loop's lock. The loop's lock is released during a write or
+/// an apply, when only the [`slow_disk`](super::slow_disk) thread can take it.
 pub(crate) struct Committer {
     commit_loop: Arc<Mutex<Loop>>,
 }
@@ -128,17 +127,18 @@ impl Committer {
         Loop::advance(&mut self.commit_loop.lock(), long_entry)
     }
 
-    /// The same for a thread that also serves clients or other members: it leaves long entries to the commit thread.
+    /// Like [`turn`](Self::turn), for a thread that also serves clients or other members: it leaves long entries to the commit
+    /// thread.
     pub(super) fn short_turn(&mut self) -> Result<Progress, Failure> {
         self.turn(LongEntry::Leave)
     }
 }
 
-/// Takes turns on this thread until nothing is left to do. After too many in a row the commit thread goes on. Without
-/// `may_write` another thread goes on as soon as the log has to be written. Returns when this thread has to take the next
-/// turn, if it has to.
+/// Takes turns on this thread until the loop is idle, and returns when this thread's next turn is due, if ever. The commit
+/// thread takes over after [`TURNS_MAX`] turns. Without `may_write`, another thread takes over as soon as the log must be
+/// written.
 ///
-/// A thread that finds the loop taken has nothing to do: who has it looks for more after its turns.
+/// If the committer is locked, this returns at once: its holder checks for new work after unlocking it.
 pub(super) fn take_turns(
     node: &NodeHandle,
     committer: &Mutex<Committer>,

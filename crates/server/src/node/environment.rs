@@ -1,4 +1,4 @@
-//! [`ServerEnvironment`]: what the commit path ([`retcd_replica`]) needs of this server, and what the server notes of it.
+//! [`ServerEnvironment`]: the server's implementation of the environment of [`retcd_replica`], with its metrics and logs.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const SYNC_WARNING: Duration = Duration::from_secs(1);
 /// `H` is a [`NodeHandle`], or a reference to one.
 pub(super) struct ServerEnvironment<H> {
     node: H,
-    /// Answers of the present batch, by client thread. Only the commit loop has any.
+    /// Answers of the current batch, by client thread. Only the commit loop has any.
     answers: Vec<Vec<(ReplyTo, Outcome)>>,
 }
 
@@ -186,7 +186,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         tracing::info!(leader = %format!("{leader:x}"), is_leader, "raft leadership changed");
     }
 
-    /// How many requests go into the log together, and how long the first of them has waited.
+    /// Records the batch size, and how long the first request has waited.
     fn proposed(&mut self, proposals: &[Proposal<ReplyTo>]) {
         let Shared { metrics, limits, .. } = self.shared();
         #[expect(clippy::cast_precision_loss, reason = "a queue has a bound")]

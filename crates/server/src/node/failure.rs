@@ -1,7 +1,8 @@
 //! Local failures, which end the member: the disk or the data cannot be trusted, and going on could give wrong answers.
 //!
-//! The [`Supervisor`](crate::host::Supervisor) learns of the first one on the thread that has found it, and the program `etcd` ends its
-//! process right there. In any other program the member halts: no thread begins another write, and all connections close.
+//! The [`Supervisor`](crate::host::Supervisor) learns of the first failure on the thread that has found it, and the program
+//! `etcd` ends its process right there. In any other program the member halts: no thread begins another write, and all
+//! connections close.
 
 use retcd_api::error::{Code, RpcError};
 use retcd_state_machine::ReadError;
@@ -28,7 +29,7 @@ impl NodeHandle {
     /// Ends the member, and leaves a note of damage if it is to be replaced. Returns the error for a call that has met the failure.
     pub(crate) fn fail(&self, failure: &Failure) -> RpcError {
         let shared = &self.shared;
-        // Who comes later may have failed only because of the first, and waits here.
+        // Only the first failure is reported, because it may have caused the later ones. Other callers block here.
         shared.failed.get_or_init(|| {
             shared.storage.abandon();
             let reason = failure.to_string();
@@ -56,7 +57,7 @@ impl NodeHandle {
         PanicGuard(self)
     }
 
-    /// A task without which the member cannot work.
+    /// Wraps a task whose panic must fail the member.
     pub(crate) fn vital<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
         let node = self.clone();
         async move {

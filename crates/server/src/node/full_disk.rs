@@ -15,7 +15,7 @@ impl NodeHandle {
         !self.disk_room().is_log_full() && !self.memory().is_used_up_by(Use::Unwritten)
     }
 
-    /// A leader with a full disk refuses the writes that reach it, while other members may have room.
+    /// A leader with a full disk refuses the writes that reach it, while other members may have free space.
     pub(super) fn transfer_if_disk_is_full(&self) {
         if self.is_sole_voter() || !self.disk_room().may_hand_over() {
             return;

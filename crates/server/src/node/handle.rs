@@ -68,11 +68,11 @@ pub(crate) struct Shared {
     pub(super) request_ids: AtomicU64,
     pub(super) started: Instant,
     started_since_boot: Duration,
-    /// When the present leader was elected, in milliseconds of the node's clock; 0: never.
+    /// When the current leader was elected, in milliseconds of the node's clock; 0: never.
     pub(super) leader_since: AtomicU64,
     /// When the last leader was lost, likewise.
     pub(super) leaderless_since: AtomicU64,
-    /// When the last heartbeats left, in milliseconds of the node's clock; 0 while this member does not lead.
+    /// When the last heartbeats were sent, in milliseconds of the node's clock; 0 while this member does not lead.
     pub(super) heartbeats_left: AtomicU64,
     /// How long the last sync of the log took, in microseconds. At first it counts as slow.
     pub(super) sync_took: AtomicU64,
@@ -255,12 +255,12 @@ impl NodeHandle {
         self.shared.proposals.len()
     }
 
-    /// The member's monotonic clock: leases and deadlines count on it.
+    /// The member's monotonic clock, used for leases and deadlines.
     pub(crate) fn now(&self) -> Duration {
         self.shared.started.elapsed()
     }
 
-    /// The same within a few milliseconds, and cheaper.
+    /// A cheaper [`now`](Self::now), accurate to a few milliseconds.
     pub(crate) fn about_now(&self) -> Duration {
         crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
     }
@@ -287,7 +287,7 @@ impl NodeHandle {
         self.push(request, id, encode_request(request, message, id, caller, None))
     }
 
-    /// The same for a change of keys or leases: the log gets its time and author, too.
+    /// Like [`propose`](Self::propose), for a change of keys or leases. The entry also records its time and author.
     pub(crate) fn propose_by(
         &self,
         author: Author<'_>,
@@ -303,7 +303,7 @@ impl NodeHandle {
         )
     }
 
-    /// The same for new limits. Members that know none see a request for the alarms, which changes nothing.
+    /// Proposes new limits. Members without that feature see a request that lists the alarms, which changes nothing.
     pub(crate) fn propose_limits(
         &self,
         limits: &pb::LimitsSetRequest,
@@ -357,7 +357,7 @@ impl NodeHandle {
         self.propose_without_waiter(request, message, caller, None, None)
     }
 
-    /// The same for a transaction that a call leaves behind.
+    /// Proposes a call's cleanup transaction, without waiting for the answer.
     pub(crate) fn propose_unattended_by(
         &self,
         author: Author<'_>,
@@ -367,8 +367,8 @@ impl NodeHandle {
         self.propose_without_waiter(Request::Txn, request, caller, Some(Stamp::now(author)), None)
     }
 
-    /// Sends a request that follows from the own clock of the leader of `term`. It is dropped if this member leads no more.
-    /// Nobody waits for the answer.
+    /// Proposes a request that follows from the leader's clock, without waiting. It is dropped unless this member still leads
+    /// in `term`.
     pub(crate) fn propose_as_leader(
         &self,
         term: u64,
@@ -457,7 +457,7 @@ impl NodeHandle {
         }
     }
 
-    /// The same, without waiting. The commit thread calls this.
+    /// Raises the NOSPACE alarm without waiting. The commit loop calls this.
     pub(crate) fn raise_no_space_alarm_unattended(&self) {
         if !self.shared.reader.has_alarm(pb::AlarmType::Nospace) && self.enforces_quota() {
             let _ = self.propose_unattended(Request::Alarm, &self.no_space_alarm(), None);
@@ -477,8 +477,8 @@ impl NodeHandle {
         self.shared.storage.compacted(revision).await
     }
 
-    /// As [`compacted_physically`](Self::compacted_physically), at once and not for long. The hash of a compaction's
-    /// revision is the one from before it, which is known when it is finished.
+    /// Like [`compacted_physically`](Self::compacted_physically), but flushes at once and waits only briefly. The hash at a
+    /// compacted revision is known only after the compaction has finished.
     pub(crate) async fn finish_compaction(&self, revision: i64) -> Result<(), RpcError> {
         const TIMEOUT: Duration = Duration::from_secs(2);
         self.shared.storage.flush_soon();
@@ -511,7 +511,7 @@ impl NodeHandle {
         )
     }
 
-    /// Has the commit loop write the record of a saved snapshot file to the log.
+    /// Asks the commit loop to write the record of a saved snapshot file to the log.
     pub(crate) fn note_snapshot(&self, record: walpb::Snapshot) {
         self.shared.proposals.command(Command::SnapshotSaved(record));
     }

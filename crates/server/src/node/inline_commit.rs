@@ -8,9 +8,9 @@
 //!   call ─► proposals (commit thread sleeps on) ─► run: a turn of the commit loop ─► mailbox of the same thread
 //! ```
 //!
-//! The commit loop has a lock, so only one thread takes a turn at a time. A thread that finds it taken leaves its
-//! requests to the one that has it, which looks for more after its turns. So batches form without the commit thread, too.
-//! With many calls on a thread, after many turns in a row, or at a long entry, the commit thread takes over.
+//! The commit loop has a lock, so only one thread takes a turn at a time. A thread that cannot get the lock leaves its requests
+//! to the holder, which checks the queue after unlocking. So batches form without the commit thread, too. With many calls on a
+//! thread, after many turns in a row, or at a long entry, the commit thread takes over.
 //!
 //! While a turn syncs, the thread's other connections wait. That is bounded: a thread waits only for a disk whose last
 //! sync was fast ([`SYNC_MAX`]), and only on a sole voter without leases. In a cluster it proposes and sends, and leaves the write to the
@@ -45,7 +45,7 @@ thread_local! {
     static LOCAL: Local = Local::default();
 }
 
-/// Whether the call that is about to wait on this thread may be committed by it.
+/// Whether this thread may take the turns for the call that is about to wait.
 pub(crate) fn may_commit(node: &NodeHandle) -> bool {
     LOCAL.with(|local| local.is_running.get())
         && mailbox::waiting() <= CALLS_MAX
@@ -58,7 +58,7 @@ fn may_write(node: &NodeHandle) -> bool {
     node.is_sole_voter() && !node.shared.replica.has_leases()
 }
 
-/// Has [`run`] commit the proposals that wait.
+/// Wakes [`run`] to commit the waiting proposals.
 pub(crate) fn request() {
     LOCAL.with(|local| {
         local.is_requested.set(true);

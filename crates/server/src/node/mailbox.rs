@@ -44,7 +44,7 @@ pub(crate) struct Mailbox {
     state: Mutex<MailboxState>,
     /// This thread has watchers. Without any, changes of the store do not wake it.
     has_watchers: AtomicBool,
-    /// Reads that its watchers want to know of.
+    /// The read topics for which this thread's watchers expect a progress notification.
     topics: RwLock<BTreeSet<Topic>>,
 }
 
@@ -116,7 +116,7 @@ impl Mailbox {
         self.has_watchers.load(Ordering::Relaxed)
     }
 
-    /// Sets whether new revisions wake this thread. It does so before it reads the revision that its watchers begin at.
+    /// Sets whether new revisions wake this thread. Call this before reading the start revision of a new watcher.
     pub(crate) fn set_has_watchers(&self, has_watchers: bool) {
         self.has_watchers.store(has_watchers, Ordering::SeqCst);
         fence(Ordering::SeqCst);
@@ -163,16 +163,16 @@ struct Slots {
     given_up: Vec<SlotKey>,
 }
 
-/// What the calls of a runtime wait for, while another thread than usual runs it.
+/// A runtime's table of waiting calls, while it moves between threads.
 pub(crate) struct WaitingCalls(Slots);
 
 impl WaitingCalls {
-    /// Takes them from this thread.
+    /// Takes the table from this thread.
     pub(crate) fn leave() -> Self {
         WaitingCalls(SLOTS.take())
     }
 
-    /// Gives them to this thread, which runs the runtime from now on.
+    /// Gives the table to this thread, which runs the runtime from now on.
     pub(crate) fn enter(self) {
         SLOTS.set(self.0);
     }
@@ -289,7 +289,7 @@ impl Pending {
         (Pending { slot }, ReplyTo { runtime, slot })
     }
 
-    /// Ends a call that the node has refused, so that it knows nothing of it.
+    /// Frees the slot of a refused call, without reporting the call as given up.
     pub(crate) fn refuse(self) {
         SLOTS.with_borrow_mut(|slots| {
             if let Some(slot) = slots.get(self.slot) {

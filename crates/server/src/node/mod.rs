@@ -12,10 +12,10 @@
 //!
 //! - What happens in which order is decided by the crate [`retcd_replica`], which knows no threads; [`environment`]
 //!   connects it with the rest.
-//! - The **commit thread** ([`commit_thread`]) is the only writer of the log and of the state machine. While it waits for
-//!   the disk, requests queue up and become the next batch: no timer, no tuning. A call that is alone is committed by
-//!   its own thread ([`inline_commit`]). In a cluster that has little to do, the background thread takes the place of the
-//!   commit thread ([`background_commit`]). While a write or an apply is late, yet another thread goes on ([`slow_disk`]).
+//! - The **commit thread** ([`commit_thread`]) is the only writer of the log and of the state machine. While it waits for the
+//!   disk, requests queue up and become the next batch: no timer, no tuning. A client thread with few calls commits them itself
+//!   ([`inline_commit`]). In a lightly loaded cluster, the background thread takes the place of the commit thread
+//!   ([`background_commit`]). While a write or an apply is late, a separate thread takes the turns ([`slow_disk`]).
 //! - The **Raft node** has a lock that is never held during disk I/O, so ticks and messages of peers ([`peers`]) do not
 //!   wait for the disk.
 //! - The **storage thread** ([`storage_thread`](crate::storage_thread)) writes the applied state to the database later.
@@ -23,8 +23,8 @@
 //! - **Reads** run on the client's thread against the shared state; with other voters, Raft first names the index that
 //!   must be applied ([`reads`]).
 //!
-//! Order: an answer leaves after its entry was applied, that is after a quorum synced it. Watchers are woken with the
-//! answers of the same batch, not later. A local failure ([`fatal`](NodeHandle::fatal)) ends the process: what was acknowledged is in the
+//! Order: an answer leaves after its entry was applied, that is after a quorum synced it. Watchers are woken with the answers
+//! of the same batch, not later. A local failure ([`fail`](NodeHandle::fail)) ends the process: what was acknowledged is in the
 //! log, and the next start replays it.
 
 pub(crate) mod background_commit;

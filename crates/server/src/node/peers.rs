@@ -4,13 +4,13 @@
 //! sends messages that need no sync at once. So heartbeats, elections and answers to reads go on while the log syncs.
 //!
 //! Leadership changes sooner than by Raft's timeouts in five cases:
-//! - a leader's **process has ended** (its streams broke and its port refuses connections): its followers start
-//!   an [`EarlyElection`];
+//! - a leader's **process has exited** (its streams broke and its port refuses connections): its followers start an
+//!   [`EarlyElection`];
 //! - a leader's **disk stalls** for an election timeout: it transfers the leadership, since it still sends heartbeats
 //!   and no other member would start an election;
-//! - a leader's **disk is full**: it transfers the leadership once, to a member that may have room;
+//! - a leader's **disk is full**: it transfers the leadership once, to a member that may have free space;
 //! - a member with a higher **priority** has kept up for a while;
-//! - a leader **stops**: it transfers the leadership before.
+//! - a leader **stops**: it transfers the leadership first.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -199,12 +199,12 @@ impl NodeHandle {
         self.shared.replica.is_sole_voter()
     }
 
-    /// Whether local reads are linearizable without a question to the others.
+    /// Whether local reads are linearizable without a read index.
     pub(crate) fn is_linearizable(&self) -> bool {
         self.shared.replica.is_linearizable()
     }
 
-    /// Raft's present term. [`term`](Self::term) may lag.
+    /// Raft's current term. [`term`](Self::term) may lag.
     pub(crate) fn raft_term(&self) -> u64 {
         self.shared.replica.raft().term()
     }
@@ -286,7 +286,7 @@ impl NodeHandle {
         urls.filter_map(|url| Url::parse(url).ok()).collect()
     }
 
-    /// Raft's present state, with the progress of each peer on the leader.
+    /// Raft's current state, with the progress of each peer on the leader.
     pub(crate) fn raft_status(&self) -> Status {
         self.shared.replica.status()
     }
@@ -322,7 +322,7 @@ impl NodeHandle {
         }
     }
 
-    /// Counts heartbeats that leave late: more than two intervals after the previous ones, as in etcd.
+    /// Counts heartbeats that are sent late: more than two intervals after the previous ones, as in etcd.
     fn note_heartbeats(&self, is_leader: bool) {
         let now = if is_leader { millis(self.now()).max(1) } else { 0 };
         let before = self.shared.heartbeats_left.swap(now, Ordering::Relaxed);
@@ -460,7 +460,7 @@ impl NodeHandle {
         false
     }
 
-    /// Whether the voters that this member is connected to are a majority without it.
+    /// Whether the voters that this member is connected to are a quorum without it.
     pub(crate) fn others_have_majority(&self) -> bool {
         let mut voters = self.shared.reader.members();
         voters.retain(|member| !member.is_learner);

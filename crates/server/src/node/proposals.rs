@@ -1,16 +1,16 @@
 //! The proposal queue: requests that wait for the commit thread.
 //!
-//! Handlers push; the commit thread takes everything at once, so a batch forms while the disk syncs. A push wakes the
-//! commit thread only if it sleeps, and not if another thread takes its place: the pushing one
+//! Handlers push; the commit thread takes everything at once, so a batch forms while the disk syncs. A push wakes the commit
+//! thread only if it sleeps, and not if another thread takes the turn: the pushing thread
 //! ([`inline_commit`](super::inline_commit)) or the background thread ([`background_commit`](super::background_commit)).
 //!
 //! A full queue refuses requests at once. It is full when
-//! - **too many** wait. A caller would time out before its turn came, and the work for it would be lost. So there may be as
-//!   many as are answered within half a second, by the time that the last ones took (`count_max` of the [`Backlog`]);
+//! - **too many** requests wait, so that callers would time out and their work be wasted. The limit is the number that can be
+//!   answered in half a second at the recent latency (`count_max` of the [`Backlog`]);
 //! - **too much memory** is in use ([`MemoryBudget`]). What counts is all that the node still has to commit: this queue,
 //!   requests that wait for a leader, and entries that have no quorum yet ([`Backlog`]).
 //!
-//! What a caller has given up leaves the queue, also while the commit thread hangs in a write.
+//! Requests whose callers have given up are removed, even while the commit thread hangs in a write.
 
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
@@ -27,7 +27,7 @@ use super::slow_disk::SlowDisk;
 
 /// The limit for requests that are accepted during an overload.
 const URGENT_COUNT_MAX: usize = 2 * Backlog::COUNT_MAX;
-/// As long as there is room for so many bytes, the budget is looked at once for them: small requests do not pay for it.
+/// While the budget has this many bytes free, it is checked only once per this many bytes. That keeps small requests cheap.
 const CHECK_BYTES: usize = 1 << 20;
 
 /// Which thread commits what was pushed.
@@ -41,18 +41,19 @@ pub(crate) enum Pushed {
 
 struct State {
     waiting: Requests<ReplyTo>,
-    /// Of the waiting proposals.
+    /// The size of the waiting proposals.
     bytes: usize,
-    /// The budget is looked at again when `bytes` gets here.
+    /// The memory budget is checked again when `bytes` reaches this value.
     check_at: usize,
     backlog: Backlog,
     /// The commit thread sleeps, or is about to: the next push wakes it.
     is_parked: bool,
     /// Raft has output that did not come from this queue's proposals.
     has_raft_output: bool,
-    /// So many proposals may come before they need a turn. Who has taken the last one takes the next when it is due.
+    /// The number of proposals that may be queued without a wake-up. The thread that took the last turn has a timer for the
+    /// next.
     room: usize,
-    /// The commit thread has to look after the background thread.
+    /// The commit thread must arm its watchdog for the background thread.
     is_watch_requested: bool,
 }
 
@@ -143,8 +144,8 @@ impl Proposals {
         Ok(Pushed::Awake)
     }
 
-    /// Whether a turn of the commit loop would have something to do. Who has taken turns asks this after it has released the
-    /// loop: others that found it taken have left their requests to that thread.
+    /// Whether the commit loop has work. A thread must call this after unlocking the committer, because threads that could not
+    /// get the lock rely on it.
     pub(super) fn has_work(&self) -> bool {
         self.state.lock().has_work()
     }
@@ -153,13 +154,13 @@ impl Proposals {
         self.memory.set(Use::Proposals, state.backlog.bytes + state.bytes);
     }
 
-    /// Drops the requests of calls that wait no more. Takes a sorted list.
+    /// Drops the requests of calls that have given up. `given_up` must be sorted.
     pub(crate) fn forget(&self, given_up: Vec<ReplyTo>) {
         let mut state = self.state.lock();
         if state.waiting.given_up.is_empty() {
             state.waiting.given_up = given_up;
         } else {
-            // The commit thread has not come by since the last time: its disk may hang.
+            // The commit loop has not taken the previous list, so its disk may hang.
             let State { waiting, bytes, .. } = &mut *state;
             waiting.given_up.extend(given_up);
             waiting.given_up.sort_unstable();
@@ -170,7 +171,7 @@ impl Proposals {
         self.wake(state);
     }
 
-    /// Has the commit thread take a turn that another thread does not take in its place.
+    /// Wakes the commit thread for a turn, bypassing the background thread.
     pub(crate) fn wake_commit_thread(&self) {
         let mut state = self.state.lock();
         state.has_raft_output = true;
@@ -178,7 +179,7 @@ impl Proposals {
         self.unpark(state);
     }
 
-    /// Has the commit thread look after the background thread, which begins to take turns.
+    /// Arms the commit thread's watchdog, because the background thread is about to take turns.
     pub(super) fn watch_background(&self) {
         let mut state = self.state.lock();
         state.is_watch_requested = true;
@@ -202,13 +203,13 @@ impl Proposals {
         }
     }
 
-    /// Lets so many proposals come without a turn. The caller takes one when it is due.
+    /// Lets this many proposals queue without a wake-up. The caller must take a turn when it is due.
     pub(super) fn set_room(&self, room: usize) {
         let mut state = self.state.lock();
         state.room = room.saturating_sub(state.waiting.proposals.len());
     }
 
-    /// Has the output of the Raft node taken.
+    /// Requests a turn, because Raft has output.
     pub(crate) fn notify_raft_output(&self) {
         let mut state = self.state.lock();
         state.has_raft_output = true;
@@ -227,7 +228,8 @@ impl Proposals {
         self.state.lock().waiting.proposals.len()
     }
 
-    /// Has a turn taken, by the background thread if the commit thread sleeps.
+    /// Requests a turn: from the background thread if it takes turns and the commit thread sleeps, otherwise from the commit
+    /// thread.
     fn wake(&self, state: parking_lot::MutexGuard<'_, State>) {
         self.slow_disk.request();
         if state.is_parked && self.background.takes_turns() {
@@ -247,8 +249,8 @@ impl Proposals {
         }
     }
 
-    /// Sleeps until there is something to take, for at most `timeout`; `None` sleeps on. Returns whether there is: it also
-    /// wakes to look after the background thread. Only the commit thread calls this.
+    /// Parks the commit thread until there is work, its watchdog is requested, or `timeout` has passed. Returns true if there
+    /// is work.
     pub(crate) fn wait(&self, timeout: Option<Duration>) -> bool {
         self.commit_thread.get_or_init(std::thread::current);
         let mut may_sleep = timeout != Some(Duration::ZERO);
@@ -271,8 +273,8 @@ impl Proposals {
         }
     }
 
-    /// Takes all that waits into `work`, whose vectors are empty and keep their memory. `backlog` is what the commit loop
-    /// has besides.
+    /// Moves all waiting requests into the empty vectors of `work`. `backlog` describes the requests that the commit loop
+    /// already holds.
     pub(crate) fn take(&self, work: &mut Requests<ReplyTo>, backlog: Backlog) {
         let mut state = self.state.lock();
         std::mem::swap(&mut work.proposals, &mut state.waiting.proposals);

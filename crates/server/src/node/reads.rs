@@ -31,14 +31,14 @@ impl NodeHandle {
         Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)
     }
 
-    /// Has progress sent to the watchers whose client may wait for the revision that a read has returned. They may be at any
-    /// member, since clients spread their calls over all.
+    /// Requests progress notifications for the watchers whose client may wait for the revision that a read has returned. They
+    /// may be at any member, since clients spread their calls over all.
     pub(crate) fn announce_read(&self, topic: Topic, revision: i64) {
         self.post_read(topic, revision);
         self.shared.network.announce_read(topic, revision);
     }
 
-    /// The same for this member's watchers alone.
+    /// Like [`announce_read`](Self::announce_read), for this member's watchers only.
     pub(crate) fn post_read(&self, topic: Topic, revision: i64) {
         for mailbox in self.shared.mailboxes.iter() {
             mailbox.post_read(topic, revision);

@@ -87,7 +87,8 @@ impl<'a> Stamp<'a> {
     }
 }
 
-/// An `InternalRaftRequest` around an encoded request. Also returns its length without the stamp, which is that in etcd's log.
+/// An `InternalRaftRequest` around an encoded request. Also returns its length without the stamp, which is the length that etcd
+/// would log.
 pub(super) fn encode_request(
     request: Request,
     message: &[u8],

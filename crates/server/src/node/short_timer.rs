@@ -1,18 +1,18 @@
-//! [`ShortTimer`]: waits of less than a millisecond, to which the timers of the runtime round up.
+//! [`ShortTimer`]: waits of less than a millisecond, which tokio's timers would round up.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use tokio::io::unix::AsyncFd;
 
-/// One timer of a runtime, which is used again and again.
+/// A reusable timer, bound to one runtime.
 pub(super) struct ShortTimer {
-    /// `None`: the system has none, and the runtime's are used.
+    /// `None` if the system has no timerfd; tokio's timers are used instead.
     descriptor: Option<AsyncFd<OwnedFd>>,
 }
 
 impl ShortTimer {
-    /// A timer of the present runtime.
+    /// A timer of the current runtime.
     #[allow(
         deprecated,
         reason = "deprecated for types that may change their descriptor, which this one does not"
@@ -21,13 +21,13 @@ impl ShortTimer {
         ShortTimer { descriptor: system::create().and_then(|timer| AsyncFd::new(timer).ok()) }
     }
 
-    /// Waits for so long. It may end early after a wait that was given up.
+    /// Sleeps for `duration`. May return early if the previous sleep was cancelled.
     pub(super) async fn sleep(&self, duration: Duration) {
         if let Some(descriptor) = &self.descriptor
             && system::set(descriptor.get_ref(), duration)
             && let Ok(mut ready) = descriptor.readable().await
         {
-            // It is ready again when it ends the next time: nothing has to be read.
+            // The next expiry makes the descriptor ready again, so it need not be read.
             ready.clear_ready();
         } else {
             tokio::time::sleep(duration).await;

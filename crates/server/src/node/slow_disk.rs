@@ -1,9 +1,9 @@
 //! Slow disk or slow apply: while a write of the log or an apply is late, a thread of its own does the other steps of the commit loop.
 //!
-//! The thread that writes or applies has nothing else to do meanwhile, and as long as both are fast that is best: requests collect
-//! and make the next batch. But the other members can commit without this one, so a late write must not hold up requests, answers
-//! and reads. Nor must a late apply hold up votes and replication. A write is late from its start if the one before it was. Otherwise a
-//! tick finds a step late.
+//! The thread that writes or applies has nothing else to do meanwhile, and as long as both are fast that is best: requests
+//! collect and make the next batch. But the other members can commit without this one, so a late write must not hold up
+//! requests, answers and reads. Nor must a late apply hold up votes and replication. A write is late from its start if the
+//! previous write was slow. Otherwise a tick detects the late step.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ use super::handle::NodeHandle;
 /// A write or an apply that takes longer is late. Both are local.
 pub(super) const STEP_MAX: Duration = Duration::from_millis(10);
 
-/// What the thread and those that have work for it share.
+/// The state that the slow-disk thread shares with the threads that request turns.
 #[derive(Default)]
 pub(crate) struct SlowDisk {
     thread: OnceLock<Thread>,
@@ -34,7 +34,7 @@ impl SlowDisk {
         self.is_late.load(Ordering::SeqCst)
     }
 
-    /// Whether the present write or apply is late.
+    /// Sets whether the current write or apply is late.
     pub(super) fn set_late(&self, is_late: bool) {
         if is_late || self.is_late() {
             self.is_late.store(is_late, Ordering::SeqCst);
@@ -42,7 +42,7 @@ impl SlowDisk {
         }
     }
 
-    /// Has a turn taken, if a step is late.
+    /// Wakes the slow-disk thread if a step is late.
     pub(super) fn request(&self) {
         if self.is_late()
             && let Some(thread) = self.thread.get()
@@ -70,7 +70,7 @@ pub(crate) fn run(node: &NodeHandle, commit_loop: &Mutex<Loop>) -> Result<(), Fa
             let mut commit_loop = commit_loop.lock();
             if !commit_loop.is_writing_or_applying() {
                 slow_disk.set_late(false);
-                // The late step may have ended during one of this thread, and its thread sleeps again.
+                // The late step may have ended during this thread's step, and its thread may be asleep again.
                 if progress.is_some() {
                     node.shared.proposals.wake_commit_thread();
                 }

@@ -17,7 +17,7 @@ use retcd_http_server::http_response;
 use retcd_http_server::memory_budget::{MemoryBudget, SMALL_BYTES};
 use retcd_http_server::received_message::ReceivedMemory;
 
-/// What the body of one request takes.
+/// The memory reserved for one request body.
 pub(super) struct Account {
     budget: Arc<MemoryBudget>,
     memory: Mutex<ReceivedMemory>,
@@ -26,7 +26,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Makes room for the announced length. None for a small body.
+    /// Reserves memory for the announced length. None for a small body.
     ///
     /// # Errors
     /// The refusal of the memory budget.

@@ -89,7 +89,7 @@ impl Replacement<'_> {
     /// Without files there is nothing to lose. So a plan is made from scratch, and again if its cluster does not answer.
     async fn join(&mut self, search: &Search<'_>) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
-        // An earlier start may have removed the former member, which alone admits this machine and tells its kind.
+        // An earlier start may have removed the former member, which alone admits this host and tells its kind.
         let mut saved = load(layout).filter(|plan| {
             plan.is_newcomer()
                 && plan.stage() != Stage::Running
@@ -159,7 +159,7 @@ impl Replacement<'_> {
                     files = Files::Missing;
                 }
                 Step::Propose(change) => {
-                    // Before anybody knows the new member, the next start may choose another one.
+                    // Save the plan before its first proposal. Until then, the next start may choose another member ID.
                     if !is_saved {
                         save(&plan, layout)?;
                         is_saved = true;
@@ -174,7 +174,7 @@ impl Replacement<'_> {
                     return Ok(Prepared::Nothing);
                 }
                 Step::Wait(Reason::OtherLearner) => {
-                    // One of them leads, and may find that the learner is gone.
+                    // One of the members is the leader, which may remove an absent learner.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
                         ask_place(self.access.dialer, urls, request, self.config.peer_timeout())
@@ -263,7 +263,7 @@ impl Replacement<'_> {
         }
     }
 
-    /// Asks each of the others for all members. `cluster`: only those of this one; 0 for any. `own`: members on this machine.
+    /// Fetches the member list from each other member of `cluster` (0 for any cluster). `own` are the members on this host.
     async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<Membership> {
         let mut requests = tokio::task::JoinSet::new();
         for urls in self.others.clone() {
@@ -304,7 +304,7 @@ impl Replacement<'_> {
             .any(|url| self.config.initial_advertise_peer_urls.iter().any(|own| own == url))
     }
 
-    /// Proposes a change to each of the others in turn: one may have lost the rest.
+    /// Proposes a change through another member each time, because a member may be partitioned from the rest.
     async fn propose(&mut self, plan: &Plan, answers: &[Vec<Member>], change: &ConfChange) {
         let ids = Ids { cluster: plan.cluster, member: plan.new };
         let others = answers.iter().max_by_key(|members| members.len()).into_iter().flatten();
@@ -325,7 +325,7 @@ impl Replacement<'_> {
         }
     }
 
-    /// Waits for the others, and says so now and then.
+    /// Pauses, and periodically logs the reason for waiting.
     async fn wait(&mut self, reason: Option<Reason>) {
         let reason = reason.or_else(|| (self.proposals > 3).then_some(Reason::NoMajority));
         if let Some(reason) = reason {

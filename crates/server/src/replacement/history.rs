@@ -1,4 +1,4 @@
-//! When this machine's member was replaced, in `replacements.json`: for the limit, the metric and the member's status.
+//! When this host's member was replaced, in `replacements.json`: for the limit, the metric and the member's status.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -27,7 +27,7 @@ pub(super) fn now_secs() -> u64 {
 }
 
 impl History {
-    /// An unreadable file is none.
+    /// An unreadable file counts as an empty history.
     pub(crate) fn load(data_dir: &Path) -> Self {
         let json = std::fs::read(path(data_dir)).unwrap_or_default();
         serde_json::from_slice(&json).unwrap_or_default()
@@ -49,7 +49,7 @@ impl History {
         self.times.len()
     }
 
-    /// What operators have to know, as an error of the member's status.
+    /// A notice of a recent replacement, for the errors in the member's status.
     pub(crate) fn complaint(&self) -> Option<String> {
         let age = Duration::from_secs(now_secs().saturating_sub(*self.times.last()?));
         let hours = age.as_secs() / 3600;

@@ -1,11 +1,11 @@
-//! Replacement of a member whose files are damaged, and joining of one that has none: a new member on this machine gets everything
+//! Replacement of a member whose files are damaged, and joining of one that has none: a new member on this host gets everything
 //! from the others.
 //!
 //! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
 //! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`settle`](while_running::settle)).
 //!
-//! Changes of members are proposed to Raft through the others' peer ports, so they may be members of etcd. `replacement.json` in the
-//! data directory has the plan until the member has caught up; after a crash at any step the next start goes on with it.
+//! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
+//! in the data directory has the plan until the member has caught up; after a crash at any step the next start goes on with it.
 //!
 //! Damage is found elsewhere, and reported by [`damage`](crate::damage): here it is only a text.
 
@@ -35,7 +35,7 @@ pub(crate) use while_running::{settle, until_replaceable};
 use crate::bootstrap::Joined;
 use crate::damage;
 
-/// Between two steps, each of which waits for its responses.
+/// The pause between two steps, each of which waits for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why a member is not replaced, or cannot join.
@@ -77,7 +77,7 @@ fn path(layout: &Layout) -> PathBuf {
     layout.data_dir().join("replacement.json")
 }
 
-/// An unreadable file is none: it is written in one step.
+/// Loads the plan. The file is written atomically, and an unreadable file counts as absent.
 fn load(layout: &Layout) -> Option<Plan> {
     serde_json::from_slice(&std::fs::read(path(layout)).ok()?).ok()
 }
@@ -102,7 +102,7 @@ fn new_id(peer_urls: &[String]) -> u64 {
     member_id(peer_urls, &retcd_tokens::random_letters())
 }
 
-/// Asks the member at these URLs for the place of a newcomer. A member of etcd replaces nobody.
+/// Asks the member at these URLs which member a joining member replaces. An etcd member never chooses one.
 async fn ask_place(dialer: &Dialer, urls: &[Url], request: PlaceRequest, limit: Duration) -> Place {
     for url in urls {
         if let Ok(place) = (Client { dialer, url, limit }).place(request).await {

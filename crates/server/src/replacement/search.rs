@@ -1,5 +1,5 @@
-//! The search of a machine without data for its cluster: asks the addresses of `--join` and the members that call it,
-//! and answers others that search.
+//! Cluster search by a host without data: it queries the `--join` addresses and the members that call it, and responds to other
+//! such hosts.
 
 use std::time::{Duration, Instant};
 
@@ -20,12 +20,12 @@ use crate::bootstrap::PeerAccess;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
-/// Hosts without `--name` all have this one.
+/// The name of every host without `--name`.
 const DEFAULT_NAME: &str = "default";
 const WAITING_FOR_ADMISSION: &str = "waiting for the cluster to admit this host";
 
-/// The configuration of a member that founds a cluster alone. Its id is new, so that no member of an earlier cluster at the same
-/// addresses takes it for its own.
+/// The configuration of a member that bootstraps a cluster alone. Its id is new, so that no member of an earlier cluster at the
+/// same addresses takes it for its own.
 pub(crate) fn as_founder(config: &Config) -> Config {
     let mut config = config.clone();
     let urls = config.initial_advertise_peer_urls.clone();
@@ -42,7 +42,7 @@ pub(super) fn waiting_host(config: &Config, sign_of_cluster: Option<String>) -> 
     WaitingHost::new(Applicant { url, kind, process, sign_of_cluster })
 }
 
-/// A machine that searches. Its peer ports say so as long as this exists.
+/// A running search. While it exists, the peer ports report that this host is waiting.
 pub(super) struct Search<'a> {
     config: &'a Config,
     dialer: &'a Dialer,
@@ -93,7 +93,7 @@ impl<'a> Search<'a> {
             .map_or(if joining.is_pinned { Pin::Any } else { Pin::None }, Pin::Cluster)
     }
 
-    /// Waits for a cluster that admits this machine. `None`: it founds one.
+    /// Waits for a cluster that admits this host. `None` means that the host bootstraps a cluster.
     pub(super) async fn plan(&self) -> Result<Option<Plan>, Error> {
         // Members dial a missing peer ten times per second, so each one that runs has called by then.
         let listened = self.began + self.config.peer_timeout();
@@ -122,7 +122,7 @@ impl<'a> Search<'a> {
                             return Ok(Some(plan));
                         }
                         Ok(None) => {}
-                        // After a migration from etcd, the members need a moment to publish their rules levels again.
+                        // After a migration from etcd, the members need a moment to publish their feature levels again.
                         Err(Error::Denied(Denial::OtherProgram(_)))
                             if denied.get_or_insert_with(Instant::now).elapsed()
                                 < self.config.request_timeout() => {}
@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
         answers
     }
 
-    /// The plan to join the cluster that was found at `url`. `None` if it has not said whether it admits this machine.
+    /// The plan to join the cluster that was found at `url`. `None` if it has not said whether it admits this host.
     async fn apply(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
         let (urls, kind) = (&self.peer_urls, arbiter::kind(self.config));
         let name =
@@ -187,7 +187,7 @@ impl<'a> Search<'a> {
         if !former.is_empty() {
             self.check_own_urls().await?;
         }
-        // It was admitted before, and its token may have expired since.
+        // The host was admitted before, and its token may have expired since.
         if former.iter().any(|member| member.kind == kind || kind.is_full()) {
             return Ok(Some(plan));
         }
@@ -231,13 +231,13 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// The member that this one replaces must not be another machine that runs.
+    /// Checks that no other running process responds at this host's peer URLs.
     async fn check_own_urls(&self) -> Result<(), Error> {
         for url in &self.config.initial_advertise_peer_urls {
             match ask(self.dialer, url, self.config.peer_timeout()).await {
                 Answer::Applicant(applicant)
                     if applicant.process == self.host.applicant().process => {}
-                // Not every machine can reach its own public address.
+                // Not every host can reach its own public address.
                 Answer::Nothing(_) => {}
                 Answer::Member(_) | Answer::Applicant(_) => {
                     return Err(Error::UrlInUse(url.to_string()));
@@ -266,7 +266,7 @@ fn waiting(Applicant { url, kind, sign_of_cluster, .. }: &Applicant) -> Waiting 
 }
 
 impl Answer {
-    /// A member that has just joined lists nobody.
+    /// The member list, unless it is empty, as on a member that has just joined.
     fn list(&self) -> Option<&Membership> {
         match self {
             Answer::Member(found) => Some(found).filter(|found| !found.members.is_empty()),

@@ -28,7 +28,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
     loop {
         match check_withdrawal(services).await {
             Ok(()) if node.damage().leave_note(damage) => return damage.to_owned(),
-            // Without room for the note it goes on, too.
+            // If the note cannot be written, the member keeps serving.
             Ok(()) => {}
             Err(reason) => {
                 *services.waiting.lock() =

@@ -15,7 +15,7 @@ pub(super) fn check(config: &Config, known_peer_urls: Option<Vec<String>>) {
     for url in peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
         warn(&url, &listening, "--listen-peer-urls", "other members");
     }
-    // It announces no client URLs.
+    // An arbiter announces no client URLs.
     if config.is_arbiter {
         return;
     }

@@ -55,7 +55,7 @@ impl From<GivenUp> for Error {
 }
 
 impl Error {
-    /// Whether the member's files do not have what was written to them.
+    /// Whether the error means that the member's files are damaged.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Error::Bootstrap(error) => error.is_damage(),

@@ -20,7 +20,7 @@ use crate::reminder::Reminder;
 use crate::replacement::{self, Prepared};
 use crate::{damage, storage_thread};
 
-/// Distance between two checkpoints of a long lease's remaining time.
+/// The interval between two checkpoints of a long lease's remaining time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Locks the data dir. `waits`: as long as another process has it, since a member that this one replaces may still be ending.
@@ -79,14 +79,14 @@ pub(super) fn boot(
     }
 }
 
-/// The damage that a note is about, if another look at the files finds some.
+/// Checks the files again, and returns the damage if it persists.
 fn still_damaged(note: damage::Note, layout: &Layout, restarts: u64) -> Option<String> {
     let text = match note {
         damage::Note::OtherData(text) => return Some(text),
         damage::Note::Files(text) => text,
     };
     let checked = LmdbBackend::check_all(&layout.backend_path());
-    // Something is found again and again that this check does not see.
+    // Repeated restarts indicate damage that this check cannot detect.
     let is_repeated = restarts > 2;
     if retcd_replica::replacement::is_damaged(true, checked.is_ok() && !is_repeated) {
         return Some(checked.err().map_or(text, |error| error.to_string()));
@@ -119,7 +119,8 @@ fn try_boot(
             snapshot,
             initial,
         )?);
-        // Before the log gets more entries, so that an older release refuses these files. Without room the next commit does it.
+        // Before the log gets more entries, so that an older release refuses these files. If the disk is full, the next commit
+        // does it.
         opened
             .use_current_key()
             .or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })?;

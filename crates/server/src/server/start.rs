@@ -128,7 +128,7 @@ impl Member {
         node.load_members();
 
         let settings = commit_loop::Settings {
-            // An arbiter reads them from its disk.
+            // An arbiter reads old entries from its disk.
             catch_up_entries: if config.is_arbiter { 0 } else { config.snapshot_catchup_entries },
             request_timeout: config.request_timeout(),
             is_unsynced: config.unsafe_no_fsync,

@@ -1,4 +1,4 @@
-//! [`Threads`]: those of a node that write its files, and the order in which they end.
+//! [`Threads`]: the threads that write a member's files, and the order in which they stop.
 
 use std::io;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use crate::node::commit_thread::{self, Committer};
 use crate::node::{NodeHandle, slow_disk};
 use crate::storage_thread::StorageLoop;
 
-/// Dropped, it ends those that were started, after everything that was accepted is applied and written. After a failure they
-/// write nothing more.
+/// Dropping this stops the threads once all accepted requests are applied and written. After a failure they write nothing more.
 pub(super) struct Threads {
     node: NodeHandle,
     commit: Option<JoinHandle<()>>,

@@ -1,7 +1,7 @@
-//! Admission of machines that join by themselves: who needs a token, and the tokens that this member has made.
+//! Admission of hosts that use `--join`: which hosts need a token, and the tokens that this member has issued.
 //!
-//! A certificate that the peer port accepts admits a machine. Without such certificates the port is open to all, as in etcd; then a
-//! cluster with authentication still adds no member that root has not allowed.
+//! A certificate that the peer port accepts admits a host. Without such certificates the port is open to all, as in etcd; then
+//! a cluster with authentication still adds no member that root has not allowed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::{Answer, HeaderKind, Services, decode, guard};
 
 const DEFAULT_TTL_SECS: u64 = 15 * 60;
 const TTL_SECS_MAX: u64 = 24 * 60 * 60;
-/// Valid ones at a time; more are refused.
+/// The maximum of unexpired tokens.
 const TOKENS_MAX: usize = 1000;
 
 /// The hashes of the tokens, and when each ends by the member's clock.

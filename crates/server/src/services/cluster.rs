@@ -1,8 +1,9 @@
 //! The cluster service: the list of members and membership changes.
 //!
-//! A change is checked twice. Before the proposal, `--strict-reconfig-check` ensures that it does not cost the cluster
-//! its quorum: enough members must have started and be connected. When the entry is applied, all members alike check
-//! that it is valid: no id or URL is taken, and the member exists. A removal also needs the leader's word that the others have all data.
+//! A change is checked twice. Before the proposal, `--strict-reconfig-check` ensures that it does not cost the cluster its
+//! quorum: enough members must have started and be connected. When the entry is applied, all members alike check that it is
+//! valid: no id or URL is taken, and the member exists. A removal also needs the leader's confirmation that the others have all
+//! data.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -75,7 +76,7 @@ async fn add(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let id = member_id(&peer_urls, &now.to_string());
     let member = Member { id, peer_urls, is_learner, kind, ..Member::default() };
-    // An observer is never needed for a majority.
+    // An observer is never needed for a quorum.
     let is_observer = kind == Kind::Observer;
     let kind = if is_learner {
         ConfChangeType::ConfChangeAddLearnerNode

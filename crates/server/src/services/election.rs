@@ -47,7 +47,7 @@ async fn win(
     let Held { key, create_revision, .. } = held.ok_or(RpcError::ElectionNotLeader)?;
     let leader = LeaderKey { name: request.name, key, rev: create_revision, lease };
     let response = CampaignResponse { header: None, leader: Some(leader) };
-    // As in etcd, the revision at which it began to wait.
+    // As in etcd, the revision at which the candidate began to wait.
     Ok(Answer::message(HeaderKind::Full { revision: create_revision }, &response))
 }
 

@@ -65,7 +65,7 @@ pub(super) fn check_learner_stream(services: &Services, rpc: Rpc) -> Result<(), 
     Err(RpcError::NotSupportedForLearner)
 }
 
-/// An arbiter tells only how it and the other members are.
+/// An arbiter serves only calls about the status of itself and the cluster.
 fn check_arbiter(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
     const SERVED: [Rpc; 11] = [
         Rpc::Status,
@@ -91,7 +91,7 @@ pub(super) fn no_keys() -> RpcError {
 /// A stream that requires a leader: ends with an error when there has been none for a while.
 pub(super) struct RequireLeader {
     stream: Box<dyn MessageStream>,
-    /// Set while there is none at the stream's begin.
+    /// Set while the stream waits for a leader at its start.
     leader: Option<NextLeader>,
     node: NodeHandle,
     next_check: tokio::time::Interval,
@@ -174,7 +174,7 @@ pub(super) async fn authenticate(
     Box::pin(async { authenticate_with(services, &metadata.credentials()).await }).await
 }
 
-/// Who makes a call, for stamps and limits.
+/// The author of a call, for stamps and limits.
 pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity>) -> Author<'a> {
     let (kind, name) = match (caller, origin) {
         (Some(caller), _) => (Kind::User, &caller.user),

@@ -17,7 +17,7 @@ pub(crate) enum HeaderKind {
     None,
 }
 
-/// The fields that tell of an election.
+/// The header fields that change with an election.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Leadership {
     raft_term: u64,

@@ -1,4 +1,4 @@
-//! The inspection service: what lies in the store, the state of all members, and the load of this one.
+//! The inspection service: the contents of the store, the state of all members, and the load of this one.
 
 use std::sync::Arc;
 use std::time::Duration;

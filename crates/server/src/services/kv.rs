@@ -54,7 +54,7 @@ async fn propose(
     Ok((services.node.propose_by(demand.author, request, message, caller.as_ref())?, meters))
 }
 
-/// Gives up a lock or a leadership. No limit refuses that, since others wait for it.
+/// Releases a lock or a leadership. No limit refuses that, since others wait for it.
 pub(super) async fn release(
     services: &Services,
     metadata: &Metadata,

@@ -1,8 +1,8 @@
 //! Large reads: where they run, and how their answers are made while the client takes them.
 //!
-//! A read that visits many keys runs on a thread of its own, a few of them at a time, so that no other client of its
-//! thread waits for it. An answer above [`WHOLE_BYTES`] is not built: its length is announced, and its pieces are read
-//! from the store when the connection has room ([`retcd_state_machine::mvcc::Pieces`]).
+//! A read that visits many keys runs on a thread of its own, a few of them at a time, so that no other client of its thread
+//! waits for it. An answer above [`WHOLE_BYTES`] is not built: its length is announced, and its pieces are read from the store
+//! when the connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::node::NodeHandle;
 /// Answers up to this size are built at once, since that costs less.
 const WHOLE_BYTES: usize = 4 << 20;
 const PIECE_BYTES: usize = 64 << 10;
-/// What an answer in pieces takes while it is under way: some pieces in the connection's buffer.
+/// The memory of a streamed answer: a few pieces in the connection's buffer.
 const UNDER_WAY_BYTES: usize = 512 << 10;
 
 /// Threads for long reads, and the limits of all reads.
@@ -59,7 +59,7 @@ impl LargeAnswers {
         self.account(answer.map_err(|error| self.node.read_error(error))?)
     }
 
-    /// The same for a result that is small.
+    /// Like [`read`](Self::read), for a small result.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         reader: &Reader,
@@ -137,7 +137,7 @@ impl Rest {
         self.pieces.last_fields()
     }
 
-    /// The same in pieces of whole fields, if it belongs to a range.
+    /// The rest of a range response, in pieces that end at field boundaries.
     pub(crate) fn into_fields(mut self) -> impl Iterator<Item = Result<Bytes, RpcError>> + Send {
         std::iter::from_fn(move || match self.pieces.next(&mut self.ready) {
             Ok(true) if self.ready.len() == 1 => self.ready.pop_front().map(Ok),

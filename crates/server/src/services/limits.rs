@@ -16,10 +16,10 @@ use retcd_telemetry::metrics::Metrics;
 
 use super::{Answer, HeaderKind, Services, decode, guard};
 
-/// All of them are one entry of the log.
+/// The maximum number of limits, which must all fit in one log entry.
 const LIMITS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 512;
-/// An amount that stays as it is.
+/// The value that leaves an amount unchanged.
 const KEPT: i64 = -1;
 const AGREEMENT_POLL: Duration = Duration::from_secs(1);
 
@@ -104,7 +104,7 @@ fn check(limit: &pb::Limit) -> Result<(), String> {
     negative.map_or(Ok(()), |(name, _)| Err(format!("the limit of {name} is negative")))
 }
 
-/// Checks that the cluster can have a limit beside so many others.
+/// Checks that the cluster can take another limit in addition to `others`.
 fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
     let text = if others >= LIMITS_MAX {
         format!("etcdserver: a cluster has at most {LIMITS_MAX} limits")

@@ -156,7 +156,7 @@ pub(super) async fn move_leader(
     transfer(services, &decode(message)?).await
 }
 
-/// The same by way of any member: Raft forwards the wish to the leader.
+/// Transfers the leadership through any member: Raft forwards the request to the leader.
 pub(super) async fn transfer_leadership(
     services: &Services,
     metadata: &Metadata,

@@ -20,7 +20,7 @@ use super::{Answer, Services, guard};
 
 /// How long a refusal is held back at most. Most clients repeat a call at once, and would keep a core busy with refusals.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
-/// The refusals of so many milliseconds leave together, with one wake-up of the thread and one write to each connection.
+/// Refusals within this many milliseconds are sent together, with one wake-up of the thread and one write to each connection.
 const REFUSAL_GROUP_MILLIS: u32 = 10;
 /// How often a delayed stream checks whether its limit has changed.
 const DELAY_POLL: Duration = Duration::from_millis(500);
@@ -236,7 +236,7 @@ impl ResponseMeters {
 pub(super) struct Throttle(Option<Pin<Box<Sleep>>>);
 
 impl Throttle {
-    /// Ready when a response of so many bytes about `key` may be sent, which is then counted.
+    /// Ready when a response of size `bytes` about `key` may be sent, which is then counted.
     pub(super) fn poll_send(
         &mut self,
         context: &mut Context<'_>,

@@ -55,7 +55,7 @@ pub(crate) struct LocalHub {
     work: Arc<Notify>,
     runtime: u16,
     streams: usize,
-    /// Of the memory budget.
+    /// The bytes reserved from the memory budget.
     held_bytes: usize,
     /// The member is stopping: every stream ends at its next poll.
     is_stopping: bool,

@@ -12,14 +12,14 @@ use retcd_state_machine::watch::{Hub, StreamId};
 
 #[derive(Default)]
 pub(super) struct WatchCounts {
-    /// It counts all watchers of the streams below.
+    /// The table in which the watchers of `authors` are counted.
     table: Arc<LimitTable>,
-    /// Of the streams of clients.
+    /// The author of each client stream.
     authors: BTreeMap<StreamId, Box<[u8]>>,
 }
 
 impl WatchCounts {
-    /// Goes over to the present limits.
+    /// Moves the counts to the current table of limits.
     pub(super) fn update(&mut self, reader: &Reader, hub: &Hub) {
         let table = reader.limits().clone();
         if !Arc::ptr_eq(&table, &self.table) {
@@ -36,7 +36,7 @@ impl WatchCounts {
         author: &[u8],
         key: &[u8],
     ) -> Result<(), Exceeded> {
-        // It changes when authentication is switched on.
+        // The author changes when authentication is enabled.
         if self.authors.get(&stream).is_none_or(|known| **known != *author) {
             self.close(hub, stream);
             self.authors.insert(stream, author.into());

@@ -14,7 +14,7 @@ use super::metering::Throttle;
 
 #[derive(Default)]
 pub(super) struct WatchThrottle {
-    /// So many bytes at the front of the stream's output may be sent. They end with a whole message.
+    /// This many bytes at the front of the stream's output may be sent. They end with a whole message.
     admitted_bytes: usize,
     throttle: Throttle,
 }

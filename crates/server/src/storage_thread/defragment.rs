@@ -32,7 +32,7 @@ pub(crate) fn defragment_at_start(
     Ok(())
 }
 
-/// A defragmentation that runs, and who waits for it.
+/// A running defragmentation and its waiters.
 pub(super) struct Defragmentation {
     started: Instant,
     before: Size,

@@ -52,7 +52,7 @@ pub(crate) enum Error {
 }
 
 impl Error {
-    /// Whether there was only too little room, or no descriptor: it may be repeated later.
+    /// Whether the cause was a lack of disk space or file descriptors, so that a retry may succeed.
     pub(super) fn is_shortage(&self) -> bool {
         match self {
             Error::Io { source, .. }
@@ -73,7 +73,7 @@ impl Error {
         }
     }
 
-    /// Whether the member's own files do not have what was written to them.
+    /// Whether the error means that the member's own files are damaged.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Error::Backend(error) | Error::Conversion(retcd_conversion::Error::Backend(error)) => {

@@ -40,7 +40,7 @@ pub(crate) struct Exporter {
     damage: damage::Reporter,
 }
 
-/// Who gets an export, which decides its form.
+/// The recipient of an export, which determines its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Destination {
     Member(Encoding),
@@ -73,8 +73,7 @@ impl Exporter {
         Exporter { storage, metrics, damage }
     }
 
-    /// Exports the present state, or a little later one, for a member. Waits while there are too many exports to
-    /// members.
+    /// Exports the current state for a member. Waits while there are too many exports to members.
     ///
     /// # Errors
     /// A failure of the disk; nothing to send yet; the member stops.
@@ -85,7 +84,7 @@ impl Exporter {
         self.export(permit, memory, Destination::Member(encoding)).await
     }
 
-    /// Exports the present state, or a little later one, for a client or the backup.
+    /// Exports the current state for a client or the backup.
     ///
     /// A client that reads slowly keeps the pages of its state in use for as long as it takes: see [`Pinned`].
     ///
@@ -210,7 +209,7 @@ struct Task {
     database: OpenDatabase,
     destination: Destination,
     sender: ChunkSender,
-    /// Of an export to a member.
+    /// Set for an export to a member, to keep the log entries that follow it.
     hold: Option<Hold>,
     damage: damage::Reporter,
     _permit: OwnedSemaphorePermit,

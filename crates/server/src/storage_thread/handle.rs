@@ -36,7 +36,7 @@ pub(super) enum Request {
 
 /// The replacement of the database by a received one, with the channels to the commit thread, which waits for it.
 pub(super) struct Install {
-    /// Of the Raft snapshot that it belongs to.
+    /// The index of the database's Raft snapshot.
     pub(super) index: u64,
     pub(super) taken: SyncSender<Result<Arc<LmdbBackend>, Failure>>,
     /// Gets a message when the state machine uses the new database; closed without one if that failed.
@@ -104,13 +104,12 @@ impl StorageHandle {
         self.request(Request::Pin).await
     }
 
-    /// The same for the bytes of its file.
+    /// Like [`pin`](Self::pin), for reading the raw file.
     pub(crate) async fn pin_file(&self) -> Result<Result<PinnedFile, Failure>, RpcError> {
         self.request(Request::PinFile).await
     }
 
-    /// Has the known size of the database count what was written until 100 ms ago, as etcd's does. A busy disk is not waited
-    /// for: then it stays as it was.
+    /// Refreshes the known size of the database to include writes older than 100 ms, as in etcd. A busy disk is not waited for.
     pub(crate) async fn measure(&self) {
         const PATIENCE: Duration = Duration::from_millis(100);
         drop(tokio::time::timeout(PATIENCE, self.request(Request::Measure)).await);

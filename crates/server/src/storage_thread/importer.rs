@@ -20,7 +20,7 @@ use super::received::{Received, Temporary};
 
 /// Memory that an import takes: a batch of entries, and the pages that it changes.
 const IMPORT_BYTES: usize = 32 << 20;
-/// Delay of the answer that there is no room: the sender retries at once, and reads its whole database again.
+/// The delay of a refusal for lack of space: the sender retries at once, and reads its whole database again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
 /// Receives databases, and opens them when Raft has accepted their snapshot. Clones share the directory.
@@ -45,7 +45,7 @@ impl Importer {
         Importer { received, metrics, memory, download: Arc::default(), holds_keys: true }
     }
 
-    /// That of an arbiter, which takes only [rows](Self::save_rows).
+    /// The importer of an arbiter, which takes only [rows](Self::save_rows).
     pub(crate) fn without_keys(self) -> Self {
         Importer { holds_keys: false, ..self }
     }
@@ -53,7 +53,7 @@ impl Importer {
     /// Makes a database of these rows, durably, for the snapshot at `index`.
     ///
     /// # Errors
-    /// No room; I/O.
+    /// A full disk; I/O.
     pub(crate) async fn save_rows(self, rows: Vec<Row>, index: u64) -> io::Result<()> {
         paused(tokio::task::spawn_blocking(move || self.received.load(&rows, index)).await?).await
     }
@@ -66,7 +66,7 @@ impl Importer {
     /// Begins to save the file with this id and length, for the snapshot at `index`, or goes on with it.
     ///
     /// # Errors
-    /// No room; I/O.
+    /// A full disk; I/O.
     pub(crate) async fn download(self, id: u64, bytes: u64, index: u64) -> io::Result<Download> {
         let alone = self.download.clone().lock_owned().await;
         let received = self.received.clone();
@@ -122,7 +122,7 @@ impl Importer {
         let sync_took = if matches!(pieces.peek(), Some(Ok(first)) if is_stream(first)) {
             self.received.load_records(pieces, index)?
         } else {
-            // As it is sent, and converted.
+            // Space for the received file and for its converted copy.
             self.received.check_room(bytes.saturating_mul(2))?;
             // Never synced, and removed when this returns: only the converted database is kept.
             let temporary = self.received.temporary("snap.db");
@@ -155,7 +155,7 @@ impl SnapshotReceiver for Importer {
     }
 }
 
-/// The result, after a [`REFUSAL_PAUSE`] if there was no room.
+/// The result, after a [`REFUSAL_PAUSE`] if the disk was full.
 async fn paused<T>(result: Result<T, Error>) -> io::Result<T> {
     if result.as_ref().is_err_and(Error::is_shortage) {
         tokio::time::sleep(REFUSAL_PAUSE).await;

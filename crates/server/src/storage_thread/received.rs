@@ -31,7 +31,7 @@ const CONVERTED_LOCK_SUFFIX: &str = ".snap.lmdb-lock";
 const BBOLT_SUFFIX: &str = ".snap.db";
 /// The first part of an LMDB database that is being fetched. The name begins with its id. It outlasts a restart.
 const PART_SUFFIX: &str = ".snap.part";
-/// Its source has released it long before.
+/// An older partial download cannot be resumed: its source has unpinned the file.
 const PART_AGE_MAX: Duration = Duration::from_secs(300);
 /// Incomplete files. etcd, too, removes files with such names at its start.
 const TEMPORARY_PREFIX: &str = "tmp.";
@@ -76,13 +76,13 @@ impl Received {
         Received { dir: layout.snap_dir(), layout: layout.clone(), options }
     }
 
-    /// Checks that there is room for so many bytes.
+    /// Checks that the disk has `needed` free bytes.
     pub(super) fn check_room(&self, needed: u64) -> Result<(), Error> {
         let free = RealFs.free_bytes(&self.dir).map_err(Error::io("inspect", &self.dir))?;
         if free < needed { Err(Error::NoRoom { needed, free }) } else { Ok(()) }
     }
 
-    /// Opens what is there of the database with this id, which has `bytes`. Parts of others are removed.
+    /// Opens or creates the partial download of database `id`, whose full size is `bytes`. Other partial downloads are removed.
     pub(super) fn part(&self, id: u64, bytes: u64) -> Result<Part, Error> {
         let own = format!("{id:016x}{PART_SUFFIX}");
         self.remove(|name| name.ends_with(PART_SUFFIX) && name != own)?;

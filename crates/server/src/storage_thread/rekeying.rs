@@ -19,14 +19,14 @@ use retcd_storage::wal::{FormerKeys, purge_former_keys};
 
 use crate::encryption::Encryption;
 
-/// Between two steps, so that clients keep most of the disk.
+/// The pause between two steps, so that clients keep most of the disk.
 const STEP_PAUSE: Duration = Duration::from_millis(10);
-/// While it waits for entries, readers or room.
+/// The polling interval while waiting for entries, readers or free space.
 const WAIT: Duration = Duration::from_millis(500);
-/// After a defragmentation that has failed.
+/// The pause after a failed defragmentation.
 const DEFRAGMENTATION_PAUSE: Duration = Duration::from_secs(60);
 
-/// What the storage thread has to do for it.
+/// The action that the key rotation needs from the storage thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     Nothing,
@@ -74,7 +74,7 @@ impl Rekeying {
             return Ok(Need::Nothing);
         }
         (self.is_done, self.due) = (false, Instant::now() + WAIT);
-        // A database of another member may have brought one back.
+        // A database received from another member may use a former key.
         self.encryption.add_former(backend.key_ids());
         if self.log_key != Some(current) {
             self.log_key = None;

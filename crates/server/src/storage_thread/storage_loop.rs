@@ -35,20 +35,20 @@ const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// How often files that are no longer needed are removed.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while the log has no room for its next segment: old ones are all that can make some.
+/// The purge interval while the disk is too full for the log's next segment.
 const SHORTAGE_PURGE_INTERVAL: Duration = Duration::from_secs(5);
-/// The same where the size of the log has a hard limit.
+/// The purge interval of a log with a size limit.
 const EAGER_PURGE_INTERVAL: Duration = Duration::from_millis(50);
 /// When the database of an older release gets the newest format, which that release cannot read: until then a downgrade is
 /// possible.
 const UPGRADE_DELAY: Duration = Duration::from_secs(24 * 3600);
-/// How long a compaction or a Raft snapshot waits that has no room on the disk.
+/// The retry pause of a compaction or a Raft snapshot on a full disk.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two slices that fill the value cache after a start, so that clients keep most of the CPU.
 const WARMING_PAUSE: Duration = Duration::from_millis(10);
 /// How long a compaction waits for clients that take large answers at revisions which it deletes.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a flush looks whether a slow log has its entries by now.
+/// How often a flush checks whether a slow log has its entries by now.
 const LOG_POLL: Duration = Duration::from_millis(2);
 /// Keys that one slice of filling or evicting the value cache looks at.
 const CACHE_SLICE_KEYS: usize = 4096;
@@ -66,7 +66,7 @@ pub(crate) struct Settings {
     /// Files of the log and of snapshots that stay; 0 keeps all.
     pub(crate) wal_files_max: usize,
     pub(crate) snapshots_max: usize,
-    /// Of an arbiter: its log is limited in bytes, and an old segment is removed as soon as there is a new one, however fast they fill.
+    /// The size limit of an arbiter's log. Old segments are purged as soon as a new segment begins.
     pub(crate) log_bytes: Option<u64>,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct StorageLoop {
     settings: Settings,
     started: Instant,
     last_flush: Instant,
-    /// No Raft snapshot before this, since the last one had no room.
+    /// The earliest retry of a Raft snapshot that failed on a full disk.
     snapshot_due: Instant,
     defragmentation: Option<Defragmentation>,
     rekeying: Rekeying,
@@ -201,7 +201,7 @@ impl StorageLoop {
                     self.defragmentation.insert(running).add(reply);
                 }
                 Ok(Request::Pin(reply)) => {
-                    // Without room for the newest changes it is the state before them.
+                    // If the disk is full, the pinned state lacks the newest changes.
                     self.flush()?;
                     let _ = reply.send(Ok(self.database.backend.pin().map_err(Failure::from)));
                 }
@@ -224,7 +224,7 @@ impl StorageLoop {
                 // snapshot without a record makes the next start read the whole log.
                 Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     self.database.backend.stop_defragment();
-                    // What has no room is in the log.
+                    // Changes that cannot be flushed are still in the log.
                     return self.flush().map(drop);
                 }
             }
@@ -296,14 +296,15 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Tells the commit loop when the next Raft snapshot is due. One that could not be saved waits for the usual flushes.
+    /// Tells the commit loop when the next Raft snapshot is due. A snapshot that could not be saved waits for the usual
+    /// flushes.
     fn announce_snapshot(&self) {
         let due = self.writer.snapshot_index() + self.settings.snapshot_entries + 1;
         let is_ahead = due > self.reader.applied_index();
         self.requests.snapshot_due.store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
     }
 
-    /// Writes everything that was applied until now. Returns false when the file has no room for it.
+    /// Writes everything that was applied until now. Returns false when the file cannot grow.
     fn flush(&mut self) -> Result<bool, Failure> {
         self.last_flush = Instant::now();
         let is_written = self.writer.flush(&mut self.database)?;
@@ -312,7 +313,7 @@ impl StorageLoop {
         Ok(is_written)
     }
 
-    /// Has writes refused that take room, before there is none.
+    /// Reports a shortage of space, so that writes are refused before the reserve is used up.
     fn note_room(&self) {
         let is_short = self.writer.is_delayed() || !self.database.backend.has_room();
         if !self.requests.room.set_database_short(is_short) {
@@ -440,8 +441,8 @@ impl StorageLoop {
 
     /// Removes old received databases, snapshot files and log segments, now and then. A failure is only logged.
     ///
-    /// While the log has no room for its next segment, everything that is not needed is removed, and a snapshot is saved
-    /// to need less.
+    /// While the disk is too full for the log's next segment, all unneeded files are removed, and a snapshot is saved to
+    /// release more.
     fn purge(&mut self) -> Result<(), Failure> {
         let is_short = self.requests.room.is_log_short();
         let interval = match (is_short, self.settings.log_bytes.is_some()) {
@@ -541,7 +542,7 @@ impl Database {
 }
 
 impl DatabaseEnvironment for Database {
-    /// Waits for a log that is only slow, as for a slow commit.
+    /// Blocks until a slow log has caught up. Returns false if its disk is full or the member has failed.
     fn is_logged(&mut self, index: u64) -> bool {
         while self.logged_index.load(Ordering::Acquire) < index {
             if self.room.is_log_full() || self.is_abandoned() {

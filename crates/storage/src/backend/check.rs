@@ -1,4 +1,4 @@
-//! Looks at all pages of a database file before LMDB opens it.
+//! Verifies all pages of a database file before LMDB opens it.
 //!
 //! LMDB trusts what it reads: a wrong page number leads it out of the file, and it writes over a page that counts as free by mistake. So
 //! the tree is walked without it first: each page must be in use once or free, its entries in order, and the numbers of pages and
@@ -25,7 +25,7 @@ const MAGIC: u32 = 0xBEEF_C0DE;
 const VERSION: u32 = 1;
 /// The root of an empty tree.
 const NO_PAGE: u64 = u64::MAX;
-/// LMDB's cursors have room for as many.
+/// The greatest tree depth that LMDB's cursors support.
 const DEPTH_MAX: u16 = 32;
 
 /// Flags of a page.
@@ -85,7 +85,7 @@ pub(super) fn check(path: &Path, reads_all: bool) -> Result<Needs, Error> {
     })
 }
 
-/// The last file that was found whole: a member opens its database several times at a start.
+/// The last file that was found intact: a member opens its database several times at a start.
 static LAST: Mutex<Option<(Stamp, Needs)>> = Mutex::new(None);
 
 /// Tells whether a file is the same, and was not written since.
@@ -289,7 +289,7 @@ impl Meta {
 
 enum Value<'a> {
     Bytes(&'a [u8]),
-    /// Of this many bytes, from this page on.
+    /// A value in overflow pages: its first page and its length.
     Pages(u64, usize),
     Tree(Tree),
 }
@@ -319,7 +319,7 @@ struct Pages {
     page_bytes: usize,
     /// Pages up to the last one that was ever used.
     count: u64,
-    /// A bit for each.
+    /// A bitmap of the pages that are accounted for.
     used: Vec<u64>,
     window: Vec<u8>,
     window_start: u64,
@@ -345,7 +345,7 @@ impl Pages {
         file.read_exact_at(&mut second, page_bytes as u64)?;
         let [first, second] = [first, second].map(|page| Meta::decode(&page, page_bytes));
         let (first, second) = (first?, second?);
-        // Commits write the two pages in turns: an even one the first.
+        // Commits alternate between the two meta pages; even transactions use the first.
         let (even, odd) = (first.transaction, second.transaction);
         let is_fresh = (even, odd) == (0, 0);
         if !is_fresh && (even % 2 != 0 || odd % 2 != 1 || even.abs_diff(odd) != 1) {
@@ -455,7 +455,7 @@ impl Pages {
         let Some(nodes) = nodes.filter(|nodes| !nodes.is_empty()) else {
             return wrong("an entry");
         };
-        // The first key of a branch means nothing: what is before the second one is there.
+        // The first key of a branch page is unused: its child holds all keys below the second key.
         let keyed = &nodes[usize::from(kind == BRANCH)..];
         let (low, high) = within;
         let is_ordered = keyed.windows(2).all(|pair| order.is_ascending(pair[0].key, pair[1].key))
@@ -546,7 +546,7 @@ struct Node<'a> {
     flags: u16,
     /// The length of the value, wherever that is.
     value_bytes: usize,
-    /// What the page has of it.
+    /// The part of the value that is stored on this page.
     value: &'a [u8],
     head: [u16; 2],
 }
@@ -578,7 +578,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Of a position within a file that was checked, or within memory.
+/// Converts an offset that is known to be within a checked file or a buffer.
 fn to_usize(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }

@@ -18,7 +18,7 @@ use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
 /// Smaller values gain too little for the time that they take.
 const VALUE_BYTES_MIN: usize = 384;
-/// The fastest that is not made for speed alone. The dictionary does most of the work.
+/// The fastest of zstd's regular levels. The dictionary does most of the work.
 const LEVEL: i32 = 1;
 /// The tag of a `KeyValue`'s value.
 const VALUE_TAG: u8 = 5 << 3 | 2;
@@ -27,7 +27,7 @@ thread_local! {
     static CONTEXT: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
-/// What the values of a database have in common.
+/// A zstd dictionary, trained on the values of a database.
 pub(super) struct Dictionary {
     pub(super) id: NonZeroU32,
     pub(super) bytes: Vec<u8>,
@@ -172,7 +172,7 @@ impl<'a> Compressed<'a> {
     pub(super) fn decompress(&self, dictionary: &Dictionary, out: &mut Vec<u8>) -> Option<()> {
         let (before, after) = self.head.split_at(self.split);
         out.clear();
-        // With room behind the value zstd takes its faster way.
+        // Spare capacity after the value enables zstd's fast path.
         out.reserve(self.record_len() + 64);
         out.extend_from_slice(before);
         out.push(VALUE_TAG);

@@ -12,11 +12,11 @@ use super::dictionaries::{DICTIONARIES_MAX, Samples};
 use super::sums::Content;
 use super::{Error, Options};
 
-/// The records of so many bytes are compressed with the same dictionary. One that is learnt from much less is several times worse.
+/// The size of a group of records that share a dictionary. A dictionary trained on much less data is several times worse.
 pub(super) const GROUP_BYTES: usize = (8 << 20) / 3;
 /// A dictionary would not pay for a group with fewer bytes of compressible values.
 const VALUES_BYTES_MIN: usize = 256 << 10;
-/// Learning takes about a tenth of a second. A copy may learn so many times, and once more for each [`BYTES_PER_ATTEMPT`].
+/// Training takes about a tenth of a second. A copy may train this many times, and once more for each [`BYTES_PER_ATTEMPT`].
 const FIRST_ATTEMPTS: usize = 24;
 const BYTES_PER_ATTEMPT: usize = 64 << 20;
 /// Values of a group by which a dictionary is rated.
@@ -32,7 +32,7 @@ pub(super) struct CopyCompression {
     /// The dictionary with which the source compresses new records.
     inherited: Option<usize>,
     chosen: Option<(usize, Compressor)>,
-    /// What the chosen dictionary has left of the last group for which no better one was learnt, in thousandths.
+    /// The compressed size, in thousandths, of the last group for which training found no better dictionary.
     expected_size: usize,
     attempts: usize,
     values_bytes: usize,
@@ -159,7 +159,7 @@ impl CopyCompression {
     }
 }
 
-/// What a compressor leaves of some of the values, in thousandths.
+/// The compressed size of a sample of `values`, in thousandths of its original size.
 fn size_with(mut compressor: Option<&mut Compressor>, values: &[&[u8]]) -> usize {
     let (mut before, mut after) = (0, 0);
     for value in values.iter().step_by(values.len().div_ceil(TESTS)) {

@@ -1,8 +1,8 @@
-//! The dictionaries of a database file: when one is learnt, from what, and which one compresses.
+//! The dictionaries of a database file: when a dictionary is trained, on which values, and which one compresses.
 //!
 //! Objects of one kind differ little, so a dictionary shrinks them several times more than compressing each by itself does. The
-//! first one is learnt from the newest records when the database has [`DATABASE_BYTES_MIN`]. Later ones are tried at growing
-//! intervals, and taken if they are clearly better. A defragmentation removes those that no record uses.
+//! first dictionary is trained on the newest records when the database has [`DATABASE_BYTES_MIN`]. Later ones are tried at
+//! growing intervals, and taken if they are clearly better. A defragmentation removes those that no record uses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ const INTERVAL_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
 /// Each takes twice its size in memory.
 pub(super) const DICTIONARIES_MAX: usize = 64;
 const DICTIONARY_BYTES: usize = 64 << 10;
-/// Learning from so much takes a tenth of a second or two.
+/// The size of the training set. Training on it takes 0.1 to 0.2 seconds.
 const SAMPLES_BYTES: usize = 2 << 20;
 const SAMPLE_BYTES_MAX: usize = 16 << 10;
-/// Of the stored records that are looked at for samples.
+/// The most bytes of stored records that are searched for samples.
 const SEARCH_BYTES_MAX: usize = 32 << 20;
-/// One of so many stored records is looked at, since neighbours are much alike.
+/// Only every n-th stored record is sampled, because neighbouring records are similar.
 const SEARCH_STEP: usize = 7;
-/// One of so many samples is not learnt from, but shows what the dictionary is worth.
+/// Every n-th sample is held out of the training, to rate the dictionary.
 const TEST_EVERY: usize = 8;
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) struct Dictionaries {
 /// What the writer of the file needs.
 #[derive(Debug)]
 pub(super) struct Writing {
-    /// Of the newest dictionary, once something was written with it.
+    /// The compressor of the newest dictionary, once something was written with it.
     pub(super) compressor: Option<Compressor>,
     /// Bytes of compressible values until the next try.
     remaining: u64,
@@ -103,7 +103,7 @@ impl Dictionaries {
     }
 }
 
-/// Learns a dictionary before these records are written, if it is time for one.
+/// Trains a dictionary before these records are written, if it is time for one.
 pub(super) fn prepare_for(
     env: &Env,
     path: &Path,
@@ -147,7 +147,7 @@ fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error>
 
 #[derive(Default)]
 pub(super) struct Samples {
-    /// To learn from, one after the other.
+    /// The training samples, concatenated.
     bytes: Vec<u8>,
     lengths: Vec<usize>,
     tests: Vec<Vec<u8>>,
@@ -195,7 +195,7 @@ impl Samples {
         Ok(())
     }
 
-    /// A dictionary that leaves a tenth less of the tests than `present` does, if there is one.
+    /// Trains a dictionary, and returns it if the held-out samples become a tenth smaller than with `present`.
     pub(super) fn learn(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
         let learnt = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
         let dictionary = Dictionary::new(learnt.ok()?)?;

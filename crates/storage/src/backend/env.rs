@@ -58,7 +58,7 @@ pub(super) struct Env {
     pub(super) keys: Keys,
     /// Has the key for new entries. The writer holds it.
     pub(super) sealer: Mutex<Option<Sealer>>,
-    /// Whether an entry that is not encrypted can be one of ours. Once true, it stays so.
+    /// Whether unencrypted entries are valid in this file. Once true, it stays true.
     pub(super) may_be_plain: AtomicBool,
     /// The list of keys allows plain entries without a [permit](PLAIN_PERMIT_KEY). That is right only for a file that is being
     /// encrypted for the first time, in which no envelope [excludes](Opener::excludes_plain) them.
@@ -141,7 +141,7 @@ impl Env {
             format::key_ids(key_ids.and_then(|ids| sums::open(FILE_DATABASE, KEY_IDS_KEY, ids)));
         let limits =
             buckets[Bucket::Meta as usize].get(&txn, &key::stored(Bucket::Meta, meta::LIMITS)?);
-        // An older release may have received them from another member.
+        // An older release may have received limits from another member.
         let has_limits = limits.map_err(failed)?.is_some() && format == Some(Format::Protected);
         drop(txn);
         let sealer = Sealer::new(&options.keys, key_ids[0]);
@@ -361,7 +361,7 @@ impl Env {
         }
     }
 
-    /// LMDB reports a write that has done only a part as `EIO`. Without room that is what has happened.
+    /// LMDB reports a short write as `EIO`. If the disk is full, this converts it to `ENOSPC`.
     pub(super) fn explain(&self, error: heed::Error) -> heed::Error {
         match error {
             heed::Error::Io(source)
@@ -446,7 +446,7 @@ fn allocate_lock_file(path: &Path) -> Result<(), Error> {
     let file = files::open_or_create(&lock_path).map_err(failed)?;
     let is_used = file.metadata().is_ok_and(|metadata| metadata.blocks() > 0);
     match sys::allocate(&file, 0, LOCK_BYTES, false) {
-        // One that was used before has the first blocks, which is where slots are taken from.
+        // A lock file that was used before has the first blocks, which is where slots are taken from.
         Err(source) if is_shortage(&source) && !is_used => {
             drop(file);
             let _ = std::fs::remove_file(&lock_path);

@@ -28,7 +28,7 @@ pub(super) const KEY_IDS_KEY: &[u8] = b"key ids";
 /// An empty envelope, written when encryption is switched off. It proves that the owner of the key has listed [`KeyId::NONE`].
 pub(super) const PLAIN_PERMIT_KEY: &[u8] = b"plain permit";
 
-/// A new one, if older programs cannot read the file any more.
+/// The version of the file format. A new version is needed when older releases can no longer read the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
     /// Without checksums. The file gets them when it is defragmented.

@@ -39,9 +39,9 @@ pub struct Options {
     pub map_bytes: usize,
     /// Whether values are compressed once the database is large. Those that are compressed are read in any case.
     pub compresses: bool,
-    /// If set, a defragmentation decompresses all values, provided that the file then has at most so many bytes.
+    /// If set, a defragmentation decompresses all values, provided that the file then has at most this many bytes.
     pub expands_up_to: Option<u64>,
-    /// A new file gets the current one, an existing file by [`LmdbBackend::use_current_key`].
+    /// A new file gets the current key, an existing file by [`LmdbBackend::use_current_key`].
     pub keys: Keys,
 }
 
@@ -78,7 +78,7 @@ pub struct LmdbBackend {
     options: Options,
     /// Held during every change of the file; taken before `env`. It has the copy while the file is defragmented.
     writer: Mutex<Option<Copy>>,
-    /// Of the change of the key; taken after `writer`.
+    /// The progress of a key rotation; locked after `writer`.
     rekeying: Mutex<rekey::Progress>,
     /// Changes only when the file is replaced.
     env: RwLock<Arc<Env>>,
@@ -363,7 +363,7 @@ impl LmdbBackend {
         *self.writer.lock() = None;
     }
 
-    /// A free name, if there is room for a copy.
+    /// An unused path for a copy. Fails if the disk has too little free space.
     fn path_of_copy(&self) -> Result<PathBuf, Error> {
         let (operation, path) = ("defragment", self.path.clone());
         let needed = self.size.lock().in_use_bytes;
@@ -443,7 +443,7 @@ impl LmdbBackend {
         // What is encrypted has to be read as a whole.
         let is_plain = env.key_ids() == [KeyId::NONE];
         let is_sparse = is_plain && records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
-        // It costs time if this fails, and nothing else.
+        // A failure only costs time.
         let set_read_ahead = |is_on| is_sparse.then(|| env.set_read_ahead(is_on));
         let _ = set_read_ahead(false);
         let result = run();

@@ -129,7 +129,7 @@ impl Error {
         Error::Damaged { path: path.to_path_buf(), reason }
     }
 
-    /// Whether the file does not have what was written to it.
+    /// Whether the error means that the file is damaged.
     pub fn is_damage(&self) -> bool {
         use heed::MdbError::{Corrupted, Invalid, PageNotFound, Panic};
         match self {
@@ -143,8 +143,8 @@ impl Error {
         }
     }
 
-    /// Whether there was only too little of something: room on the disk or in the address space, descriptors, readers.
-    /// Nothing has changed then, and it may be repeated later.
+    /// Whether a resource ran out: disk space, address space, file descriptors or reader slots. Nothing has changed, and a
+    /// retry may succeed.
     pub fn is_shortage(&self) -> bool {
         use heed::MdbError::{MapFull, ReadersFull, TxnFull};
         match self {

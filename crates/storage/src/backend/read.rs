@@ -211,7 +211,7 @@ impl Resident {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             self.bytes = 0;
-            // It costs memory if this fails, and nothing else.
+            // A failure only costs memory.
             let _ = env.trim();
         }
     }

@@ -1,4 +1,4 @@
-//! Change of the key of a database file, in place.
+//! In-place key rotation of a database file.
 //!
 //! 1. One commit makes the key the first of the file's. It also writes again what cannot have two keys at a time: the names of users
 //!    and roles, which are found by their pseudonyms, and the dictionaries.

@@ -1,8 +1,8 @@
-//! Reserve: room on the disk that belongs to the database file before it is needed.
+//! Reserve: disk space that is preallocated for the database file.
 //!
-//! LMDB writes changed pages to free ones, and else to the end of the file. Behind that end some room is allocated in
-//! advance. So a full disk is noticed while everything that was accepted before can still be written, and so can a
-//! compaction, which then makes pages free.
+//! LMDB writes changed pages to free ones, and else to the end of the file. Some space past that end is preallocated. So a full
+//! disk is noticed while everything that was accepted before can still be written, and so can a compaction, which then makes
+//! pages free.
 
 use std::fs::File;
 
@@ -21,11 +21,11 @@ pub(super) struct Reserve {
     file: File,
     /// The largest size that the file may get.
     size_max: u64,
-    /// The file has room up to here.
+    /// Space is allocated up to this offset.
     end: Mutex<u64>,
 }
 
-/// A file that cannot grow by so much has no room.
+/// A file that cannot grow by this many bytes counts as full.
 const PROBE_BYTES: u64 = 1 << 20;
 
 impl Reserve {
@@ -39,7 +39,7 @@ impl Reserve {
         &self.file
     }
 
-    /// Whether the file cannot grow behind its present end.
+    /// Whether the file cannot grow past its current end.
     pub(super) fn is_exhausted(&self) -> bool {
         let Ok(len) = self.file.metadata().map(|metadata| metadata.len()) else { return false };
         let free = || sys::free_bytes_beside(&self.file).unwrap_or(u64::MAX);
@@ -49,7 +49,7 @@ impl Reserve {
                 .is_err_and(|error| is_shortage(&error))
     }
 
-    /// Brings the reserve to its full size. Returns whether the file has as much room, free pages included.
+    /// Brings the reserve to its full size. Returns whether the file has that much space, free pages included.
     pub(super) fn fill(&self, size: Size) -> bool {
         let wanted = (size.total_bytes / 4).clamp(BYTES_MIN, BYTES_MAX);
         let free_pages = size.total_bytes.saturating_sub(size.in_use_bytes);
@@ -62,7 +62,7 @@ impl Reserve {
         if missing == 0 {
             return true;
         }
-        // Not by trying: a refused allocation may keep a part of what it got.
+        // Check the free space first: a failed allocation may keep some of its blocks.
         let free = sys::free_bytes_beside(&self.file).unwrap_or(u64::MAX);
         let target = size.total_bytes + wanted + BYTES_MIN;
         if free >= missing + BYTES_MIN {

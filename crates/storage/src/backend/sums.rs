@@ -1,7 +1,7 @@
-//! Checksums of entries, which are stored behind their values.
+//! Checksums of entries, which are stored after their values.
 //!
-//! They cover bucket and key, too, so that an entry is not taken for another one. What no checksum of an entry can show, that one is
-//! missing, shows the sum over all keys, which the file has as well.
+//! A checksum also covers bucket and key, so that an entry cannot be mistaken for another. A missing entry is detected by the
+//! file's sum over all keys.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ impl<'a> Content<'a> {
     }
 }
 
-/// An entry whose checksum fits.
+/// An entry whose checksum matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Checked<'a> {
     /// An envelope, if it is encrypted.
@@ -84,7 +84,7 @@ pub(super) fn with_place<T>(
     with(&short[..len])
 }
 
-/// The value of an entry that is neither compressed nor encrypted; `None` if its checksum does not fit.
+/// The value of an entry that is neither compressed nor encrypted; `None` if its checksum does not match.
 pub(super) fn open<'a>(bucket: &str, key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
     match Start::of(bucket).with_key(key).open(stored)? {
         Checked { content: Content::Plain(value), is_encrypted: false } => Some(value),
@@ -92,7 +92,7 @@ pub(super) fn open<'a>(bucket: &str, key: &[u8], stored: &'a [u8]) -> Option<&'a
     }
 }
 
-/// The checksum of an entry up to some place.
+/// The running checksum of an entry's prefix.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Start(u32);
 
@@ -105,7 +105,7 @@ impl Start {
         Start(crc32c::crc32c_append(self.0, key))
     }
 
-    /// The content of an entry without its checksum; `None` if that does not fit.
+    /// The content of an entry without its checksum; `None` if the checksum does not match.
     pub(super) fn open(self, stored: &[u8]) -> Option<Checked<'_>> {
         let (bytes, sum) = stored.split_last_chunk::<BYTES>()?;
         let (content, is_encrypted) =
@@ -137,7 +137,7 @@ impl KeySum {
         self.0 = self.0.wrapping_sub(KeySum::part(Start::of(bucket).with_key(key)));
     }
 
-    /// The upper half counts.
+    /// The upper 32 bits count the keys.
     fn part(key: Start) -> u64 {
         1 << 32 | u64::from(key.0)
     }

@@ -88,7 +88,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Records with the file's present key that plain entries may follow.
+    /// Records with the file's current key that plain entries may follow.
     pub(super) fn permit_plain(&mut self) -> heed::Result<()> {
         self.env.put_plain_permit(&mut self.txn, self.sealer.as_mut())
     }

@@ -11,7 +11,8 @@ const HEAD_BYTES: usize = 4 + SALT_BYTES + 4;
 const TAG_BYTES: usize = 16;
 /// How much longer an envelope is than its content.
 pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
-/// A new salt is drawn after so many bytes of envelopes. AES-GCM allows far more for a key, and the count cannot overflow before.
+/// A new salt is drawn after this many bytes of envelopes. AES-GCM allows far more for a key, and the count cannot overflow
+/// before.
 const BYTES_PER_SALT: u64 = 64 << 30;
 /// A bit of the count, and so of the nonce, that no count reaches. See [`Opener::excludes_plain`].
 const EXCLUDES_PLAIN: u32 = 1 << 31;
@@ -84,7 +85,7 @@ impl Sealer {
         out.extend_from_slice(tag.expect("no entry comes near the limit of 64 GiB").as_ref());
     }
 
-    /// What stands for a name where it has to be looked up: always the same with this key, and useless without it.
+    /// A keyed hash of a name, under which the name can be looked up without being stored in plaintext.
     pub fn pseudonym(&self, name: &[u8]) -> [u8; 32] {
         derive(&self.key, b"name", name)
     }
@@ -100,7 +101,7 @@ impl fmt::Debug for Sealer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OpenError {
     MissingKey(MissingKey),
-    /// It is not as it was sealed, or belongs to another place.
+    /// The envelope was modified, or moved from another position.
     Altered,
 }
 
@@ -121,7 +122,7 @@ impl Opener {
         split(envelope).is_some_and(|(_, count, _)| u32::from_be_bytes(count) & EXCLUDES_PLAIN != 0)
     }
 
-    /// Replaces what `out` has by the content of an envelope.
+    /// Decrypts an envelope into `out`, replacing its content.
     ///
     /// # Errors
     /// See [`OpenError`].

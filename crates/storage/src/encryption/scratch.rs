@@ -11,7 +11,7 @@ use super::{KeyId, Keys, Opener, Sealer};
 const BLOCK_BYTES: usize = 4096;
 const STORED_BYTES: usize = BLOCK_BYTES + OVERHEAD_BYTES;
 
-/// If it is encrypted, then with a key that is gone with this value: what a crash leaves cannot be read at all.
+/// Its encryption key, if any, exists only in this value, so a file left by a crash cannot be read.
 #[derive(Debug)]
 pub struct ScratchFile {
     file: File,

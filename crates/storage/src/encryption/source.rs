@@ -16,7 +16,7 @@ use super::{KEY_BYTES, KeyList};
 
 const SHELL: &str = "/bin/sh";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// More is no list of keys. It may be a device without an end.
+/// The size limit of a list of keys. The source may be an endless device.
 const CONTENT_BYTES_MAX: u64 = 64 << 10;
 /// As the first line: nothing is encrypted any more.
 const NONE: &str = "none";
@@ -57,7 +57,7 @@ impl Source {
         }
     }
 
-    /// Reads the keys twice, where that is possible: what is encrypted with a key that comes only once is lost.
+    /// Reads the keys twice if possible, and compares them: data encrypted with a key that cannot be read again would be lost.
     ///
     /// # Errors
     /// There are no keys, or other ones each time.

@@ -43,15 +43,15 @@ pub fn check_keys(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<Vec<KeyId>, Er
 /// Result of [`purge_former_keys`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FormerKeys {
-    /// No segment has one. The log begins with this index.
+    /// No segment has a former key. The log begins with this index.
     None(u64),
-    /// They can be removed once the log has a snapshot at this index or later.
+    /// The segments can be removed once the log has a snapshot at this index or later.
     BeforeSnapshot(u64),
-    /// They wait for the next segment, or hold entries that are needed.
+    /// The segments wait for the next segment, or hold entries that are needed.
     Kept,
 }
 
-/// Removes the segments with other keys than `current`, as far as the log has released them, and none with entries behind
+/// Removes the segments with other keys than `current`, as far as the log has released them, and none with entries after
 /// `dispensable`.
 ///
 /// # Errors
@@ -115,7 +115,7 @@ fn key_of(entry: &Entry) -> Option<KeyId> {
     }
 }
 
-/// Replaces what `out` has by the encrypted data of an entry.
+/// Encrypts the data of an entry into `out`, replacing its content.
 pub(super) fn encrypt(sealer: &mut Sealer, entry: &EntryRef<'_>, out: &mut Vec<u8>) {
     out.clear();
     out.extend_from_slice(MARK);
@@ -130,7 +130,7 @@ pub(super) fn decrypt(keys: &Keys, stored: Entry) -> Result<Entry, OpenError> {
     Ok(Entry { data: data.into(), ..stored })
 }
 
-/// No index comes near its highest byte, which takes the type.
+/// The associated data of an entry: term, index and type. The type uses the highest byte of the index, which no index reaches.
 fn place(entry: &EntryRef<'_>) -> [u8; 16] {
     let index = entry.index ^ (entry.entry_type as u64) << 56;
     (u128::from(entry.term) << 64 | u128::from(index)).to_be_bytes()

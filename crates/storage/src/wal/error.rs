@@ -82,12 +82,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether there was only no room on the disk, or no descriptor. The log may be used on, and what failed be repeated.
+    /// Whether disk space or file descriptors ran out. The log stays usable; retry.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Error::Io { operation, source, .. } if *operation != Operation::Sync && is_shortage(source))
     }
 
-    /// Whether the log does not have what was written to it.
+    /// Whether the error means that the log is damaged.
     pub fn is_damage(&self) -> bool {
         matches!(
             self,

@@ -48,8 +48,8 @@ impl ExcerptReader {
         ExcerptReader { dir, keys, bytes_max, scan: None, last: None }
     }
 
-    /// Reads the entries after `after`, or after the oldest one that the files have, and none behind the entry whose index and term
-    /// are `until`. `None` if the files do not have that one.
+    /// Reads the entries after `after`, or after the oldest one that the files have, and none after the entry whose index and
+    /// term are `until`. `None` if the files do not have that one.
     ///
     /// # Errors
     /// See [`Error`]. A write or a purge at the same time may cause one, too.
@@ -74,7 +74,7 @@ impl ExcerptReader {
     fn scan_from(&self, fs: &dyn Fs, after: u64) -> Result<Chain, Error> {
         let mut reader = self.open(fs, after)?;
         let mut chain = Chain::default();
-        // It counts only if a hard state confirms it before the next entry.
+        // A snapshot record counts only if a hard state confirms it before the next entry.
         let mut snapshot = None;
         while let Some(item) = reader.next_item()? {
             match item.kind {
@@ -186,7 +186,7 @@ impl Chain {
         self.last = index;
     }
 
-    /// A snapshot of the member itself changes nothing. One of another member takes the place of all entries.
+    /// A local snapshot changes nothing. A received snapshot replaces all entries.
     fn add_snapshot(&mut self, index: u64, term: u64) {
         if index >= self.first() && self.term(index) != Some(term) {
             self.begin(index, term);

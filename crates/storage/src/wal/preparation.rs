@@ -1,8 +1,8 @@
 //! Preparation of the next segment: a thread fills it with zeros before it is needed.
 //!
-//! So a sync writes only data, and a full disk is noticed while the present segment still has room. A small disk gets a
-//! smaller segment, which is enough to let go of the one before. Without room for that the thread tries again and again,
-//! and [`Shortage`] tells others to write only what frees room.
+//! So a sync writes only data, and a full disk is noticed before the current segment is full. A small disk gets a smaller
+//! segment, which suffices to release the previous segment. If even that does not fit, the thread keeps retrying, and
+//! [`Shortage`] makes the member accept only writes that free space.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::fs::{self, Access, File, Fs};
 
 /// Zeros written between two syncs. Few, since a sync of real data may have to wait for one.
 const AT_ONCE_BYTES: u64 = 4 << 20;
-/// The smallest segment is so much smaller than a normal one: by two to the power of this.
+/// On a small disk the segment size is halved at most this many times.
 const HALVINGS_MAX: u32 = 4;
-/// Between two tries while there is no room.
+/// The retry interval while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the disk has no room for the next segment of a log. Clones tell the same.
+/// Whether the disk is too full for the next segment of a log. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub struct Shortage(Arc<AtomicBool>);
 
@@ -45,11 +45,11 @@ impl Shortage {
     }
 }
 
-/// The next segment, as far as it is.
+/// The state of the next segment.
 #[derive(Debug)]
 enum State {
     Working,
-    /// The thread goes on trying.
+    /// The disk is full, and the thread keeps retrying.
     NoRoom,
     Ready(Box<dyn File>),
     Failed(Error),
@@ -59,7 +59,7 @@ enum State {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    /// The state, or `is_cancelled`.
+    /// Signalled when the state or `is_cancelled` changes.
     changed: Condvar,
     is_cancelled: AtomicBool,
 }
@@ -101,7 +101,7 @@ impl Preparation {
         matches!(*self.shared.state.lock(), State::Working)
     }
 
-    /// Takes the file when it is complete. `None`: there is no room for it yet.
+    /// Takes the file when it is complete. `None`: the disk is still full.
     pub(super) fn take(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let mut state = self.shared.state.lock();
         while matches!(*state, State::Working) {
@@ -157,7 +157,7 @@ fn run(fs: &dyn Fs, path: &Path, size_bytes: u64, shared: &Shared, shortage: &Sh
     }
 }
 
-/// Creates the file of a segment. `None`: there is no room, and no file.
+/// Creates the file of a segment. `None`: the disk is full, and no file was created.
 pub(super) fn prepare(
     fs: &dyn Fs,
     path: &Path,
@@ -171,7 +171,7 @@ pub(super) fn prepare(
             Ok(Some(file))
         }
         Err(error) if error.is_shortage() => {
-            // What was written takes room from others. The next try replaces a file that stays.
+            // The partial file wastes space. The next try replaces a file that stays.
             let _ = fs.remove(path);
             let is_room =
                 !matches!(&error, Error::Io { source, .. } if fs::lacks_descriptors(source));
@@ -195,7 +195,7 @@ pub(super) fn create(
     is_cancelled: &AtomicBool,
 ) -> Result<Box<dyn File>, Error> {
     let failed = |offset| move |error| Error::io(Operation::Write, path, offset, error);
-    // Not by trying: others need the last bytes of a disk, too.
+    // Check the free space first: a failed attempt would briefly fill the disk for other writers.
     let free = path.parent().map_or(Ok(u64::MAX), |dir| fs.free_bytes(dir)).map_err(failed(0))?;
     let size_bytes = fitting(size_bytes, free).ok_or_else(|| failed(0)(fs::no_room()))?;
     let file = segment::open_locked(fs, path, Access::Replace)?;

@@ -43,10 +43,10 @@ pub struct Replayed {
     pub hard_state: HardState,
     /// With indexes from that of the snapshot + 1, without gaps. Those above `hard_state.commit` may yet be replaced.
     pub entries: Vec<Entry>,
-    /// The first so many entries are applied, and their data was dropped: see
+    /// This many leading entries are applied, and their data was dropped: see
     /// [`Options::applied_index`](super::Options::applied_index).
     pub forgotten: usize,
-    /// Of the data of all entries that were read.
+    /// The size of the data of all entries that were read.
     pub data_bytes: u64,
     /// The tail, if it was torn by a crash. None of its entries were acknowledged.
     pub torn_tail: Option<Tail>,
@@ -126,7 +126,7 @@ pub struct Item {
     /// Empty for [`Kind::Crc`].
     pub data: Bytes,
     pub file: PathBuf,
-    /// Of the frame, in bytes from the start of the file.
+    /// The offset of the frame, in bytes from the start of the file.
     pub offset: u64,
 }
 
@@ -174,7 +174,7 @@ pub struct Reader {
     offset: u64,
     /// Records read from that segment.
     records: u64,
-    /// Of that segment, once an entry with data was read from it.
+    /// The key of that segment, once an entry with data was read from it.
     key: Option<KeyId>,
     crc: u32,
     metadata: Option<Bytes>,
@@ -268,7 +268,7 @@ impl Reader {
         let size = self.size()?;
         let Some(field) = self.length_field(size)? else { return Ok(Frame::Torn) };
         if field == 0 {
-            // Sectors are written as a whole. So this one was full, and the bit that made up a length is gone.
+            // Sectors are written atomically, so a zero length followed by data in the same sector is damage, not a torn write.
             if !self.is_unwritten(self.offset, size)? {
                 return Err(self.damaged("there is no length in front of a record"));
             }
@@ -512,7 +512,7 @@ pub(super) fn replay(
 struct Fold<'a> {
     from: &'a walpb::Snapshot,
     found_snapshot: bool,
-    /// Of the entry at the snapshot's index, while the log has it.
+    /// The term of the entry at the snapshot's index, while the log has it.
     term_at_snapshot: Option<u64>,
     hard_state: HardState,
     entries: Vec<Entry>,
@@ -520,7 +520,7 @@ struct Fold<'a> {
     applied: u64,
     /// The first entries, which have no data any more.
     forgotten: usize,
-    /// Of the others.
+    /// The data size of the remaining entries.
     data_bytes: usize,
     read_bytes: u64,
 }

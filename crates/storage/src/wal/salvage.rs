@@ -1,7 +1,7 @@
-//! Reads what is whole in a log that is damaged.
+//! Salvage: reads the intact parts of a damaged log.
 //!
-//! The reader of a member stops at the first damage. Here the rest is read, too: a record whose checksum does not fit is left out, and
-//! behind a damaged length the next segment begins. What stands before and after such a place is one [`Fragment`] each.
+//! A member's reader stops at the first damage. This reader skips a record with a wrong checksum, and continues with the next
+//! segment after a damaged length. Each run of intact entries is a [`Fragment`].
 
 use std::path::Path;
 
@@ -29,9 +29,10 @@ pub struct Fragment {
 }
 
 impl Fragment {
-    /// The entries behind a position, if this log has that position.
+    /// The entries after a position, if this log has that position.
     ///
-    /// Logs that agree in an entry agree in all before it. So one of the same term, right behind the position, is enough.
+    /// Logs that share an entry share all earlier entries. So an entry of the same term right after the position is proof
+    /// enough.
     pub fn behind(&self, term: u64, index: u64) -> Option<&[Entry]> {
         let first = self.entries.first()?;
         if self.before == Some((term, index)) || (first.term, first.index) == (term, index + 1) {
@@ -47,7 +48,7 @@ impl Fragment {
 pub struct Salvaged {
     /// Encoded `etcdserverpb.Metadata`; empty if none could be read.
     pub metadata: Bytes,
-    /// The last one.
+    /// The last hard state.
     pub hard_state: HardState,
     pub fragments: Vec<Fragment>,
     /// Why a member would not start on it.
@@ -191,7 +192,7 @@ impl Salvage {
         Some(())
     }
 
-    /// An entry takes the place of one with the same index, and of all behind that.
+    /// Adds an entry, which replaces any entry with the same or a higher index.
     fn entry(&mut self, mut entry: Entry) {
         if entry.index < self.from {
             entry.data = Bytes::copy_from_slice(&crc32c::crc32c(&entry.data).to_le_bytes());

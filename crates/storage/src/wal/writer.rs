@@ -37,7 +37,7 @@ pub struct Options {
     /// When the log is opened: the last entry that the state machine has applied durably, if that is known. Data of
     /// entries up to it is dropped at once, but for the newest, so that a long log of large entries fits into memory.
     pub applied_index: u64,
-    /// When the current one changes, a new segment starts.
+    /// When the current key changes, a new segment starts.
     pub keys: Keys,
 }
 
@@ -70,13 +70,13 @@ pub struct Wal {
     metadata: Bytes,
     /// Locked, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
-    /// The last one once more, where the file system has writes past the page cache.
+    /// A second handle of the last segment, if the file system supports direct I/O.
     direct: Option<DirectSegment>,
     /// The position of the next write in the last segment, in bytes.
     offset: u64,
-    /// Bytes of the last segment that are on the disk already: up to here a write needs no room.
+    /// The allocated size of the last segment. Writes below this offset need no further disk space.
     allocated: u64,
-    /// The last segment is full at this size. It is smaller than others where the disk is.
+    /// The size at which the last segment is full. It is smaller on a small disk.
     full_at: u64,
     encoder: Encoder,
     /// Has the key of the last segment.
@@ -257,7 +257,7 @@ impl Wal {
     /// Starts the next segment when this one is full, which syncs in any case.
     ///
     /// # Errors
-    /// [`Error::is_shortage`]: there was no room for the batch. It stays in the buffer: call this again later.
+    /// [`Error::is_shortage`]: the disk was too full for the batch. It stays in the buffer: call this again later.
     ///
     /// After any other error the log is closed: end the process. The disk may hold none, a part or all of the batch.
     pub fn flush(&mut self, sync: bool) -> Result<Flushed, Error> {
@@ -303,7 +303,7 @@ impl Wal {
         &self.dir
     }
 
-    /// Tells, as long as this log is open, whether there is room for its next segment.
+    /// A flag that shows, while this log is open, whether the disk is too full for its next segment.
     pub fn shortage(&self) -> Shortage {
         self.shortage.clone()
     }
@@ -313,7 +313,7 @@ impl Wal {
         &self.metadata
     }
 
-    /// The last one that was added.
+    /// The last hard state that was added.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
@@ -418,7 +418,7 @@ impl Wal {
         if let Some(direct) = self.direct.as_mut().filter(|_| is_direct) {
             match direct.write(&self.buffer, start) {
                 Ok(false) => {}
-                // Some file systems notice only at the first write that they have none of this kind.
+                // Some file systems reject direct I/O only at the first write.
                 Err(error) if fs::is_unsupported(&error) => self.direct = None,
                 result => return result,
             }
@@ -441,7 +441,7 @@ impl Wal {
         self.direct.as_ref().map_or(1, DirectSegment::block_bytes)
     }
 
-    /// Removes what a write has done before it had no room, and gives the room back.
+    /// Undoes a partial write after the disk ran full, and releases its space.
     ///
     /// If this fails, the rest does no harm: the next write begins with the same bytes, and a start takes it for a torn
     /// tail.
@@ -466,8 +466,8 @@ impl Wal {
         self.segments.back().expect("a log has at least one segment")
     }
 
-    /// Ends this segment and starts the next one, with the records that a reader needs to begin there. Without room for
-    /// it the log goes on in this one, and the next flush tries again.
+    /// Ends this segment and starts the next one, with the records that a reader needs to begin there. If the disk is full, the
+    /// log continues in this segment, and the next flush tries again.
     fn cut(&mut self) -> Result<(), Error> {
         let Some(file) = self.take_next()? else { return Ok(()) };
         let before = (self.encoder.clone(), std::mem::take(&mut self.buffer), self.written);
@@ -530,7 +530,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Has the next segment prepared once half of this one is used.
+    /// Starts preparing the next segment once half of this segment is used.
     fn prepare_next(&mut self) {
         let is_due = self.offset >= self.full_at / 2 || self.has_former_key();
         if is_due && self.next.is_none() && self.options.prepares_in_background {
@@ -540,7 +540,7 @@ impl Wal {
         }
     }
 
-    /// The file of the next segment; `None` while there is no room for it.
+    /// The file of the next segment; `None` while the disk is full.
     fn take_next(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some(preparation) = &mut self.next else {
             let path = temporary_path(&self.dir, self.tail().name.sequence + 1);
@@ -576,9 +576,8 @@ impl Wal {
         sync_dir(self.fs.as_ref(), &self.dir)
     }
 
-    /// Overwrites all bytes after the last record with zeros, and extends the segment to its full size: old bytes must
-    /// never be read as records. Parts that are zero already are only read. Without room the segment stays as long as it
-    /// is.
+    /// Overwrites all bytes after the last record with zeros, and extends the segment to its full size: old bytes must never be
+    /// read as records. Parts that are zero already are only read. If the disk is full, the segment keeps its size.
     fn clear_tail(&mut self) -> Result<(), Error> {
         let tail = self.tail();
         let failed = |error| Error::io(Operation::Write, &tail.path, self.offset, error);
@@ -611,7 +610,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Prepares direct writes behind the records that were read.
+    /// Prepares direct writes after the records that were read.
     fn open_direct(&mut self) -> Result<(), Error> {
         let tail = self.tail();
         let direct = DirectSegment::open(self.fs.as_ref(), &tail.path);

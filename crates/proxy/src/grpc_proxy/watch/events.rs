@@ -72,7 +72,7 @@ struct Encoded {
     ends: Vec<usize>,
 }
 
-/// A batch that is kept for late comers, in little memory.
+/// A batch in compact form, kept for watchers that join later.
 pub(super) struct Kept {
     pub(super) last_revision: i64,
     /// A `WatchResponse` with header and events.

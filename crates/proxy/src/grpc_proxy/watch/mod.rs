@@ -1,4 +1,4 @@
-//! Watches: those of many clients on equal ranges are one at the cluster.
+//! Watch coalescing: the watches of many clients on the same range share one watch at the cluster.
 //!
 //! ```text
 //!   cluster ──one watch──► upstream ──► Watched ──────► Outbox ──► stream ──► client
@@ -8,7 +8,7 @@
 //! - [`stream`]: the requests of a client. The cluster is asked each time whether the client may read the range, with the
 //!   client's own token, and its answer says which revision the store has. So what one user may read never reaches
 //!   another, and a watch that begins "now" sees nothing that was there before.
-//! - [`range`]: who receives the events of a range, and those that are kept for late comers.
+//! - [`range`]: the receivers of a range, and its recent events for watchers that join later.
 //! - [`upstream`]: the watch at the cluster, which goes on after broken connections.
 
 mod events;
@@ -40,7 +40,7 @@ pub(super) struct Watches {
     sources: AtomicUsize,
     /// Clients' watches that share an upstream one with another.
     coalesced: AtomicUsize,
-    /// Where they run.
+    /// The runtime of the upstream watches.
     runtime: Handle,
     cache: Arc<ReadCache>,
     memory: Arc<MemoryBudget>,

@@ -19,9 +19,9 @@ use crate::grpc_proxy::wake_list::WakeList;
 
 /// What a stream may hold unread. One answer may exceed it.
 const BYTES_MAX: usize = 1 << 20;
-/// The same while all streams together hold much.
+/// The limit while all streams together use much memory.
 const BYTES_MAX_SHORT: usize = 8 << 10;
-/// What is taken at once.
+/// The most bytes that the connection takes at once.
 const TAKEN_BYTES_MAX: usize = 64 << 10;
 const COUNTED_STEP: usize = 4 << 10;
 /// The watch id of answers that are for no watch, or for all of the stream.
@@ -29,7 +29,7 @@ const NO_WATCH_ID: i64 = -1;
 
 pub(super) struct Outbox {
     state: Mutex<State>,
-    /// Of the thread that serves the connection.
+    /// The wake list of the thread that serves the connection.
     wake_list: Option<Arc<WakeList>>,
     memory: Arc<MemoryBudget>,
 }
@@ -133,14 +133,14 @@ impl Outbox {
         let taken = if before > TAKEN_BYTES_MAX {
             state.output.split_to(TAKEN_BYTES_MAX)
         } else {
-            // With its memory: an idle stream holds none.
+            // Take the allocation too, so that an idle stream holds no memory.
             std::mem::take(&mut state.output)
         };
         self.memory.change(Use::Watches, counted(before), counted(state.output.len()));
         Poll::Ready(Ok(taken.freeze()))
     }
 
-    /// Keeps a watcher that has no room, until the client has read on.
+    /// Parks a watcher until the client has drained its full outbox.
     pub(super) fn park(&self, range: KeyRange, receiver: Receiver) {
         let mut state = self.state.lock();
         if !state.is_closed {
@@ -150,7 +150,7 @@ impl Outbox {
         }
     }
 
-    /// Drops what is parked, each of which holds this outbox.
+    /// Drops the parked watchers, whose references would keep this outbox alive.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
@@ -178,7 +178,7 @@ impl Outbox {
         }
     }
 
-    /// The client asks how far these watches have got, which are all of its stream.
+    /// Starts a progress request for `watches`, which are all watches of the stream.
     pub(super) fn await_progress(&self, watches: BTreeSet<i64>) {
         self.state.lock().awaited = Some(AwaitedProgress { missing: watches, header: None });
     }
@@ -206,7 +206,7 @@ impl Outbox {
     }
 }
 
-/// What the budget counts of an output: whole steps, since all threads share its numbers.
+/// Rounds a size down for the memory budget, so that its shared counters are updated less often.
 fn counted(bytes: usize) -> usize {
     bytes / COUNTED_STEP * COUNTED_STEP
 }

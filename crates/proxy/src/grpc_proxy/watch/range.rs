@@ -1,4 +1,4 @@
-//! A watched range: the upstream watches that it has, the events that it keeps for late comers, and who receives them.
+//! A watched range: its upstream watches, its receivers, and its recent events for receivers that join later.
 //!
 //! ```text
 //!                        tail_start          position
@@ -7,9 +7,8 @@
 //!   receiver                         ▲ from here on: first the kept events, then the new ones, under one lock
 //! ```
 //!
-//! One source is enough nearly always. Another one begins when a client wants events that are older than what is kept, or
-//! previous values that the first one does not bring. As soon as one of them has what the receivers of the other still
-//! need, it takes them over.
+//! One source is nearly always enough. Another is started when a client needs older events than are kept, or previous values
+//! that the first source lacks. Two sources merge as soon as one can serve the receivers of the other.
 //!
 //! Invariants
 //! - a source has every event of its range from `tail_start` to `position`, and nothing later;
@@ -28,11 +27,11 @@ use super::events::{Batch, Kept, Options};
 use super::outbox::Outbox;
 use crate::grpc_proxy::users::{LIMIT_POLL, User};
 
-/// What a source keeps for late comers.
+/// The bytes of recent events that a source keeps.
 const TAIL_BYTES: usize = 256 << 10;
-/// The same when there are many sources.
+/// The limit when there are many sources.
 const TAIL_BYTES_SHORT: usize = 4 << 10;
-/// Sources from which on there are many.
+/// The number of sources at which the lower limit applies.
 const MANY_SOURCES: usize = 256;
 /// A receiver joins a source that still catches up, if it need not wait for more revisions than this.
 const SKIPPED_MAX: i64 = 10_000;
@@ -57,11 +56,11 @@ impl KeyRange {
 pub(super) struct Receiver {
     pub(super) watch_id: i64,
     pub(super) outbox: Arc<Outbox>,
-    /// Who may read the range.
+    /// The user whose permission for the range was checked.
     pub(super) user: Arc<User>,
     pub(super) needs_leader: bool,
     pub(super) options: Options,
-    /// The first revision that it has not got.
+    /// The first revision that the watch has not received.
     pub(super) next: i64,
 }
 
@@ -72,7 +71,7 @@ pub(super) enum Start {
     Now(ResponseHeader),
     /// At [`Receiver::next`].
     At(ResponseHeader),
-    /// There too, after a pause that the client does not notice.
+    /// At [`Receiver::next`], after the receiver was parked. The client is not notified.
     Again,
 }
 
@@ -85,7 +84,7 @@ pub(super) enum Order {
     Leader,
 }
 
-/// How a source goes on.
+/// The parameters with which a source starts or resumes its upstream watch.
 pub(super) struct Plan {
     pub(super) id: u64,
     pub(super) user: Arc<User>,
@@ -99,7 +98,7 @@ pub(super) struct Plan {
 /// The state of a range.
 #[derive(Default)]
 pub(super) struct Watched {
-    /// Another state stands in the table for this range, or none.
+    /// This state was removed from the table of ranges; look the range up again.
     pub(super) is_removed: bool,
     sources: Vec<Source>,
     receivers_made: u64,
@@ -109,7 +108,7 @@ pub(super) struct Watched {
 /// An upstream watch.
 struct Source {
     id: u64,
-    /// As whom it watches.
+    /// The user whose token the upstream watch uses.
     user: Arc<User>,
     /// Whether its events have previous values.
     prev_kv: bool,
@@ -119,7 +118,7 @@ struct Source {
     position: i64,
     /// The newest revision that the store is known to have had.
     reached: i64,
-    /// It catches up until its position is here.
+    /// The source is catching up until `position` reaches this revision.
     behind_until: i64,
     tail: VecDeque<Kept>,
     tail_bytes: usize,
@@ -150,7 +149,7 @@ impl Watched {
                 receiver.answer(WatchResponse { created: true, ..answer_at(header) });
                 header.revision
             }
-            // Whoever got events before is behind those that are there now.
+            // A parked receiver always counts as lagging.
             Start::Again => i64::MAX,
         };
         self.receivers_made += 1;
@@ -165,7 +164,7 @@ impl Watched {
             id: self.sources_made,
             user: receiver.user.clone(),
             prev_kv: receiver.options.prev_kv,
-            // Watches that need none go on without a leader when it is lost.
+            // If the leader is lost, the source restarts for the watches that do not require a leader.
             needs_leader: true,
             tail_start: receiver.next,
             position: receiver.next - 1,
@@ -178,7 +177,7 @@ impl Watched {
         };
         let mut plan = source.plan();
         if let Start::Now(_) = start {
-            // Members send no progress to a watch that begins in the future. This one sees an event that nobody wants.
+            // Members send no progress to a watch with a future start revision. Start one revision earlier; receivers skip it.
             plan.next -= 1;
         }
         self.sources.push(source);
@@ -248,7 +247,7 @@ impl Watched {
         let user = source.user.clone();
         if source.receivers.values().any(|receiver| receiver.user.id() != user.id()) {
             user.check_limit(LIMIT_POLL);
-            // They may be many, and their limits delay nobody else.
+            // Receivers are checked less often: there may be many, and their limits delay no other user.
             source
                 .receivers
                 .values()
@@ -303,10 +302,10 @@ impl Start {
 }
 
 impl Source {
-    /// Whether it brings a new receiver all that it wants, and soon.
+    /// Whether this source can deliver all events that a new receiver needs, without a long catch-up.
     fn suits(&self, receiver: &Receiver, start: Start) -> bool {
         let next = match start {
-            // One that begins in the future has no present.
+            // A watch with a future start revision cannot serve "from now".
             Start::Now(_) if self.tail_start > self.reached + 1 => return false,
             Start::Now(header) => self.tail_start.max(header.revision + 1),
             Start::At(_) | Start::Again => receiver.next,
@@ -405,7 +404,7 @@ impl Source {
                     },
                 );
                 if self.position + 1 < compacted {
-                    // What is kept ends before a gap.
+                    // The kept events precede the compacted gap, so they are discarded.
                     (self.tail_start, self.position) = (compacted, compacted - 1);
                     (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
                 }
@@ -462,7 +461,7 @@ impl Source {
 }
 
 impl Receiver {
-    /// Delivers the events that it wants. `false` when there is no room.
+    /// Delivers the events that this receiver wants. Returns false if its outbox is full.
     fn put(&mut self, batch: &mut Batch) -> bool {
         let last = batch.last_revision();
         if last < self.next {

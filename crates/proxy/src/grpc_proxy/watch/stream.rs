@@ -117,7 +117,7 @@ impl Stream {
         };
         match result {
             Ok(header) => self.create(&request, range, header),
-            // Not about this client, or over when it tries again.
+            // A transient error ends the stream, so that the client retries.
             Err(error) if error.code() == Code::Unavailable => return Err(error),
             Err(error) => {
                 let reason =
@@ -176,7 +176,7 @@ impl Stream {
         }
     }
 
-    /// Lets the watches go on that had no room.
+    /// Resumes the parked watches.
     fn resume(&mut self) {
         for (range, receiver) in self.outbox.unpark() {
             let watch_id = receiver.watch_id;

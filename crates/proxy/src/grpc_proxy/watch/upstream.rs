@@ -13,9 +13,9 @@ use super::range::{KeyRange, Order, Plan, Watched};
 use crate::grpc_proxy::errors;
 use crate::grpc_proxy::users::LIMIT_POLL;
 
-/// Between two questions whether a watch has caught up. The cluster answers only once it has.
+/// The interval of progress requests during catch-up. The cluster responds only once the watch has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
-/// Before a watch begins again that the cluster has refused.
+/// The pause before a refused watch is retried.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs until nobody needs the watch.

@@ -27,7 +27,7 @@ use crate::services::Services;
 
 /// Requests with renewals that are in flight at a time. With more than one, a renewal rarely waits for a whole round trip.
 const SENDERS_MAX: usize = 4;
-/// A request takes no further batch once it has so many leases: the leader needs about a millisecond for them.
+/// A request takes no further batch once it has this many leases: the leader needs about a millisecond for them.
 const REQUEST_LEASES: usize = 8192;
 /// Connections to a leader that takes one lease per request.
 const CONNECTIONS_MAX: usize = 256;

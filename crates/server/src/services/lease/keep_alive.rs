@@ -37,11 +37,11 @@ pub(in crate::services) struct KeepAlive {
     services: Arc<Services>,
     credentials: Credentials,
     requests: Requests,
-    /// Each returns its number.
+    /// The running batches. Each future returns its batch number.
     running: FuturesUnordered<BoxFuture<'static, (usize, Renewed)>>,
     /// The batches without responses, oldest first; `None` while one is running.
     batches: VecDeque<Option<Renewed>>,
-    /// The number of the first of them.
+    /// The number of the first element of `batches`.
     first_number: usize,
     unanswered: usize,
     /// How the stream ends after the responses to these batches; `None` while requests are read.

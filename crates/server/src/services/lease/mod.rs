@@ -142,7 +142,7 @@ async fn time_to_live_from_leader(
             let ttl = response.ttl.max(0);
             return Ok(pb::LeaseTimeToLiveResponse { header: None, ttl, ..response });
         }
-        // The leader's word that a lease is gone is not enough: an etcd leader may have been deposed.
+        // The leader's report that a lease is gone is not enough: an etcd leader may have been deposed.
         services.node.read_barrier().await.map_err(|_| attempts.timeout_error())?;
         let (response, _) = read_time_to_live(services, request.id, request.keys);
         if response.ttl < 0 || services.node.is_leader() {
