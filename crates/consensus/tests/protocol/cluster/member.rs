@@ -3,6 +3,8 @@
 //! The disk keeps synced writes, and loses others in a crash. The state machine only records which entries it has
 //! applied; its durable part (in a server the database) lags behind.
 
+use std::collections::VecDeque;
+
 use prost::Message as _;
 use retcd_api::raftpb::{ConfChange, ConfState, Entry, EntryType, HardState, Message};
 use retcd_consensus::{Config, InitialState, Node, Output, Persist};
@@ -77,8 +79,8 @@ pub(crate) struct Member {
     pub(crate) machine: Machine,
     /// The part of `machine` that survives a crash.
     pub(crate) durable_machine: Machine,
-    /// The output that was taken and is not written yet.
-    in_flight: Option<Output>,
+    /// The outputs that were taken and are not written yet, oldest first.
+    in_flight: VecDeque<Output>,
     /// A commit index that was reported as persisted without a sync.
     lazy_hard_state: Option<HardState>,
     config: Config,
@@ -100,7 +102,7 @@ impl Member {
             disk,
             machine: Machine::default(),
             durable_machine: Machine::default(),
-            in_flight: None,
+            in_flight: VecDeque::new(),
             lazy_hard_state: None,
             config,
         }
@@ -116,26 +118,28 @@ impl Member {
 
     /// Whether no output is in flight.
     pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_none()
+        self.in_flight.is_empty()
     }
 
     /// Whether there is an output to [take](Self::take_output).
     pub(crate) fn has_output(&mut self) -> bool {
-        self.in_flight.is_none() && self.node().has_output()
+        self.is_idle() && self.node().has_output()
     }
 
     /// Takes the next output, and applies what it commits. The rest is in flight.
+    ///
+    /// Only an output that overlaps a write may commit entries that are not on the disk.
     pub(crate) fn take_output(&mut self) -> Output {
         let output = self.node().take_output();
         for entry in &output.committed {
             assert!(
-                self.disk.holds(entry),
+                self.disk.holds(entry) || !self.is_idle(),
                 "member {} is given an entry that is not on its disk: {entry:?}",
                 self.id
             );
             self.apply(entry);
         }
-        self.in_flight = Some(output.clone());
+        self.in_flight.push_back(output.clone());
         output
     }
 
@@ -156,12 +160,12 @@ impl Member {
 
     /// Whether there is an output to [write](Self::write). A stalled disk still takes what needs no sync.
     pub(crate) fn can_write(&self, is_stalled: bool) -> bool {
-        self.in_flight.as_ref().is_some_and(|output| !(is_stalled && output.persist.must_sync))
+        self.in_flight.front().is_some_and(|output| !(is_stalled && output.persist.must_sync))
     }
 
-    /// Writes the output in flight; returns the messages that had to wait for it.
+    /// Writes the oldest output in flight; returns the messages that had to wait for it.
     pub(crate) fn write(&mut self) -> Vec<Message> {
-        let output = self.in_flight.take().expect("an output is in flight");
+        let output = self.in_flight.pop_front().expect("an output is in flight");
         self.save(&output.persist);
         if let Some(metadata) = output.persist.snapshot.and_then(|snapshot| snapshot.metadata) {
             self.machine =
@@ -191,18 +195,31 @@ impl Member {
     }
 
     /// Makes the current state machine durable, and drops the log entries up to it except the last `keep`.
+    /// An arbiter drops them only from memory.
     pub(crate) fn checkpoint(&mut self, keep: u64) {
         self.durable_machine = self.machine.clone();
         let to_index = self.machine.applied.saturating_sub(keep);
         self.node().compact_log(to_index);
-        self.disk.compact(to_index);
+        if !self.config.is_arbiter {
+            self.disk.compact(to_index);
+        }
+    }
+
+    /// Sends the entries that a follower needs from this arbiter's disk. Returns `None` if none are needed.
+    pub(crate) fn read_log(&mut self) -> Option<()> {
+        let missing = self.node().missing_entries()?;
+        let entry = |index| self.disk.entry(index).unwrap();
+        let before = (missing.after, entry(missing.after).term);
+        let entries = (missing.after + 1..=missing.until.0).map(entry).cloned().collect();
+        self.node().send_missing(missing, before, entries);
+        Some(())
     }
 
     /// Ends the process. What was not written is lost.
     pub(crate) fn crash(&mut self) {
         self.node = None;
         self.lazy_hard_state = None;
-        self.in_flight = None;
+        self.in_flight.clear();
         self.machine = self.durable_machine.clone();
     }
 

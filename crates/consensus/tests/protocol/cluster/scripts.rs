@@ -18,6 +18,16 @@ use super::member::Member;
 /// The commands of a script. Members are numbers.
 #[derive(goldenscript::Command)]
 enum Command {
+    /// Makes a member an arbiter. Must precede its start.
+    Arbiter(u64),
+    /// Makes a learner an observer.
+    Observer(u64),
+    /// Sets a member's leadership priority. Must precede its start.
+    Priority { id: u64, priority: u32 },
+    /// Gives a member watchers.
+    Watch(u64),
+    /// Marks a member's files as damaged.
+    Damage(u64),
     /// Starts a new cluster of these voters; their first entries are applied.
     Cluster(Vec<u64>),
     /// Starts a member with an empty disk, which a leader will add.
@@ -69,6 +79,10 @@ enum Command {
     Heal,
     /// Stops a member's disk: its next output is taken but not written.
     Stall(u64),
+    /// Takes another output while the disk is stalled, as the slow-disk thread does.
+    Overlap(u64),
+    /// Makes a leading arbiter send the entries that only its disk has.
+    ReadLog(u64),
     /// Ends the stall of a disk.
     Resume(u64),
     /// Makes the state machine durable, and compacts the log up to `keep` entries before it.
@@ -83,11 +97,16 @@ enum Command {
     Restart(u64),
     /// Prints the status of members.
     Status(Vec<u64>),
+    /// Prints the waiting messages with their encoding.
+    Wire,
 }
 
 #[derive(Default)]
 struct Cluster {
     members: BTreeMap<u64, Member>,
+    arbiters: Vec<u64>,
+    observers: Vec<u64>,
+    priorities: BTreeMap<u64, u32>,
     waiting: Vec<Message>,
     isolated: BTreeSet<u64>,
     stalled: BTreeSet<u64>,
@@ -104,6 +123,13 @@ impl goldenscript::Runner for Cluster {
     ) -> Result<String, Box<dyn Error>> {
         self.log.clear();
         match command {
+            Command::Arbiter(id) => self.arbiters.push(*id),
+            Command::Observer(id) => self.observers.push(*id),
+            Command::Priority { id, priority } => {
+                self.priorities.insert(*id, *priority);
+            }
+            Command::Watch(id) => self.node(*id).set_has_watchers(true),
+            Command::Damage(id) => self.node(*id).note_damage(),
             Command::Cluster(ids) => self.start(ids),
             Command::Join(id) => self.insert(*id, InitialState::default()),
             Command::Tick { id, times } => {
@@ -153,6 +179,9 @@ impl goldenscript::Runner for Cluster {
             Command::Stall(id) => {
                 self.stalled.insert(*id);
             }
+            Command::Overlap(id) if self.node(*id).has_output() => self.take_output(*id),
+            Command::Overlap(_) => return Err("there is no output".into()),
+            Command::ReadLog(id) => self.member(*id).read_log().ok_or("no entries are missing")?,
             Command::Resume(id) => {
                 self.stalled.remove(id);
             }
@@ -163,6 +192,7 @@ impl goldenscript::Runner for Cluster {
             }
             Command::Restart(id) => self.member(*id).restart(),
             Command::Status(ids) => ids.iter().for_each(|id| self.print_status(*id)),
+            Command::Wire => self.print_wire(),
         }
         self.work_all();
         Ok(self.log.clone())
@@ -179,7 +209,12 @@ impl Cluster {
     }
 
     fn insert(&mut self, id: u64, initial: InitialState) {
-        self.members.insert(id, Member::new(Config::new(id, id), initial));
+        let config = Config {
+            is_arbiter: self.arbiters.contains(&id),
+            priority: self.priorities.get(&id).copied().unwrap_or_default(),
+            ..Config::new(id, id)
+        };
+        self.members.insert(id, Member::new(config, initial));
     }
 
     fn member(&mut self, id: u64) -> &mut Member {
@@ -200,6 +235,8 @@ impl Cluster {
 
     /// Handles a member's outputs until it has none, or waits for its disk.
     fn work(&mut self, id: u64) {
+        let (observers, arbiters) = (self.observers.clone(), self.arbiters.clone());
+        self.node(id).set_kinds(observers, arbiters);
         let is_stalled = self.stalled.contains(&id);
         loop {
             if self.member(id).can_write(is_stalled) {
@@ -209,9 +246,7 @@ impl Cluster {
                 // What is refused is lost.
                 let _ = self.node(id).propose(Vec::new());
             } else if self.member(id).has_output() {
-                let output = self.member(id).take_output();
-                self.print_output(id, &output);
-                self.send(output.messages);
+                self.take_output(id);
             } else {
                 break;
             }
@@ -222,6 +257,12 @@ impl Cluster {
         self.send(messages);
         let reads = self.node(id).take_read_states();
         self.print_reads(id, &reads);
+    }
+
+    fn take_output(&mut self, id: u64) {
+        let output = self.member(id).take_output();
+        self.print_output(id, &output);
+        self.send(output.messages);
     }
 
     fn send(&mut self, messages: Vec<Message>) {
@@ -351,7 +392,21 @@ impl Cluster {
         )
         .unwrap();
         for peer in status.progress.iter().filter(|peer| peer.id != id) {
-            writeln!(self.log, "    {} has {} ({:?})", peer.id, peer.matched, peer.state).unwrap();
+            write!(self.log, "    {} has {} ({:?})", peer.id, peer.matched, peer.state).unwrap();
+            if peer.priority > 0 {
+                write!(self.log, " priority {}", peer.priority).unwrap();
+            }
+            self.log.push('\n');
+        }
+    }
+
+    fn print_wire(&mut self) {
+        let mut messages: Vec<_> = self.waiting.iter().collect();
+        messages.sort_by_key(|message| (message.from, message.to));
+        for message in messages {
+            let bytes = message.encode_to_vec();
+            let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            writeln!(self.log, "{}\n    {}", describe(message), hex.join(" ")).unwrap();
         }
     }
 }
@@ -362,7 +417,11 @@ fn is_between(message: &Message, from: Option<u64>, to: Option<u64>) -> bool {
 
 /// A message as one line: what matters for its type.
 fn describe(message: &Message) -> String {
-    let name = message.r#type().as_str_name();
+    let name = match message.r#type {
+        7001 => "subscription",
+        7002 => "relay",
+        _ => message.r#type().as_str_name(),
+    };
     let mut line = format!("{}→{} {name} term {}", message.from, message.to, message.term);
     match message.r#type() {
         MessageType::MsgApp => {
@@ -448,8 +507,10 @@ macro_rules! scripts {
 }
 
 scripts! {
+    arbiter
     conf_changes
     disk_stalls
+    early_apply
     election_single_voter
     election_three_voters
     joining_by_snapshot
@@ -458,7 +519,10 @@ scripts! {
     leader_transfer
     learners
     lost_messages
+    message_extensions
+    observer
     overwritten_entries
+    priority
     proposals
     read_index
     restart
