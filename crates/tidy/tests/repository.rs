@@ -16,7 +16,9 @@ const OTHER_WORDS: &[(&str, &str)] = &[
 
 #[test]
 fn documents_name_what_exists() {
-    let documents = ["ARCHITECTURE.md", "CONTRIBUTING.md"];
+    let mut documents = vec!["ARCHITECTURE.md", "CONTRIBUTING.md"];
+    let paths = TREE.texts.iter().map(|file| file.path.as_str());
+    documents.extend(paths.filter(|path| path.starts_with("docs/decisions/")));
     check("code in backquotes exists", references::missing_names(&TREE, &documents));
 }
 
