@@ -58,7 +58,7 @@ prove SEEDS="100000" ROUNDS="25" TRACES="10000":
     SIM_SEEDS={{SEEDS}} cargo test --release --locked -p retcd-sim --test simulation seeds:: -- --nocapture
     SIM_MUTANT_SEEDS=10000 cargo test --release --locked -p retcd-sim --test simulation mutants:: -- --nocapture
     MODEL_TRACES={{TRACES}} cargo test --release --locked -p retcd-sim --test simulation model:: -- --nocapture
-    for bounds in crates/sim/model/Small*.cfg; do crates/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
+    for bounds in testing/sim/model/Small*.cfg; do testing/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
     FAULT_SECONDS=60 cargo test --locked -p retcd-testkit --test processes faults:: -- --nocapture
     cargo build --locked --bin etcd --bin etcdctl --bin etcdutl --features retcd-etcd/failpoints
     ETCD_BIN=$PWD/target/debug/etcd ROUNDS={{ROUNDS}} interop/run.sh etcd-robustness

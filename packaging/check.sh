@@ -41,7 +41,7 @@ check_links() {
   local document link broken=0
   while IFS=: read -r document link; do
     link=${link#](} link=${link%[)#]}
-    case $link in *crates/* | *proto/*) continue ;; esac
+    case $link in *crates/* | *testing/* | *proto/*) continue ;; esac
     [ -e "$(dirname "$document")/$link" ] || { echo "${document#"$1"/}: the link $link leads nowhere"; broken=1; }
   done < <(grep -roE --include='*.md' '\]\([^]):#]+[)#]' "$1")
   return $broken

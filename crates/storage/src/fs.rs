@@ -6,7 +6,7 @@
 //! | [`Fs::sync_dir`] | created, removed and changed names in that directory |
 //!
 //! After a crash every other change may be complete, partial, or missing. [`RealFs`] is the file system of the machine;
-//! `crates/simulated-disk` has one in memory that can crash.
+//! `testing/simulated-disk` has one in memory that can crash.
 
 pub(crate) mod real;
 

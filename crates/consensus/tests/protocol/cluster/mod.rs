@@ -1,4 +1,4 @@
-//! Clusters in one thread, step by step, by golden scripts. `crates/sim` simulates whole members from a seed.
+//! Clusters in one thread, step by step, by golden scripts. `testing/sim` simulates whole members from a seed.
 
 mod member;
 mod scripts;

@@ -8,6 +8,9 @@ use std::{fs, io};
 const NOT_OURS: &[&str] =
     &["target", "node_modules", "__pycache__", "artifacts", "corpus", "coverage"];
 
+/// The directories that hold crates: the shipped ones, and the test tools.
+pub(crate) const CRATE_ROOTS: [&str; 2] = ["crates/", "testing/"];
+
 /// A larger file is a database or an archive that was left in the working copy.
 const TEXT_BYTES_MAX: u64 = 8 << 20;
 
@@ -79,11 +82,17 @@ impl Tree {
 }
 
 impl TextFile {
-    /// The directory below `crates/`, if this is a Rust file below its `src`.
+    /// The directory of the crate, if this is a Rust file under its `src`.
     pub fn crate_of_source(&self) -> Option<&str> {
-        let (name, inside) = self.path.strip_prefix("crates/")?.split_once('/')?;
-        (inside.starts_with("src/") && extension(inside) == "rs").then_some(name)
+        let (directory, inside) = self.path.split_once("/src/")?;
+        crate_name(directory).filter(|_| extension(inside) == "rs").map(|_| directory)
     }
+}
+
+/// The name of the crate in `directory`, or `None` if that is not a crate's directory.
+pub(crate) fn crate_name(directory: &str) -> Option<&str> {
+    let name = CRATE_ROOTS.iter().find_map(|root| directory.strip_prefix(root));
+    name.filter(|name| !name.contains('/'))
 }
 
 fn extension(path: &str) -> &str {

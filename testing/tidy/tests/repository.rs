@@ -10,8 +10,8 @@ static TREE: LazyLock<Tree> =
 /// Beginnings of paths whose words stay, with the reason.
 const OTHER_WORDS: &[(&str, &str)] = &[
     ("crates/console/dist/", "built from `web/`, with the licences of libraries"),
-    ("crates/testkit/tests/data/", "a user in the kept data directories has such a name"),
-    ("crates/tidy/src/vocabulary.rs", "it lists the words"),
+    ("testing/testkit/tests/data/", "a user in the kept data directories has such a name"),
+    ("testing/tidy/src/vocabulary.rs", "it lists the words"),
 ];
 
 #[test]

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, HashSet};
 
 use crate::rust::{Kind, tokens};
+use crate::tree::{CRATE_ROOTS, crate_name};
 use crate::{Finding, Tree};
 
 /// Files, names, packages and recipes in backquotes that do not exist, and names that are not in the file of "`name` in `path`".
 ///
-/// Paths are relative to the root, to `crates/`, to a crate or to its `src`. In a row of a table that begins with the names of
+/// Paths are relative to the root, to `crates/` or `testing/`, to a crate or to its `src`. In a row of a table that begins with the names of
 /// crates, these are the crates.
 pub fn missing_names(tree: &Tree, documents: &[&str]) -> Vec<Finding> {
     let defined = defined_names(tree);
@@ -100,9 +101,10 @@ fn has_name(text: &str, name: &str) -> bool {
 
 /// Everything that a path can mean.
 fn find_path(tree: &Tree, path: &str, crates: &[&str]) -> Vec<String> {
-    let sources =
-        crates.iter().flat_map(|name| [format!("crates/{name}/src/"), format!("crates/{name}/")]);
-    let bases = [String::new(), "crates/".to_owned()].into_iter().chain(sources);
+    let inside = crates.iter().flat_map(|name| [format!("{name}/src/"), format!("{name}/")]);
+    let inside = inside.chain([String::new()]);
+    let bases = inside.flat_map(|inside| CRATE_ROOTS.map(|root| format!("{root}{inside}")));
+    let bases = bases.chain([String::new()]);
     bases.map(|base| format!("{base}{path}")).filter(|path| tree.paths.contains(path)).collect()
 }
 
@@ -111,7 +113,7 @@ fn text_of<'a>(tree: &'a Tree, path: &str) -> &'a str {
 }
 
 fn crates(tree: &Tree) -> impl Iterator<Item = &str> {
-    tree.paths.iter().filter_map(|path| path.strip_prefix("crates/")?.strip_suffix("/Cargo.toml"))
+    tree.paths.iter().filter_map(|path| crate_name(path.strip_suffix("/Cargo.toml")?))
 }
 
 /// Names behind `fn`, `struct` and the like, and behind `::`, such as the variants of an enum.
@@ -152,7 +154,7 @@ fn is_known_command(tree: &Tree, command: &str) -> bool {
         });
     }
     let mut packages = words.filter_map(|word| word.strip_prefix("retcd-"));
-    packages.all(|name| tree.paths.contains(&format!("crates/{name}")))
+    packages.all(|name| crates(tree).any(|known| known == name))
 }
 
 /// Links of all Markdown files to files that do not exist, or to headings that their files do not have.

@@ -14,7 +14,7 @@ pub fn large_crates(tree: &Tree, lines_max: usize) -> Vec<Finding> {
     }
     let large = lines.into_iter().filter(|&(_, lines)| lines > lines_max);
     let finding = |(name, lines)| Finding {
-        path: format!("crates/{name}/src"),
+        path: format!("{name}/src"),
         line: 1,
         advice: format!(
             "{lines} lines are more than {lines_max}: move a part that others need not know into a crate of its own"
