@@ -6,7 +6,7 @@
 //! ```text
 //!   B ── asks for a vote ──► arbiter     refuses, and stands for election itself
 //!   B ◄── entries ────────── arbiter     leads; takes no proposals
-//!   B ◄── "your turn" ────── arbiter     as soon as B has them all
+//!   B ◄── MsgTimeoutNow ──── arbiter     as soon as B has them all
 //! ```
 //!
 //! For Raft an arbiter is an ordinary voter. Safety depends on one rule only: **an arbiter never sends a snapshot**. It reads
@@ -19,8 +19,8 @@ use raft::eraftpb::{self, MessageType};
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::convert;
 use crate::node::Node;
+use crate::{Role, convert};
 
 /// An arbiter steps down after this many election timeouts in which no follower makes progress.
 const IDLE_TIMEOUTS_MAX: usize = 3;
@@ -63,7 +63,7 @@ impl Node {
         let base = self.first_index() - 1;
         let until = (base, self.term_of(base)?);
         let missing = self.other_full_voters().find_map(|member| {
-            let progress = self.raft.raft.prs().get(member)?;
+            let progress = self.library.members().get(member)?;
             let after = progress.matched.max(*arbiter.commits.get(&member)?).min(base);
             let is_due = progress.next_idx <= base && !arbiter.read.contains(&(member, after));
             is_due.then_some(MissingEntries { member, after, until, term: self.term() })
@@ -102,7 +102,7 @@ impl Node {
             commit: self.commit_index(),
             ..eraftpb::Message::default()
         };
-        self.raft.raft.msgs.push(append);
+        self.library.outbox().push(append);
     }
 
     pub(crate) fn note_commit_of(&mut self, response: &eraftpb::Message) {
@@ -113,10 +113,9 @@ impl Node {
 
     /// Handles a candidate whose log is behind this member's: an arbiter without a leader campaigns.
     pub(crate) fn note_lagging_candidate(&mut self) {
-        let raft = &self.raft.raft;
-        let has_leader = self.leader() != 0 && raft.election_elapsed < raft.election_timeout();
+        let has_leader = self.leader() != 0 && !self.is_leader_silent();
         let may_help = self.arbiter.as_ref().is_some_and(|arbiter| !arbiter.has_given_up);
-        if may_help && !has_leader && raft.state != raft::StateRole::Candidate {
+        if may_help && !has_leader && self.role() != Role::Candidate {
             self.update();
             self.start_election();
         }
@@ -124,37 +123,35 @@ impl Node {
 
     /// Transfers the leadership to a full voter that has all entries of this arbiter.
     pub(crate) fn hand_over(&mut self) {
-        let raft = &self.raft.raft;
-        if !self.is_arbiter() || !self.is_leader() || raft.lead_transferee.is_some() {
+        if !self.is_arbiter() || !self.is_leader() || self.transferee().is_some() {
             return;
         }
         let has_all = |id: &u64| {
-            let progress = raft.prs().get(*id);
+            let progress = self.library.members().get(*id);
             progress.is_some_and(|peer| peer.recent_active && peer.matched == self.last_index())
         };
         let fit: Vec<u64> = self.other_full_voters().filter(has_all).collect();
         if let Some(arbiter) = self.arbiter.as_mut().filter(|_| !fit.is_empty()) {
             // Round robin, because a member may be unable to campaign.
             arbiter.transfers += 1;
-            self.raft.transfer_leader(fit[arbiter.transfers % fit.len()]);
+            self.library.transfer_leader(fit[arbiter.transfers % fit.len()]);
         }
     }
 
     pub(crate) fn tick_arbiter(&mut self) {
-        // Set on every tick: the library restores its default when it re-creates a member's progress.
         for id in &self.arbiters {
-            self.raft.raft.adjust_max_inflight_msgs(*id, INFLIGHT_MAX);
+            self.library.limit_inflight(*id, INFLIGHT_MAX);
         }
         let Some(mut arbiter) = self.arbiter.take() else { return };
         arbiter.read.clear();
         if self.is_leader() {
-            let peers = self.other_full_voters().filter_map(|id| self.raft.raft.prs().get(id));
+            let peers = self.other_full_voters().filter_map(|id| self.library.members().get(id));
             let sum = peers.map(|peer| peer.matched).fold(0, u64::wrapping_add);
             let (before, ticks) = arbiter.progress;
             arbiter.progress = (sum, if sum == before { ticks + 1 } else { 0 });
-            if ticks > IDLE_TIMEOUTS_MAX * self.raft.raft.election_timeout() {
+            if ticks > IDLE_TIMEOUTS_MAX * self.election_ticks {
                 arbiter.has_given_up = true;
-                self.raft.raft.become_follower(self.term(), raft::INVALID_ID);
+                self.library.step_down(self.term());
             }
         } else {
             arbiter.progress = (0, 0);

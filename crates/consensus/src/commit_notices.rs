@@ -7,15 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
+use raft::ProgressState;
 use raft::eraftpb::{self, MessageType};
-use raft::{ProgressState, StateRole};
 
-use crate::forwarding;
+use crate::extensions;
 use crate::node::Node;
-
-/// The context of the responses to appends while a member has watchers. etcd sets none there, and ignores it.
-const HAS_WATCHERS: Bytes = Bytes::from_static(b"watchers");
 
 /// Which followers learn the commit index now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +41,7 @@ impl CommitNotices {
 
     /// Records from an append response whether the follower has watchers.
     pub(crate) fn responded(&mut self, response: &eraftpb::Message) {
-        if response.context == HAS_WATCHERS {
+        if extensions::has_watchers(response) {
             self.watched.insert(response.from);
         } else if !self.watched.is_empty() {
             self.watched.remove(&response.from);
@@ -56,7 +52,7 @@ impl CommitNotices {
     fn note(&mut self, messages: &mut [eraftpb::Message]) {
         for message in messages {
             if message.msg_type == MessageType::MsgAppend {
-                forwarding::mark(message);
+                extensions::set_checks_terms(message);
             }
             if let MessageType::MsgAppend | MessageType::MsgHeartbeat = message.msg_type {
                 let sent = self.sent.entry(message.to).or_default();
@@ -76,7 +72,7 @@ impl Node {
     ///
     /// Call this after proposing, because the appends of new proposals carry the commit index.
     pub fn send_commit_index(&mut self, audience: Audience) -> bool {
-        if self.raft.raft.state != StateRole::Leader {
+        if !self.is_leader() {
             return false;
         }
         self.note_messages();
@@ -94,7 +90,7 @@ impl Node {
             uninformed.retain(|follower| waiting.contains(follower) || watched.contains(follower));
         }
         for follower in &uninformed {
-            self.raft.raft.send_append(*follower);
+            self.library.send_append(*follower);
         }
         self.note_messages();
         self.write_journal();
@@ -104,7 +100,7 @@ impl Node {
     /// The followers that lack the commit index, except those that are being probed, receive a snapshot, or have a full
     /// in-flight window.
     fn uninformed(&self, committed: u64) -> Vec<u64> {
-        let followers = self.raft.raft.prs().iter().filter(|(id, progress)| {
+        let followers = self.library.members().iter().filter(|(id, progress)| {
             **id != self.id()
                 && progress.state == ProgressState::Replicate
                 && !progress.is_paused()
@@ -118,7 +114,7 @@ impl Node {
     /// Must be called before messages are taken from the library.
     pub(crate) fn note_messages(&mut self) {
         if self.is_leader() {
-            self.notices.note(&mut self.raft.raft.msgs);
+            self.notices.note(self.library.outbox());
         }
     }
 }
@@ -143,25 +139,20 @@ impl Node {
     /// A response may have been lost, and the leader may wait for it. So after each tick the first append is always
     /// answered.
     pub(crate) fn step_append(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+        self.reports.note_leaders_commit(message.commit);
         self.note_leader(&message);
         let position = Confirmed { term: message.term, leader: message.from, index: message.index };
         let is_notice = message.entries.is_empty()
             && message.commit > self.commit_index()
             && self.confirmed == Some(position);
-        let before = self.raft.raft.msgs.len();
-        self.raft.step(message)?;
-        let messages = &mut self.raft.raft.msgs;
-        if messages.len() != before + 1 {
-            return Ok(());
-        }
-        let response = &mut messages[before];
+        let [response] = self.library.step(message)? else { return Ok(()) };
         if response.msg_type != MessageType::MsgAppendResponse || response.reject {
             self.confirmed = None;
         } else if is_notice && response.index == position.index {
-            messages.pop();
+            self.library.outbox().pop();
         } else {
             if self.has_watchers {
-                response.context = HAS_WATCHERS;
+                extensions::set_has_watchers(response);
             }
             self.confirmed = Some(Confirmed { index: response.index, ..position });
         }

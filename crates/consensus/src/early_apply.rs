@@ -32,7 +32,7 @@ impl CommittedOutput {
 impl Node {
     /// The last entry that is committed and durable in this member's own log.
     pub fn logged_index(&self) -> u64 {
-        self.commit_index().min(self.raft.raft.raft_log.persisted)
+        self.commit_index().min(self.persisted_index())
     }
 
     /// Limits the caller's applied index to entries that the library has output and that are durable.

@@ -6,20 +6,16 @@
 //!
 //! That needs two guarantees. Raft gives the first: once an entry of a later term is committed, no further entry of an earlier
 //! term is. The second is that a proposal enters the log only in the term in which it was made, whereas in plain Raft a deposed
-//! leader forwards late proposals to its successor. So a forwarded proposal carries its term in `log_term`, which the library
-//! and etcd leave empty, and leaders of other terms drop it. A leader that enforces this marks its appends; etcd leaders do
-//! not.
+//! leader forwards late proposals to its successor. So a forwarded proposal carries its term, and leaders of other terms drop it.
+//! A leader that enforces this marks its appends; etcd leaders do not.
 
 use std::mem;
 
-use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use retcd_mutants::{Mutant, is_on};
 
+use crate::extensions;
 use crate::node::Node;
-
-/// The context of the appends of a leader that drops proposals of other terms. etcd sets none there, and ignores it.
-const KEEPS_TO_TERMS: Bytes = Bytes::from_static(b"terms");
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
@@ -58,9 +54,8 @@ impl Node {
 
     /// Whether a forwarded proposal is accepted: it names no term, or the term in which this member leads.
     pub(crate) fn is_for_this_term(&self, message: &eraftpb::Message) -> bool {
-        message.log_term == 0
-            || self.is_leader() && message.log_term == self.term()
-            || is_on(Mutant::AcceptLateProposals)
+        let term = extensions::senders_term(message);
+        term == 0 || self.is_leader() && term == self.term() || is_on(Mutant::AcceptLateProposals)
     }
 
     /// Whether a forwarded proposal may wait to be batched with the leader's next proposals. It must not wait for a slow write.
@@ -83,12 +78,10 @@ impl Node {
     /// may have applied that change first, and its client has sent the next. The library would replace the new change with an
     /// empty entry, and the client would time out.
     pub(crate) fn must_defer(&self, message: &eraftpb::Message) -> bool {
-        let raft = &self.raft.raft;
         let is_change =
             |entry: &eraftpb::Entry| entry.entry_type == eraftpb::EntryType::EntryConfChange;
         self.is_leader()
-            && raft.has_pending_conf()
-            && raft.pending_conf_index <= self.commit_index()
+            && self.pending_change().is_some_and(|index| index <= self.commit_index())
             && self.forwarding.deferred.is_none()
             && message.entries.iter().any(is_change)
     }
@@ -99,7 +92,7 @@ impl Node {
 
     /// The deferred change, once it may be proposed.
     pub(crate) fn take_deferred(&mut self) -> Option<eraftpb::Message> {
-        self.forwarding.deferred.take_if(|_| !self.raft.raft.has_pending_conf())
+        if self.pending_change().is_none() { self.forwarding.deferred.take() } else { None }
     }
 
     pub(crate) fn drop_forwarded(&mut self) {
@@ -118,19 +111,19 @@ impl Node {
             return;
         }
         let term = self.term();
-        let last = self.raft.raft.msgs.last_mut();
+        let last = self.library.outbox().last_mut();
         let is_forwarded = |message: &&mut eraftpb::Message| {
             matches!(message.msg_type, MessageType::MsgPropose | MessageType::MsgReadIndex)
         };
         if let Some(message) = last.filter(is_forwarded) {
-            message.log_term = term;
+            extensions::set_senders_term(message, term);
         }
     }
 
     /// Records from an append whether the leader drops proposals of other terms.
     pub(crate) fn note_leader(&mut self, append: &eraftpb::Message) {
         self.forwarding.followed_term = append.term.max(self.forwarding.followed_term);
-        if append.context == KEEPS_TO_TERMS {
+        if extensions::checks_terms(append) {
             self.note_strict_term(append.term);
         }
     }
@@ -138,9 +131,4 @@ impl Node {
     pub(crate) fn note_strict_term(&mut self, term: u64) {
         self.forwarding.strict_term = term.max(self.forwarding.strict_term);
     }
-}
-
-/// Marks an append to show that this leader drops proposals of other terms.
-pub(crate) fn mark(append: &mut eraftpb::Message) {
-    append.context = KEEPS_TO_TERMS;
 }

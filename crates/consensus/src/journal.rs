@@ -5,7 +5,6 @@
 
 use std::sync::mpsc::Sender;
 
-use raft::GetEntriesContext;
 use raft::eraftpb;
 use retcd_api::raftpb::{Entry, Message};
 
@@ -95,25 +94,24 @@ impl Node {
         if cfg!(feature = "journal") { self.journal.as_deref_mut() } else { None }
     }
 
-    fn record(&self, journal: &mut Journal) -> Record {
-        let raft = &self.raft.raft;
+    fn record(&mut self, journal: &mut Journal) -> Record {
         let call = std::mem::replace(&mut journal.call, Call::Other);
-        let first = std::mem::replace(&mut journal.last_index, self.last_index()) + 1;
+        let last = self.last_index();
+        let after = std::mem::replace(&mut journal.last_index, last);
         let mut entries = Vec::new();
-        if self.is_leader() || matches!(call, Call::Start { .. }) {
-            let found = raft.raft_log.entries(first, None, GetEntriesContext::empty(false));
-            let found = found.expect("new entries are not compacted");
-            entries.extend(found.into_iter().map(convert::entry_from_raft));
+        if after < last && (self.is_leader() || matches!(call, Call::Start { .. })) {
+            entries = self.library.entries(after, last, u64::MAX).expect("the entries are new");
         }
-        let known = std::mem::replace(&mut journal.message_count, raft.msgs.len());
-        let messages = raft.msgs.iter().skip(known).cloned().map(convert::message_from_raft);
-        let conf_state = convert::conf_state_from_raft(raft.prs().conf().to_conf_state());
+        let outbox = self.library.outbox();
+        let known = std::mem::replace(&mut journal.message_count, outbox.len());
+        let messages = outbox.iter().skip(known).cloned().map(convert::message_from_raft).collect();
+        let members = self.library.members().conf().to_conf_state();
         Record {
             call,
-            status: Status { conf_state, ..self.status() },
-            last_term: raft.raft_log.last_term(),
+            status: Status { conf_state: convert::conf_state_from_raft(members), ..self.status() },
+            last_term: self.term_of(last).unwrap_or(0),
             entries,
-            messages: messages.collect(),
+            messages,
         }
     }
 }

@@ -25,7 +25,7 @@
 //! appends of a leader and responses to pre-votes never wait for a disk.
 //!
 //! The algorithm is that of the `raft` crate, whose types are used only inside this crate: the interface has the types
-//! of [`raftpb`](retcd_api::raftpb), and `convert.rs` converts between the two.
+//! of [`raftpb`](retcd_api::raftpb), and `convert.rs` converts between the two. `library.rs` owns the crate's node.
 //!
 //! Invariants
 //! - an entry is output as committed only when it is durable on a quorum; and on this member, too, unless outputs are taken
@@ -42,9 +42,11 @@ mod config;
 mod convert;
 mod early_apply;
 mod error;
+mod extensions;
 mod forwarding;
 mod initial;
 pub mod journal;
+mod library;
 mod log;
 mod logger;
 mod membership;
@@ -61,9 +63,9 @@ pub use arbiter::MissingEntries;
 pub use commit_notices::Audience;
 pub use config::Config;
 pub use error::{Error, Refusal};
+pub use extensions::is_relayed;
 pub use initial::{FirstMember, InitialState};
 pub use node::Node;
 pub use output::{Output, Persist, ReadState, SoftState};
-pub use relay::is_relayed;
 pub use reports::Report;
 pub use status::{PeerProgress, ProgressState, Role, Status};

@@ -18,7 +18,7 @@ impl Node {
     pub fn propose_conf_change(&mut self, change: &raftpb::ConfChange) -> Result<(), Refusal> {
         let data = change.encode_to_vec();
         self.may_propose(data.len() as u64)?;
-        if self.is_leader() && self.raft.raft.has_pending_conf() {
+        if self.is_leader() && self.pending_change().is_some() {
             return Err(Refusal::ConfChangePending);
         }
         self.step_proposal(vec![convert::conf_change_proposal(data.into())]);
@@ -43,14 +43,14 @@ impl Node {
         if self.is_restoring() {
             // The library already has the configuration of a later snapshot, which must not be changed by an older
             // entry.
-            self.set_conf_state(changed(self.conf_state().clone(), &change));
+            self.conf_state = changed(self.conf_state.clone(), &change);
         } else {
-            let conf_state = self
-                .raft
-                .apply_conf_change(&change)
-                .map_err(|error| Error::ImpossibleConfChange(error.to_string()))?;
-            self.set_conf_state(convert::conf_state_from_raft(conf_state));
-            self.step_down_unless_voter();
+            let impossible = |error: raft::Error| Error::ImpossibleConfChange(error.to_string());
+            self.conf_state = self.library.change_members(&change).map_err(impossible)?;
+            // The library would continue to lead without its own progress entry, and panic on the next commit.
+            if self.is_leader() && !self.is_voter() {
+                self.library.step_down(self.term());
+            }
             self.update();
         }
         Ok(self.conf_state().clone())
@@ -67,20 +67,11 @@ impl Node {
         voters.filter(|id| *id != self.id() && !self.arbiters.contains(id))
     }
 
-    /// Otherwise the library would continue to lead without its own progress entry, and panic on the next commit.
-    fn step_down_unless_voter(&mut self) {
-        let raft = &mut self.raft.raft;
-        if raft.state == raft::StateRole::Leader && !raft.promotable() {
-            let term = raft.term;
-            raft.become_follower(term, raft::INVALID_ID);
-        }
-    }
-
     /// Transfers the leadership to `to`, which must be a voter; otherwise nothing happens.
     ///
     /// A leader refuses proposals meanwhile, for at most an election timeout. A follower forwards the request.
     pub fn transfer_leader(&mut self, to: u64) {
-        self.raft.transfer_leader(to);
+        self.library.transfer_leader(to);
         self.update();
     }
 
@@ -95,15 +86,14 @@ impl Node {
     }
 
     pub(crate) fn start_election(&mut self) {
-        if self.role() == Role::Leader || !self.raft.raft.promotable() {
+        if self.role() == Role::Leader || !self.is_voter() {
             return;
         }
         if self.may_campaign() {
-            // The library returns errors only for messages from peers.
-            let _ = self.raft.campaign();
+            self.library.campaign();
             self.update();
         } else {
-            self.raft.raft.election_elapsed = self.raft.raft.randomized_election_timeout();
+            self.library.campaign_at_next_tick();
         }
     }
 
@@ -117,10 +107,9 @@ impl Node {
         if self.is_arbiter() && is_on(Mutant::ArbiterVotesForAny) {
             message.log_term = message.term;
         }
-        let before = self.raft.raft.msgs.len();
-        let lags = !self.raft.raft.raft_log.is_up_to_date(message.index, message.log_term);
-        self.raft.step(message)?;
-        let responses = self.raft.raft.msgs.iter().skip(before);
+        let last = self.last_index();
+        let lags = (message.log_term, message.index) < (self.term_of(last).unwrap_or(0), last);
+        let responses = self.library.step(message)?.iter();
         self.supported += responses.filter(|response| !response.reject).count() as u64;
         if lags {
             self.note_lagging_candidate();
@@ -134,24 +123,21 @@ impl Node {
     /// the leader is still active, its next message sets it again. Safety does not depend on this.
     pub fn forget_leader(&mut self) {
         if self.role() == Role::Follower {
-            self.raft.raft.leader_id = raft::INVALID_ID;
+            self.library.forget_leader();
             self.update();
         }
     }
 
     /// The last message to `id` could not be delivered: probe before sending more.
     pub fn report_unreachable(&mut self, id: u64) {
-        self.raft.report_unreachable(id);
+        self.library.report_unreachable(id);
     }
 
     /// Reports whether a snapshot was delivered to `id`. Must be called for every `MsgSnap` of an output.
     pub fn report_snapshot(&mut self, id: u64, delivered: bool) {
-        if self.relay.serves(id) {
-            return;
+        if !self.relay.serves(id) {
+            self.library.report_snapshot(id, delivered);
         }
-        let status =
-            if delivered { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
-        self.raft.report_snapshot(id, status);
     }
 }
 

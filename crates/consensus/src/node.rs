@@ -15,32 +15,28 @@ use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raft::eraftpb::{self, EntryType, MessageType};
-use raft::{GetEntriesContext, RawNode, StateRole};
-use retcd_api::raftpb;
+use raft::eraftpb::{self, Message, MessageType};
+use retcd_api::raftpb::{self, EntryType};
 use retcd_mutants::{Mutant, is_on};
 
 use crate::arbiter::Arbiter;
 use crate::commit_notices::{CommitNotices, Confirmed};
 use crate::early_apply::CommittedOutput;
+use crate::extensions::{self, FollowerState, Subscribe};
 use crate::forwarding::Forwarding;
 use crate::journal::{Call, Journal};
-use crate::log::Log;
+use crate::library::Library;
 use crate::priority::Priorities;
 use crate::random::Random;
-use crate::read_index::read_states;
-use crate::relay::{self, Relay};
+use crate::relay::Relay;
 use crate::reports::Reports;
-use crate::{
-    Config, Error, InitialState, Output, PeerProgress, Persist, ProgressState, ReadState, Refusal,
-    Role, SoftState, Status, check, convert, logger,
-};
+use crate::{Config, Error, InitialState, Output, ReadState, Refusal, Role, check, convert};
 
 /// One member of the cluster. See the crate's description for how it is driven.
 pub struct Node {
-    pub(crate) raft: RawNode<Log>,
+    pub(crate) library: Library,
     /// Read requests that wait for this leader's first commit, or for the next round.
-    pub(crate) waiting_reads: Vec<eraftpb::Message>,
+    pub(crate) waiting_reads: Vec<Message>,
     /// The number of read rounds that this process has started.
     pub(crate) read_rounds: u64,
     /// Used only while this member leads.
@@ -63,7 +59,8 @@ pub struct Node {
     pub(crate) supported: u64,
     max_uncommitted_bytes: u64,
     random: Random,
-    election_ticks: Range<usize>,
+    pub(crate) election_ticks: usize,
+    election_timeouts: Range<usize>,
     election_timeout: usize,
     /// As of the last [`Node::update`].
     last_state: ElectionState,
@@ -73,7 +70,7 @@ pub struct Node {
     in_flight: VecDeque<InFlight>,
     pub(crate) committed_output: CommittedOutput,
     /// Raft's configuration as of the last applied entry.
-    conf_state: raftpb::ConfState,
+    pub(crate) conf_state: raftpb::ConfState,
     /// The snapshot that was output and is not applied yet. The library already uses its configuration.
     restored: Option<raftpb::SnapshotMetadata>,
     /// The last entry that this member has acknowledged to a leader, when its log does not reach it: the disk has lost entries.
@@ -117,13 +114,10 @@ impl Node {
         let committed_output = CommittedOutput::at(initial.applied);
         let mut log = initial.into_log();
         log.gives_snapshots = !config.is_arbiter || is_on(Mutant::ArbiterSendsDatabase);
-        let raft = RawNode::new(&raft_config, log, &logger::logger())
-            .map_err(|error| Error::InvalidState(error.to_string()))?;
-        let election_ticks = config.election_timeouts();
         let mut random = Random::new(config.seed);
-        let election_timeout = random.in_range(election_ticks.clone());
+        let election_timeout = random.in_range(config.election_timeouts());
         let mut node = Self {
-            raft,
+            library: Library::new(&raft_config, log)?,
             waiting_reads: Vec::new(),
             read_rounds: 0,
             notices: CommitNotices::default(),
@@ -140,7 +134,8 @@ impl Node {
             supported: 0,
             max_uncommitted_bytes: config.max_uncommitted_bytes,
             random,
-            election_ticks,
+            election_ticks: config.election_ticks,
+            election_timeouts: config.election_timeouts(),
             election_timeout,
             last_state: ElectionState { term: hard_state.term, role: Role::Follower, leader: 0 },
             durable_ballot: Ballot { term: hard_state.term, vote: hard_state.vote },
@@ -172,7 +167,7 @@ impl Node {
             // The write takes longer than expected. Refused proposals are dropped, except during a leader transfer.
             let _ = self.propose(Vec::new());
         }
-        self.raft.tick();
+        self.library.tick();
         self.update();
     }
 
@@ -183,8 +178,12 @@ impl Node {
     /// # Errors
     /// [`Error::Malformed`], [`Error::LocalMessage`] and [`Error::UnknownPeer`]; the message is dropped.
     pub fn step(&mut self, message: raftpb::Message) -> Result<(), Error> {
-        if relay::is_own(&message) {
-            return self.step_relay(message);
+        if let Some(request) = Subscribe::read(&message) {
+            self.step_subscription(message.from, request);
+            return Ok(());
+        }
+        if extensions::is_relayed(&message) {
+            return self.step_relayed(message);
         }
         let mut message = convert::message_to_raft(message)?;
         check::message(&message, self.id())?;
@@ -281,9 +280,9 @@ impl Node {
     /// Whether [`take_output`](Node::take_output) may be called, and would return any work.
     pub fn has_output(&self) -> bool {
         if self.in_flight.is_empty() {
-            return self.raft.has_ready();
+            return self.library.has_output();
         }
-        self.may_overlap() && (self.raft.has_ready() || self.next_early().is_some())
+        self.may_overlap() && (self.library.has_output() || self.next_early().is_some())
     }
 
     /// Takes all work that has to be done now. Outputs are written in the order in which they are taken.
@@ -294,42 +293,15 @@ impl Node {
         let overlaps = !self.in_flight.is_empty();
         assert!(!overlaps || self.may_overlap(), "the previous output is still being written");
         self.note_messages();
-        let mut ready = self.raft.ready();
-        let snapshot = (!ready.snapshot().is_empty())
-            .then(|| convert::snapshot_from_raft(ready.snapshot().clone()));
-        let entries: Vec<_> =
-            ready.take_entries().into_iter().map(convert::entry_from_raft).collect();
-        let mut messages = ready.take_messages();
-        messages.append(&mut ready.take_persisted_messages());
-        let (mut at_once, later) = self.split(messages);
-        self.adapt_heartbeats(&mut at_once);
-        self.add_commit_to_heartbeats(&mut at_once);
-        let mut output = Output {
-            number: ready.number(),
-            messages: at_once.into_iter().map(convert::message_from_raft).collect(),
-            persist: Persist {
-                snapshot,
-                entries,
-                hard_state: ready.hs().map(convert::hard_state_from_raft),
-                must_sync: ready.must_sync(),
-            },
-            messages_after_persist: later.into_iter().map(convert::message_from_raft).collect(),
-            committed: ready
-                .take_committed_entries()
-                .into_iter()
-                .map(convert::entry_from_raft)
-                .collect(),
-            read_states: read_states(ready.take_read_states()),
-            soft_state: ready
-                .ss()
-                .map(|state| SoftState { leader: state.leader_id, role: state.raft_state.into() }),
-        };
+        let (mut output, messages) = self.library.take_output();
+        let (at_once, later) = self.split(messages);
+        output.messages = at_once.into_iter().map(convert::message_from_raft).collect();
+        output.messages_after_persist = later.into_iter().map(convert::message_from_raft).collect();
         self.track(&output);
         self.drop_repeated(&mut output.committed);
         if overlaps {
             self.add_early(&mut output.committed);
         }
-        self.raft.advance_append_async(ready);
         self.journal_call(Call::TakeOutput(output.number));
         self.write_journal();
         output
@@ -342,15 +314,13 @@ impl Node {
     /// their sources leave only here.
     pub fn take_messages(&mut self) -> Vec<raftpb::Message> {
         let mut relayed = self.take_relayed();
-        if self.raft.raft.msgs.is_empty() {
+        if self.library.outbox().is_empty() {
             return relayed;
         }
         self.note_messages();
-        let messages = mem::take(&mut self.raft.raft.msgs);
-        let (mut at_once, later) = self.split(messages);
-        self.adapt_heartbeats(&mut at_once);
-        self.add_commit_to_heartbeats(&mut at_once);
-        self.raft.raft.msgs = later;
+        let messages = mem::take(self.library.outbox());
+        let (at_once, later) = self.split(messages);
+        *self.library.outbox() = later;
         self.write_journal();
         relayed.extend(at_once.into_iter().map(convert::message_from_raft));
         relayed
@@ -358,7 +328,7 @@ impl Node {
 
     /// Takes only the results of [`read_index`](Node::read_index), for threads that do not wait for the commit thread.
     pub fn take_read_states(&mut self) -> Vec<ReadState> {
-        read_states(mem::take(&mut self.raft.raft.read_states))
+        self.library.take_read_states()
     }
 
     /// Reports that the outputs up to `number` are written, and synced if they require that.
@@ -370,11 +340,7 @@ impl Node {
         self.durable_ballot = self.in_flight[position].ballot;
         self.in_flight.drain(..=position);
         self.journal_call(Call::Persisted(number));
-        self.raft.on_persist_ready(number);
-        if is_on(Mutant::CommitAlone) && self.is_leader() {
-            let (term, log) = (self.term(), &mut self.raft.raft.raft_log);
-            log.maybe_commit(log.persisted, term);
-        }
+        self.library.persisted(number);
         self.update();
     }
 
@@ -385,11 +351,10 @@ impl Node {
         if index <= self.applied_index() {
             return;
         }
-        self.raft.advance_apply_to(index);
         if let Some(snapshot) = self.restored.take_if(|snapshot| snapshot.index <= index) {
             self.conf_state = snapshot.conf_state.unwrap_or_default();
         }
-        self.raft.mut_store().set_applied(index, &self.conf_state);
+        self.library.applied(index, &self.conf_state);
         if let Some(change) = self.take_deferred() {
             // A refused change is dropped, like any refused forwarded proposal.
             let _ = self.step_other(change);
@@ -402,7 +367,7 @@ impl Node {
     /// Peers that still need them get a snapshot, so keep some thousands below the applied index (etcd keeps 5000).
     pub fn compact_log(&mut self, to_index: u64) {
         let to_index = to_index.min(self.applied_index());
-        self.raft.mut_store().compact(to_index);
+        self.library.log_mut().compact(to_index);
     }
 
     /// Compacts entry 1, so that new members start from a snapshot. Members with an older feature level would get different
@@ -414,49 +379,9 @@ impl Node {
 
 /// State of the node.
 impl Node {
-    pub fn id(&self) -> u64 {
-        self.raft.raft.id
-    }
-
-    pub fn term(&self) -> u64 {
-        self.raft.raft.term
-    }
-
-    /// The leader's id, 0 when none is known.
-    pub fn leader(&self) -> u64 {
-        self.raft.raft.leader_id
-    }
-
-    /// Whether an election timeout has passed without a message from the leader. A learner never campaigns, so it keeps its
-    /// [`leader`](Self::leader).
-    pub fn is_leader_silent(&self) -> bool {
-        self.raft.raft.election_elapsed >= self.raft.raft.election_timeout()
-    }
-
-    pub fn role(&self) -> Role {
-        self.raft.raft.state.into()
-    }
-
-    pub fn is_leader(&self) -> bool {
-        self.raft.raft.state == StateRole::Leader
-    }
-
-    pub fn commit_index(&self) -> u64 {
-        self.raft.raft.raft_log.committed
-    }
-
-    /// The applied index, without entries that were applied early and are not durable here yet.
-    pub fn applied_index(&self) -> u64 {
-        self.raft.raft.raft_log.applied
-    }
-
-    pub fn last_index(&self) -> u64 {
-        self.raft.raft.raft_log.last_index()
-    }
-
     /// The first index the log in memory holds.
     pub fn first_index(&self) -> u64 {
-        self.raft.store().first()
+        self.library.log().first()
     }
 
     /// The members after the last applied change, ids ascending.
@@ -469,76 +394,23 @@ impl Node {
     /// A `MsgSnap` in an output has these values as of its creation. The database that is sent later may be newer; then
     /// the sender must replace them. Only tests call this: the server takes them from the database.
     pub fn snapshot_metadata(&self) -> &raftpb::SnapshotMetadata {
-        self.raft.store().applied()
+        self.library.log().applied()
     }
 
     /// An entry that was persisted, if the log in memory has it.
     pub fn entry(&self, index: u64) -> Option<&raftpb::Entry> {
-        self.raft.store().entry(index)
+        self.library.log().entry(index)
     }
 
     /// Index and data of the normal entries following `after`, up to `last`. `None` unless this member knows that they are
     /// committed, and has all of them in memory.
     pub fn committed_data(&self, after: u64, last: u64) -> Option<Vec<(u64, Bytes)>> {
-        let log = &self.raft.raft.raft_log;
-        if last > log.committed || after + 1 < log.first_index() {
+        if last > self.commit_index() {
             return None;
         }
-        let entries = log.slice(after + 1, last + 1, None, GetEntriesContext::empty(false)).ok()?;
-        let normal = entries.into_iter().filter(|entry| entry.entry_type == EntryType::EntryNormal);
+        let entries = self.library.entries(after, last, u64::MAX)?;
+        let normal = entries.into_iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
         Some(normal.map(|entry| (entry.index, entry.data)).collect())
-    }
-
-    /// The term of the entry at `index`, if the log in memory has that entry or the next one.
-    pub fn term_of(&self, index: u64) -> Option<u64> {
-        self.raft.raft.raft_log.term(index).ok().filter(|term| *term != 0)
-    }
-
-    /// A copy of the whole state; the methods above are cheaper.
-    pub fn status(&self) -> Status {
-        let raft = &self.raft.raft;
-        Status {
-            id: raft.id,
-            term: raft.term,
-            vote: raft.vote,
-            commit: raft.raft_log.committed,
-            is_commit_of_term: raft.commit_to_current_term(),
-            applied: raft.raft_log.applied,
-            first_index: self.first_index(),
-            last_index: self.last_index(),
-            leader: raft.leader_id,
-            role: self.role(),
-            is_learner: self.conf_state.learners.contains(&raft.id),
-            priority: self.priorities.own,
-            transfer_to: raft.lead_transferee,
-            conf_state: self.conf_state.clone(),
-            progress: if self.is_leader() { self.progress() } else { Vec::new() },
-        }
-    }
-
-    fn progress(&self) -> Vec<PeerProgress> {
-        let mut peers: Vec<_> = self
-            .raft
-            .raft
-            .prs()
-            .iter()
-            .map(|(&id, progress)| PeerProgress {
-                id,
-                is_learner: self.conf_state.learners.contains(&id),
-                matched: progress.matched,
-                next: progress.next_idx,
-                recently_active: id == self.id() || progress.recent_active,
-                state: if self.relay.serves(id) {
-                    ProgressState::Relayed
-                } else {
-                    progress.state.into()
-                },
-                priority: self.priorities.of(id),
-                report: self.report_of(id),
-            })
-            .collect();
-        peers.sort_unstable_by_key(|peer| peer.id);
-        peers
     }
 }
 
@@ -547,15 +419,16 @@ impl Node {
     /// Checks the library's own reasons to drop a proposal before it is stepped, since the library does not return
     /// dropped proposals.
     pub(crate) fn may_propose(&self, bytes: u64) -> Result<(), Refusal> {
-        let raft = &self.raft.raft;
-        match raft.state {
-            StateRole::PreCandidate | StateRole::Candidate => Err(Refusal::NoLeader),
-            StateRole::Follower if raft.leader_id == raft::INVALID_ID => Err(Refusal::NoLeader),
-            StateRole::Follower => Ok(()),
-            StateRole::Leader if raft.prs().get(raft.id).is_none() => Err(Refusal::NoLeader),
-            StateRole::Leader if self.is_transferring() => Err(Refusal::LeaderTransfer),
-            StateRole::Leader => {
-                let uncommitted = raft.uncommitted_size() as u64;
+        match self.role() {
+            Role::PreCandidate | Role::Candidate => Err(Refusal::NoLeader),
+            Role::Follower if self.leader() == 0 => Err(Refusal::NoLeader),
+            Role::Follower => Ok(()),
+            Role::Leader if self.library.members().get(self.id()).is_none() => {
+                Err(Refusal::NoLeader)
+            }
+            Role::Leader if self.is_transferring() => Err(Refusal::LeaderTransfer),
+            Role::Leader => {
+                let uncommitted = self.uncommitted_bytes();
                 let fits = bytes == 0
                     || uncommitted == 0
                     || uncommitted.saturating_add(bytes) <= self.max_uncommitted_bytes;
@@ -565,7 +438,7 @@ impl Node {
     }
 
     /// Validates a message's indexes against the end of the log. The library panics on an index past the end.
-    fn check_position(&mut self, message: &mut eraftpb::Message) -> Result<(), Error> {
+    fn check_position(&mut self, message: &mut Message) -> Result<(), Error> {
         let last_index = self.last_index();
         match message.msg_type {
             // A heartbeat's commit index never exceeds the entries that the receiver has acknowledged.
@@ -618,92 +491,73 @@ impl Node {
 
     /// Whether this leader is transferring the leadership. An arbiter that leads always is.
     pub(crate) fn is_transferring(&self) -> bool {
-        self.raft.raft.lead_transferee.is_some() || self.is_arbiter() && self.is_leader()
+        self.transferee().is_some() || self.is_arbiter() && self.is_leader()
     }
 
-    fn step_other(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+    fn step_other(&mut self, message: Message) -> raft::Result<()> {
+        let from = message.from;
         match message.msg_type {
-            MessageType::MsgAppend => {
-                self.reports.note_leaders_commit(message.commit);
-                self.step_append(message)
-            }
+            MessageType::MsgAppend => return self.step_append(message),
+            MessageType::MsgHeartbeat => return self.step_heartbeat(message),
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                self.step_candidacy(message)
+                return self.step_candidacy(message);
             }
-            MessageType::MsgAppendResponse if self.is_leader() => {
+            _ if !self.is_leader() => {}
+            MessageType::MsgAppendResponse => {
                 self.notices.responded(&message);
                 self.note_commit_of(&message);
-                self.raft.step(message)
             }
-            MessageType::MsgHeartbeat => self.step_heartbeat(message),
-            MessageType::MsgHeartbeatResponse
-                if self.is_leader() && message.term == self.term() =>
-            {
-                self.priorities.note(&message);
-                self.reports.note_response(&message);
+            MessageType::MsgHeartbeatResponse if message.term == self.term() => {
+                let FollowerState { source, priority, report } = FollowerState::read(&message);
+                self.priorities.followers.insert(from, priority);
+                self.reports.followers.insert(from, report);
                 self.note_commit_of(&message);
-                self.note_source(&message);
-                self.raft.step(message)
+                self.note_source(from, source, report.commit);
             }
-            MessageType::MsgPropose if self.is_leader() => {
-                let from = message.from;
-                self.raft.step(message)?;
+            MessageType::MsgPropose => {
+                self.library.step(message)?;
                 self.notices.forwarded(from, self.last_index());
-                Ok(())
+                return Ok(());
             }
-            _ => self.raft.step(message),
+            _ => {}
         }
+        self.library.step(message).map(drop)
     }
 
-    /// Steps a heartbeat, and fills fields of the response that the library and etcd leave empty.
-    fn step_heartbeat(&mut self, message: eraftpb::Message) -> raft::Result<()> {
+    /// Steps a heartbeat, and adds this member's state to the response.
+    fn step_heartbeat(&mut self, message: Message) -> raft::Result<()> {
         self.note_leaders_commit(&message);
-        self.reports.note_leaders_commit(message.log_term);
-        let before = self.raft.raft.msgs.len();
-        self.raft.step(message)?;
-        let (source, priority) = (self.source_number(), self.priorities.reported());
-        let own = self.report_of(self.id());
-        if let Some(response) = self.raft.raft.msgs.get_mut(before)
+        self.reports.note_leaders_commit(extensions::leaders_commit(&message));
+        let (source, priority) = (self.source_position(), self.priorities.reported());
+        let state = FollowerState { source, priority, report: self.report_of(self.id()) };
+        if let [response] = self.library.step(message)?
             && response.msg_type == MessageType::MsgHeartbeatResponse
         {
-            (response.index, response.reject_hint) = (source, priority);
-            own.add_to(response);
+            state.write(response);
         }
         Ok(())
     }
 
     /// Steps a proposal that [`Node::may_propose`] has allowed.
     pub(crate) fn step_proposal(&mut self, entries: Vec<eraftpb::Entry>) {
-        let mut message = eraftpb::Message {
-            msg_type: MessageType::MsgPropose,
-            from: self.id(),
-            ..eraftpb::Message::default()
-        };
+        let mut message =
+            Message { msg_type: MessageType::MsgPropose, from: self.id(), ..Message::default() };
         message.set_entries(entries.into());
-        self.raft.step(message).expect("every reason to drop a proposal was checked before");
+        self.library.step(message).expect("every reason to drop a proposal was checked before");
         self.name_term();
         self.update();
     }
 
-    pub(crate) fn set_conf_state(&mut self, conf_state: raftpb::ConfState) {
-        self.conf_state = conf_state;
-    }
-
     /// Whether a snapshot was received that is not applied yet.
     pub fn is_restoring(&self) -> bool {
-        self.raft.snap().is_some() || self.restored.is_some()
+        self.library.has_snapshot() || self.restored.is_some()
     }
 
     /// Whether the member may start an election: its whole log is durable, and no snapshot is being installed (the
     /// library would search for unapplied changes in entries that the snapshot has replaced).
     pub(crate) fn may_campaign(&self) -> bool {
-        let log = &self.raft.raft.raft_log;
-        log.persisted == log.last_index() && !self.is_restoring() && !self.has_lost_entries()
-    }
-
-    fn is_election_due(&self) -> bool {
-        let raft = &self.raft.raft;
-        !self.is_leader() && raft.election_elapsed + 1 >= raft.randomized_election_timeout()
+        let is_durable = self.persisted_index() == self.last_index();
+        is_durable && !self.is_restoring() && !self.has_lost_entries()
     }
 
     /// To be called after every step that may have changed the role, the term, the leader or the commit index.
@@ -711,18 +565,17 @@ impl Node {
         let now = ElectionState { term: self.term(), role: self.role(), leader: self.leader() };
         if now != self.last_state {
             if (now.term, now.role) != (self.last_state.term, self.last_state.role) {
-                self.election_timeout = self.random.in_range(self.election_ticks.clone());
+                self.election_timeout = self.random.in_range(self.election_timeouts.clone());
             }
             self.log_change(now);
             self.last_state = now;
             self.notices = CommitNotices::default();
             self.relay.leader_changed();
-            self.reports.leader_changed();
+            self.reports.followers.clear();
             // The senders treat dropped proposals like lost messages.
             self.drop_forwarded();
         }
-        // Replaces the timeout if the library has chosen a random one meanwhile.
-        self.raft.raft.set_randomized_election_timeout(self.election_timeout);
+        self.library.set_election_timeout(self.election_timeout);
         self.start_waiting_reads();
         self.hand_over();
         self.write_journal();
@@ -756,34 +609,31 @@ impl Node {
         }
     }
 
-    /// Records what `output` will make durable, and appends its entries to the log in memory, where the library reads
-    /// them from now on.
+    /// Records what `output` will make durable.
     fn track(&mut self, output: &Output) {
         if let Some(metadata) =
             output.persist.snapshot.as_ref().and_then(|snapshot| snapshot.metadata.clone())
         {
-            self.raft.mut_store().restore(metadata.index, metadata.term);
             self.note_log_start(metadata.index + 1);
             self.committed_output = CommittedOutput::at(metadata.index);
             self.restored = Some(metadata);
         }
         self.in_flight.push_back(InFlight { number: output.number, ballot: self.ballot() });
-        self.raft.mut_store().append(output.persist.entries.clone());
     }
 
     fn ballot(&self) -> Ballot {
-        Ballot { term: self.raft.raft.term, vote: self.raft.raft.vote }
+        Ballot { term: self.term(), vote: self.vote() }
     }
 
-    fn split(
-        &self,
-        messages: Vec<eraftpb::Message>,
-    ) -> (Vec<eraftpb::Message>, Vec<eraftpb::Message>) {
-        let is_durable_leader = self.is_leader() && self.durable_ballot == self.ballot();
-        if is_durable_leader {
-            return (messages, Vec::new());
-        }
-        messages.into_iter().partition(needs_no_sync)
+    /// Splits messages into those that may be sent at once, and those that wait for the disk.
+    fn split(&mut self, all: Vec<Message>) -> (Vec<Message>, Vec<Message>) {
+        let (mut at_once, later) = if self.is_leader() && self.durable_ballot == self.ballot() {
+            (all, Vec::new())
+        } else {
+            all.into_iter().partition(needs_no_sync)
+        };
+        self.adapt_heartbeats(&mut at_once);
+        (at_once, later)
     }
 }
 
@@ -797,7 +647,7 @@ impl Node {
 ///
 /// A vote, a request for votes (it includes the candidate's own vote), an accepted append or snapshot must be durable
 /// first.
-fn needs_no_sync(message: &eraftpb::Message) -> bool {
+fn needs_no_sync(message: &Message) -> bool {
     match message.msg_type {
         MessageType::MsgHeartbeatResponse
         | MessageType::MsgRequestPreVote

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use raft::eraftpb;
-
 use crate::node::Node;
 
 #[derive(Debug)]
@@ -13,29 +11,22 @@ pub(crate) struct Priorities {
     /// A commit index of this member, and for how many ticks it has not been applied.
     unapplied: (u64, usize),
     has_backlog: bool,
-    /// The nonzero priorities that followers have reported.
-    reported: BTreeMap<u64, u32>,
+    /// The priorities that followers have reported.
+    pub(crate) followers: BTreeMap<u64, u32>,
 }
 
 impl Priorities {
     pub(crate) fn new(own: u32) -> Self {
-        Priorities { own, unapplied: (0, 0), has_backlog: false, reported: BTreeMap::new() }
+        Priorities { own, unapplied: (0, 0), has_backlog: false, followers: BTreeMap::new() }
     }
 
     /// The priority for the next heartbeat response. It is 0 during an apply backlog, which the leader cannot see.
-    pub(crate) fn reported(&self) -> u64 {
-        if self.has_backlog { 0 } else { self.own.into() }
-    }
-
-    pub(crate) fn note(&mut self, response: &eraftpb::Message) {
-        match u32::try_from(response.reject_hint) {
-            Ok(0) | Err(_) => self.reported.remove(&response.from),
-            Ok(priority) => self.reported.insert(response.from, priority),
-        };
+    pub(crate) fn reported(&self) -> u32 {
+        if self.has_backlog { 0 } else { self.own }
     }
 
     pub(crate) fn of(&self, follower: u64) -> u32 {
-        self.reported.get(&follower).copied().unwrap_or_default()
+        self.followers.get(&follower).copied().unwrap_or_default()
     }
 }
 
@@ -45,6 +36,6 @@ impl Node {
         let is_applied = self.applied_index() >= index;
         self.priorities.unapplied =
             if is_applied { (self.commit_index(), 0) } else { (index, ticks + 1) };
-        self.priorities.has_backlog = !is_applied && ticks >= self.raft.raft.election_timeout() / 2;
+        self.priorities.has_backlog = !is_applied && ticks >= self.election_ticks / 2;
     }
 }

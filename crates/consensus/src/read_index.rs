@@ -18,7 +18,7 @@ use raft::eraftpb;
 use retcd_mutants::{Mutant, is_on};
 
 use crate::node::Node;
-use crate::{ReadState, convert};
+use crate::{ReadState, convert, extensions};
 
 /// Read requests that may wait for a new leader's first commit or for the next round. More are dropped, and retried by
 /// their senders. Each member has one request at a time for all of its reads, so there are usually few.
@@ -62,11 +62,11 @@ impl Node {
 
     /// Steps a read request of this member or of a follower.
     pub(crate) fn step_read(&mut self, message: eraftpb::Message) {
-        if let Some(index) = self.index_for(message.from, message.log_term) {
+        if let Some(index) = self.index_for(message.from, extensions::senders_term(&message)) {
             self.answer_read(message, index);
         } else if !self.is_leader() {
             // A read that cannot be served is dropped without an error.
-            let _ = self.raft.step(message);
+            let _ = self.library.step(message);
         } else if self.waiting_reads.len() < WAITING_READS_MAX {
             self.waiting_reads.push(message);
         }
@@ -75,39 +75,36 @@ impl Node {
     /// The index that must be applied before a linearizable read that `follower` has requested in `term`, if this member leads
     /// and the two are a quorum.
     pub fn index_for(&self, follower: u64, term: u64) -> Option<u64> {
-        let raft = &self.raft.raft;
         let is_quorum = || {
-            raft.prs().has_quorum(&[raft.id, follower].into_iter().collect())
+            self.library.members().has_quorum(&[self.id(), follower].into_iter().collect())
                 || is_on(Mutant::ConfirmByAnyFollower)
         };
         let is_confirmed = self.is_leader()
-            && follower != raft.id
-            && (1..=raft.term).contains(&term)
-            && raft.commit_to_current_term()
+            && follower != self.id()
+            && (1..=self.term()).contains(&term)
+            && self.is_commit_of_term()
             && is_quorum();
-        is_confirmed.then_some(raft.raft_log.committed)
+        is_confirmed.then_some(self.commit_index())
     }
 
     fn answer_read(&mut self, mut request: eraftpb::Message, index: u64) {
-        let raft = &mut self.raft.raft;
         let mut answer = eraftpb::Message {
             msg_type: eraftpb::MessageType::MsgReadIndexResp,
-            from: raft.id,
+            from: self.id(),
             to: request.from,
-            term: raft.term,
+            term: self.term(),
             index,
             ..eraftpb::Message::default()
         };
         answer.set_entries(request.take_entries());
-        raft.msgs.push(answer);
+        self.library.outbox().push(answer);
     }
 
     /// Whether the leader has committed an entry of its term and no round is running. A round that lost its messages continues
     /// with the next heartbeats. A sole voter needs no rounds.
     fn may_start_reads(&self) -> bool {
-        let raft = &self.raft.raft;
-        let has_round = raft.read_only.pending_read_count() > 0 && !raft.prs().is_singleton();
-        raft.commit_to_current_term() && !has_round
+        let has_round = self.library.has_read_round() && !self.library.members().is_singleton();
+        self.is_commit_of_term() && !has_round
     }
 
     /// Starts a round for all reads that wait; drops them when this member no longer leads.
@@ -119,20 +116,18 @@ impl Node {
             self.waiting_reads.clear();
         } else if self.may_start_reads() {
             let waiting = std::mem::take(&mut self.waiting_reads);
-            if self.raft.raft.prs().is_singleton() || is_on(Mutant::TrustLeaderLease) {
+            if self.library.members().is_singleton() || is_on(Mutant::TrustLeaderLease) {
                 for message in waiting {
-                    let _ = self.raft.step(message);
+                    let _ = self.library.step(message);
                 }
                 return;
             }
-            let raft = &mut self.raft.raft;
-            let (index, id) = (raft.raft_log.committed, raft.id);
             for message in waiting {
-                raft.read_only.add_request(index, message, id);
+                self.library.queue_read(message);
             }
             // The heartbeats of the last request confirm all before it.
             self.read_rounds += 1;
-            let _ = self.raft.step(request(format!("{ROUND}{}", self.read_rounds).into()));
+            let _ = self.library.step(request(format!("{ROUND}{}", self.read_rounds).into()));
         }
     }
 }

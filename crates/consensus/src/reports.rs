@@ -1,17 +1,6 @@
 //! Reports in heartbeats and their responses, from which leader and followers learn which member has which data.
-//!
-//! | message | field | meaning |
-//! |---|---|---|
-//! | heartbeat | `log_term` | the leader's commit index; `commit` is limited to what the follower has |
-//! | response | `commit` | the follower's commit index |
-//! | response | `log_term` | the first entry that an arbiter can hand over; 0 from other members |
-//! | response | `reject` | the follower's files are damaged |
-//!
-//! etcd and older releases leave these fields empty, and ignore them.
 
 use std::collections::BTreeMap;
-
-use raft::eraftpb::{self, MessageType};
 
 use crate::node::Node;
 
@@ -28,12 +17,6 @@ pub struct Report {
     pub is_damaged: bool,
 }
 
-impl Report {
-    pub(crate) fn add_to(self, response: &mut eraftpb::Message) {
-        (response.log_term, response.reject) = (self.log_start.unwrap_or(0), self.is_damaged);
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     /// The first entry known to be in the WAL. Older entries may exist, but finding them needs a scan.
@@ -43,22 +26,12 @@ pub(crate) struct Reports {
     leaders_commit: u64,
     /// An earlier value of `leaders_commit`, and the number of ticks for which it has been unapplied.
     unapplied: (u64, usize),
-    followers: BTreeMap<u64, Report>,
+    pub(crate) followers: BTreeMap<u64, Report>,
 }
 
 impl Reports {
-    pub(crate) fn note_response(&mut self, response: &eraftpb::Message) {
-        let log_start = Some(response.log_term).filter(|index| *index != 0);
-        let report = Report { commit: response.commit, log_start, is_damaged: response.reject };
-        self.followers.insert(response.from, report);
-    }
-
     pub(crate) fn note_leaders_commit(&mut self, commit: u64) {
         self.leaders_commit = self.leaders_commit.max(commit);
-    }
-
-    pub(crate) fn leader_changed(&mut self) {
-        self.followers.clear();
     }
 }
 
@@ -76,7 +49,7 @@ impl Node {
     /// How many committed entries this follower has not applied, if it has been behind for several election timeouts.
     pub fn lag(&self) -> Option<u64> {
         let Reports { leaders_commit, unapplied: (_, ticks), .. } = self.reports;
-        let is_late = ticks > LAG_TIMEOUTS * self.raft.raft.election_timeout();
+        let is_late = ticks > LAG_TIMEOUTS * self.election_ticks;
         leaders_commit.checked_sub(self.applied_index()).filter(|count| is_late && *count > 0)
     }
 
@@ -88,12 +61,6 @@ impl Node {
             commit: self.commit_index(),
             log_start: self.is_arbiter().then_some(self.reports.log_start),
             is_damaged: self.reports.is_damaged || self.has_lost_entries(),
-        }
-    }
-
-    pub(crate) fn add_commit_to_heartbeats(&self, messages: &mut [eraftpb::Message]) {
-        for message in messages.iter_mut().filter(|it| it.msg_type == MessageType::MsgHeartbeat) {
-            message.log_term = self.commit_index();
         }
     }
 

@@ -2,7 +2,7 @@
 
 use retcd_api::raftpb::ConfState;
 
-use crate::Report;
+use crate::{Node, Report};
 
 /// The role of a member in the current term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +101,45 @@ impl From<raft::ProgressState> for ProgressState {
             raft::ProgressState::Probe => Self::Probe,
             raft::ProgressState::Replicate => Self::Replicate,
             raft::ProgressState::Snapshot => Self::Snapshot,
+        }
+    }
+}
+
+impl Node {
+    /// A copy of the whole state. The getters of single values are cheaper.
+    pub fn status(&self) -> Status {
+        let members = self.library.members().iter().filter(|_| self.is_leader());
+        let mut progress: Vec<_> = members.map(|(id, peer)| self.progress(*id, peer)).collect();
+        progress.sort_unstable_by_key(|peer| peer.id);
+        Status {
+            id: self.id(),
+            term: self.term(),
+            vote: self.vote(),
+            commit: self.commit_index(),
+            is_commit_of_term: self.is_commit_of_term(),
+            applied: self.applied_index(),
+            first_index: self.first_index(),
+            last_index: self.last_index(),
+            leader: self.leader(),
+            role: self.role(),
+            is_learner: self.conf_state().learners.contains(&self.id()),
+            priority: self.priorities.own,
+            transfer_to: self.transferee(),
+            conf_state: self.conf_state().clone(),
+            progress,
+        }
+    }
+
+    fn progress(&self, id: u64, peer: &raft::Progress) -> PeerProgress {
+        PeerProgress {
+            id,
+            is_learner: self.conf_state().learners.contains(&id),
+            matched: peer.matched,
+            next: peer.next_idx,
+            recently_active: id == self.id() || peer.recent_active,
+            state: if self.relay.serves(id) { ProgressState::Relayed } else { peer.state.into() },
+            priority: self.priorities.of(id),
+            report: self.report_of(id),
         }
     }
 }

@@ -16,14 +16,6 @@
 //! - **Only committed entries are relayed.** They are the same in every log, so it does not matter who sends them, in which
 //!   term, or how often. They replace conflicting entries in the observer's log.
 //! - **No quorum depends on an observer**, so its messages wait for no sync.
-//!
-//! The two messages have types of their own, and reach only observers and their sources:
-//!
-//! | | subscription | relayed entries |
-//! |---|---|---|
-//! | `index` | the observer's commit index | the entry before them |
-//! | `commit` | 1 if it wants an answer | the source's commit index |
-//! | `reject` | something was lost: begin again at `index` | the source cannot serve |
 
 mod leader;
 mod observer;
@@ -35,11 +27,8 @@ use retcd_api::raftpb;
 
 use self::observer::Subscription;
 use self::source::Subscriber;
+use crate::Config;
 use crate::node::Node;
-use crate::{Config, Error};
-
-const SUBSCRIPTION: i32 = 7001;
-const RELAYED: i32 = 7002;
 
 #[derive(Debug)]
 pub(crate) struct Relay {
@@ -54,7 +43,7 @@ pub(crate) struct Relay {
     subscribers: BTreeMap<u64, Subscriber>,
     /// Used by a leader: the source of each observer, and the observers that were sent a heartbeat since the last tick.
     sources: BTreeMap<u64, u64>,
-    beaten: BTreeSet<u64>,
+    got_heartbeat: BTreeSet<u64>,
 }
 
 impl Relay {
@@ -67,31 +56,14 @@ impl Relay {
             subscription: Subscription::default(),
             subscribers: BTreeMap::new(),
             sources: BTreeMap::new(),
-            beaten: BTreeSet::new(),
+            got_heartbeat: BTreeSet::new(),
         }
     }
-}
-
-/// Whether a message has entries that a follower passes on to an observer.
-pub fn is_relayed(message: &raftpb::Message) -> bool {
-    message.r#type == RELAYED
-}
-
-pub(crate) fn is_own(message: &raftpb::Message) -> bool {
-    [SUBSCRIPTION, RELAYED].contains(&message.r#type)
 }
 
 impl Node {
-    pub(crate) fn step_relay(&mut self, message: raftpb::Message) -> Result<(), Error> {
-        if is_relayed(&message) {
-            return self.step_relayed(message);
-        }
-        self.step_subscription(&message);
-        Ok(())
-    }
-
     pub(crate) fn tick_relay(&mut self) {
-        self.relay.beaten.clear();
+        self.relay.got_heartbeat.clear();
         self.forget_silent_subscribers();
         if self.is_observer() {
             self.tick_observer();
@@ -106,7 +78,7 @@ impl Node {
         std::mem::take(&mut self.relay.outbox)
     }
 
-    fn relay_message(&self, r#type: i32, to: u64) -> raftpb::Message {
-        raftpb::Message { r#type, from: self.id(), to, term: self.term(), ..Default::default() }
+    fn header(&self, to: u64) -> raftpb::Message {
+        raftpb::Message { from: self.id(), to, term: self.term(), ..Default::default() }
     }
 }

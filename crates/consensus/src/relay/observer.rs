@@ -4,7 +4,7 @@ use raft::eraftpb;
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
-use super::SUBSCRIPTION;
+use crate::extensions::{self, Subscribe};
 use crate::node::Node;
 use crate::{Error, check, convert};
 
@@ -37,26 +37,25 @@ impl Node {
         (answers && !lags || is_on(Mutant::KeepRefusingSource)).then_some(source)
     }
 
-    /// The source's 1-based position among the voters, or 0. A member ID could exceed the range allowed for `index`.
-    pub(crate) fn source_number(&self) -> u64 {
-        let Some(source) = self.source() else { return 0 };
-        let voters = self.conf_state().voters.iter();
-        voters.zip(1..).find(|(voter, _)| **voter == source).map_or(0, |(_, number)| number)
+    /// The source's position among the voters.
+    pub(crate) fn source_position(&self) -> Option<usize> {
+        let source = self.source()?;
+        self.conf_state.voters.iter().position(|voter| *voter == source)
     }
 
-    /// Records the leader's commit index, which only heartbeats to observers carry in `index`.
+    /// Records the leader's commit index, which this observer's source must reach.
     pub(crate) fn note_leaders_commit(&mut self, heartbeat: &eraftpb::Message) {
-        if heartbeat.index != 0 && heartbeat.term >= self.term() {
-            self.relay.subscription.unreached.get_or_insert((heartbeat.index, 0));
+        let is_current = heartbeat.term >= self.term();
+        if let Some(commit) = extensions::commit_for_observer(heartbeat).filter(|_| is_current) {
+            self.relay.subscription.unreached.get_or_insert((commit, 0));
             // An observer with a source gets no appends from which to learn this.
             self.note_strict_term(heartbeat.term);
         }
     }
 
     pub(super) fn tick_observer(&mut self) {
-        let raft = &self.raft.raft;
         // In the library a learner never forgets a silent leader.
-        if raft.election_elapsed >= raft.election_timeout() {
+        if self.is_leader_silent() {
             self.forget_leader();
         }
         let subscription = &mut self.relay.subscription;
@@ -90,17 +89,16 @@ impl Node {
     fn subscribe(&mut self, wants_answer: bool, has_gap: bool) {
         let source = self.relay.subscription.source;
         if source != 0 {
-            let message = self.relay_message(SUBSCRIPTION, source);
-            let (index, commit) = (self.commit_index(), wants_answer.into());
-            self.relay.outbox.push(raftpb::Message { index, commit, reject: has_gap, ..message });
+            let request = Subscribe { after: self.commit_index(), wants_answer, has_gap };
+            self.relay.outbox.push(request.message(self.header(source)));
         }
     }
 
-    pub(super) fn step_relayed(&mut self, mut message: raftpb::Message) -> Result<(), Error> {
+    pub(crate) fn step_relayed(&mut self, mut message: raftpb::Message) -> Result<(), Error> {
         if !self.is_observer() || message.from != self.relay.subscription.source {
             return Ok(());
         }
-        let commit = self.commit_index();
+        let (id, commit) = (self.id(), self.commit_index());
         let subscription = &mut self.relay.subscription;
         subscription.is_refused = message.reject;
         if message.reject {
@@ -109,7 +107,7 @@ impl Node {
         }
         message.set_type(raftpb::MessageType::MsgApp);
         let message = convert::message_to_raft(message)?;
-        check::message(&message, self.raft.raft.id)?;
+        check::message(&message, id)?;
         subscription.silence = Some(0);
         subscription.commit = subscription.commit.max(message.commit);
         if message.index > commit {
@@ -119,13 +117,12 @@ impl Node {
         }
         let entries = message.entries.as_slice();
         let new = &entries[entries.partition_point(|entry| entry.index <= commit)..];
-        if let Some(last) = new.last() {
+        if !new.is_empty() {
             // A member's term must not be lower than the term of its last entry.
             if message.term > self.term() {
-                self.raft.raft.become_follower(message.term, raft::INVALID_ID);
+                self.library.step_down(message.term);
             }
-            let term = self.term_of(commit).unwrap_or_default();
-            self.raft.raft.raft_log.maybe_append(commit, term, last.index, new);
+            self.library.append_committed(new);
             self.update();
         }
         if !message.entries.is_empty() {

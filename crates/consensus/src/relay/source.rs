@@ -2,12 +2,11 @@
 
 use std::collections::VecDeque;
 
-use raft::{GetEntriesContext, StateRole};
 use retcd_api::raftpb;
 use retcd_mutants::{Mutant, is_on};
 
-use super::RELAYED;
-use crate::convert;
+use crate::Role;
+use crate::extensions::{RELAYED, Subscribe};
 use crate::node::Node;
 
 #[derive(Debug, Default)]
@@ -20,15 +19,14 @@ pub(super) struct Subscriber {
 }
 
 impl Node {
-    pub(super) fn step_subscription(&mut self, message: &raftpb::Message) {
-        let (observer, has) = (message.from, message.index);
-        let known = self.relay.subscribers.remove(&observer).filter(|_| !message.reject);
+    pub(crate) fn step_subscription(&mut self, observer: u64, request: Subscribe) {
+        let known = self.relay.subscribers.remove(&observer).filter(|_| !request.has_gap);
         let mut subscriber = known.unwrap_or_default();
-        subscriber.sent = subscriber.sent.max(has);
-        subscriber.inflight.retain(|last| *last > has);
+        subscriber.sent = subscriber.sent.max(request.after);
+        subscriber.inflight.retain(|last| *last > request.after);
         subscriber.silent_ticks = 0;
         let Some(answer) = self.relayed_after(observer, subscriber.sent) else { return };
-        if message.commit != 0 {
+        if request.wants_answer {
             self.relay.outbox.push(answer);
         }
         self.relay.subscribers.insert(observer, subscriber);
@@ -54,10 +52,8 @@ impl Node {
             if is_on(Mutant::RelayUncommitted) { self.last_index() } else { self.commit_index() };
         while subscriber.sent < end && subscriber.inflight.len() < self.relay.max_inflight {
             let mut message = self.relayed_after(observer, subscriber.sent)?;
-            let (log, context) = (&self.raft.raft.raft_log, GetEntriesContext::empty(false));
             let bytes_max = self.relay.max_message_bytes;
-            let entries = log.slice(subscriber.sent + 1, end + 1, bytes_max, context).ok()?;
-            message.entries = entries.into_iter().map(convert::entry_from_raft).collect();
+            message.entries = self.library.entries(subscriber.sent, end, bytes_max)?;
             subscriber.sent = message.entries.last()?.index;
             subscriber.inflight.push_back(subscriber.sent);
             self.relay.outbox.push(message);
@@ -68,10 +64,10 @@ impl Node {
     /// Builds the header of a message for the entries after `sent`. If this member cannot relay them, sends a refusal and
     /// returns `None`.
     fn relayed_after(&mut self, observer: u64, sent: u64) -> Option<raftpb::Message> {
-        let (raft, commit) = (&self.raft.raft, self.commit_index());
-        let follows = raft.state == StateRole::Follower && self.leader() != 0 && !self.is_arbiter();
+        let commit = self.commit_index();
+        let follows = self.role() == Role::Follower && self.leader() != 0 && !self.is_arbiter();
         let index = if is_on(Mutant::RelayUncommitted) { sent } else { sent.min(commit) };
-        let message = self.relay_message(RELAYED, observer);
+        let message = raftpb::Message { r#type: RELAYED, ..self.header(observer) };
         let Some(log_term) = self.term_of(index).filter(|_| follows) else {
             self.relay.outbox.push(raftpb::Message { reject: true, ..message });
             return None;

@@ -1,0 +1,119 @@
+//! retcd's extensions of Raft's messages. No other file reads or writes their fields.
+//!
+//! etcd leaves these fields empty and ignores them. They are part of the protocol between releases, so a meaning never changes;
+//! `tests/scripts/message_extensions` fixes their bytes.
+//!
+//! | message | field | meaning |
+//! |---|---|---|
+//! | `MsgProp`, `MsgReadIndex` | `logTerm` | the sender's term |
+//! | `MsgApp` | `context` is "terms" | the leader drops proposals of other terms |
+//! | `MsgAppResp` | `context` is "watchers" | the follower wants commit notices at once |
+//! | `MsgHeartbeat` | `logTerm` | the leader's commit index; `commit` is limited to what the follower has |
+//! | `MsgHeartbeat` to an observer | `index` | the same; it also shows that the leader supports relays |
+//! | `MsgHeartbeatResp` | `index` | the position of an observer's source among the voters, from 1 |
+//! | | `rejectHint` | the leadership priority |
+//! | | `commit` | the follower's commit index, which the library sets |
+//! | | `logTerm` | the first entry in an arbiter's log |
+//! | | `reject` | the follower's files are damaged |
+//! | 7001, from an observer to its source | `index`, `commit`, `reject` | the fields of [`Subscribe`] |
+//! | 7002, from a source to its observer | those of `MsgApp` | committed entries; with `reject`, the source cannot serve |
+
+use bytes::Bytes;
+use raft::eraftpb::Message;
+use retcd_api::raftpb;
+
+use crate::Report;
+
+const CHECKS_TERMS: &[u8] = b"terms";
+const HAS_WATCHERS: &[u8] = b"watchers";
+const SUBSCRIBE: i32 = 7001;
+pub(crate) const RELAYED: i32 = 7002;
+
+pub(crate) fn set_senders_term(forwarded: &mut Message, term: u64) {
+    forwarded.log_term = term;
+}
+
+/// 0 if the sender is an etcd member.
+pub(crate) fn senders_term(forwarded: &Message) -> u64 {
+    forwarded.log_term
+}
+
+pub(crate) fn set_checks_terms(append: &mut Message) {
+    append.context = Bytes::from_static(CHECKS_TERMS);
+}
+
+pub(crate) fn checks_terms(append: &Message) -> bool {
+    append.context == CHECKS_TERMS
+}
+
+pub(crate) fn set_has_watchers(response: &mut Message) {
+    response.context = Bytes::from_static(HAS_WATCHERS);
+}
+
+pub(crate) fn has_watchers(response: &Message) -> bool {
+    response.context == HAS_WATCHERS
+}
+
+pub(crate) fn set_leaders_commit(heartbeat: &mut Message, commit: u64, is_for_observer: bool) {
+    (heartbeat.log_term, heartbeat.index) = (commit, if is_for_observer { commit } else { 0 });
+}
+
+pub(crate) fn leaders_commit(heartbeat: &Message) -> u64 {
+    heartbeat.log_term
+}
+
+pub(crate) fn commit_for_observer(heartbeat: &Message) -> Option<u64> {
+    Some(heartbeat.index).filter(|commit| *commit != 0)
+}
+
+/// What a follower adds to a heartbeat response.
+pub(crate) struct FollowerState {
+    /// An observer's source, as a position among the voters. A member ID could exceed the range allowed for `index`.
+    pub(crate) source: Option<usize>,
+    pub(crate) priority: u32,
+    pub(crate) report: Report,
+}
+
+impl FollowerState {
+    pub(crate) fn write(&self, response: &mut Message) {
+        response.index = self.source.map_or(0, |position| position as u64 + 1);
+        response.reject_hint = self.priority.into();
+        response.log_term = self.report.log_start.unwrap_or(0);
+        response.reject = self.report.is_damaged;
+    }
+
+    pub(crate) fn read(response: &Message) -> Self {
+        let log_start = Some(response.log_term).filter(|index| *index != 0);
+        FollowerState {
+            source: usize::try_from(response.index).ok().and_then(|number| number.checked_sub(1)),
+            priority: u32::try_from(response.reject_hint).unwrap_or(0),
+            report: Report { commit: response.commit, log_start, is_damaged: response.reject },
+        }
+    }
+}
+
+/// An observer's request for the entries after its commit index.
+#[derive(Clone, Copy)]
+pub(crate) struct Subscribe {
+    pub(crate) after: u64,
+    pub(crate) wants_answer: bool,
+    /// Entries were lost, so the source must send them again.
+    pub(crate) has_gap: bool,
+}
+
+impl Subscribe {
+    pub(crate) fn message(self, header: raftpb::Message) -> raftpb::Message {
+        let (index, commit) = (self.after, self.wants_answer.into());
+        raftpb::Message { r#type: SUBSCRIBE, index, commit, reject: self.has_gap, ..header }
+    }
+
+    pub(crate) fn read(message: &raftpb::Message) -> Option<Self> {
+        let (after, wants_answer, has_gap) = (message.index, message.commit != 0, message.reject);
+        (message.r#type == SUBSCRIBE).then_some(Subscribe { after, wants_answer, has_gap })
+    }
+}
+
+/// Whether a message has entries that a follower passes on to an observer.
+pub fn is_relayed(message: &raftpb::Message) -> bool {
+    message.r#type == RELAYED
+}
