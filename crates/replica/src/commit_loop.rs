@@ -68,7 +68,7 @@ pub enum Progress {
         /// A turn is needed at this time, by the member's clock, if none comes before.
         due: Option<Duration>,
         /// The number of further proposals that may be queued without waking the loop.
-        room: usize,
+        batch_slots: usize,
     },
     /// The log's disk is full, or too many bytes wait to be written. Retry after a pause.
     Stalled,
@@ -117,7 +117,7 @@ pub struct CommitLoop<R> {
     uninformed_since: Option<Duration>,
     /// See [`Progress::Idle`].
     due: Option<Duration>,
-    room: usize,
+    batch_slots: usize,
     waiters: Waiters<R>,
     /// The number of waiters that were moved into the running [`Apply`].
     applying_count: usize,
@@ -185,7 +185,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             committed_at: Duration::ZERO,
             uninformed_since: None,
             due: None,
-            room: 0,
+            batch_slots: 0,
             waiters: HashMap::default(),
             waiting_max: Backlog::default().count_max,
             term: 0,
@@ -292,8 +292,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
             hit("raftAfterSave");
             self.replica.write_ended();
         }
-        let (has_unwritten, due, room) = (self.writer.has_unwritten(), self.due, self.room);
-        Ok(Progress::Idle { has_unwritten, due, room })
+        let (has_unwritten, due, batch_slots) =
+            (self.writer.has_unwritten(), self.due, self.batch_slots);
+        Ok(Progress::Idle { has_unwritten, due, batch_slots })
     }
 
     /// Schedules a write of the buffered commit index. Call this when the member is idle.
@@ -351,7 +352,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         raft.applied(self.applied_index);
         raft.set_has_watchers(environment.has_watchers());
         raft.set_writes_fast(self.write_took().is_some_and(|took| took < self.settings.group_wait));
-        (self.due, self.room) = (None, 0);
+        (self.due, self.batch_slots) = (None, 0);
         self.propose(&mut raft, requests, environment);
         self.run_commands(&mut raft, requests, environment);
         self.send_commit_index(&mut raft, environment.now());
@@ -442,7 +443,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         // For a sole voter, grouping saves only a write.
         let is_worth_it = !self.replica.is_sole_voter() || expected > 2;
         if now < until && count < expected && is_worth_it {
-            (self.due, self.room) = (Some(until), expected - count - 1);
+            (self.due, self.batch_slots) = (Some(until), expected - count - 1);
             return true;
         }
         self.group_began = now;

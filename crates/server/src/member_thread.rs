@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::commit_thread::Committer;
+use crate::node::committer::Committer;
 use crate::node::{self, NodeHandle, inline_commit};
 use crate::services::Services;
 use crate::services::watch::{self, LocalHub};
@@ -18,7 +17,7 @@ const DEADLINE_SWEEP: Duration = Duration::from_millis(500);
 /// Runs the thread with this number until `end`, or until the member halts. `stop` ends the streams of its clients.
 pub(crate) fn run(
     services: &Arc<Services>,
-    committer: &Arc<Mutex<Committer>>,
+    committer: &Arc<Committer>,
     number: u16,
     runtime: &Runtime,
     stop: &CancellationToken,
@@ -30,7 +29,7 @@ pub(crate) fn run(
     let serve = async {
         tokio::spawn(node.vital(deliver_answers(node.clone(), number)));
         tokio::spawn(node.vital(watch::run_hub()));
-        tokio::spawn(node.vital(inline_commit::run(node.clone(), committer.clone())));
+        tokio::spawn(node.vital(inline_commit::run(committer.clone())));
         stop.cancelled().await;
         watch::end_streams();
         // The last answers of this thread still have to be delivered and sent.

@@ -18,7 +18,6 @@ mod threads;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use retcd_config::Config;
 use retcd_net::Bound;
 use retcd_peer::Callbacks;
@@ -42,7 +41,7 @@ use crate::control::Control;
 use crate::database_files::MemberFiles;
 use crate::host::{Host, Lifeline};
 use crate::node::background_commit;
-use crate::node::commit_thread::Committer;
+use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
 use crate::services::peer_requests::PeerService;
 use crate::services::{Services, conditions, inspection, limits};
@@ -71,7 +70,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
         served.unwrap_or(Ok(Reason::End(End::Stopped)))
     }));
     let reason =
-        background_commit::run(&runtime, member.client_threads, &node, &member.committer, serving);
+        background_commit::run(&runtime, member.client_threads, &member.committer, serving);
     let end = reason.unwrap_or(Ok(Reason::End(End::Stopped))).map(|reason| match reason {
         Reason::End(end) => end,
         Reason::Damaged(damage) => {
@@ -121,7 +120,7 @@ struct Member {
     /// Triggered at a stop: ends listeners, background tasks and streams.
     stop: CancellationToken,
     importer: Importer,
-    committer: Arc<Mutex<Committer>>,
+    committer: Arc<Committer>,
     /// Threads that serve clients. The background runtime has the next number.
     client_threads: u16,
     _threads: Threads,

@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use retcd_api::raftpb::{ConfState, Entry, Message};
@@ -70,11 +69,12 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
     }
 
     fn wake_commit_loop(&mut self) {
-        self.shared().proposals.notify_raft_output();
+        self.node().scheduler().request_turn(|_| {});
     }
 
     fn proposal_forwarded(&mut self) {
-        self.shared().proposals.forwarded();
+        // Raft holds the proposal, so there is nothing to queue.
+        let _ = self.node().scheduler().propose(None, |_| Ok::<(), ()>(()));
     }
 
     fn answer_reads(&mut self, reads: Vec<ReplyTo>) {
@@ -120,7 +120,7 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
 
 impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     fn take_requests(&mut self, requests: &mut Requests<ReplyTo>, backlog: Backlog) {
-        self.shared().proposals.take(requests, backlog);
+        self.node.scheduler().take(|queue| queue.take(requests, backlog, self.node.memory()));
     }
 
     fn answer(&mut self, reply_to: ReplyTo, outcome: Outcome) {
@@ -172,7 +172,8 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn members_changed(&mut self, _: &ConfState) {
-        self.node().members_changed();
+        self.node.scheduler().set_sole_voter(self.node.is_sole_voter());
+        self.node.members_changed();
     }
 
     fn quota_exceeded(&mut self) {
@@ -231,16 +232,14 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
 
     fn log_written(&mut self, write: LogWrite<'_>) {
         let LogWrite { entries, bytes, took, sync_took, .. } = write;
-        let Shared { metrics, sync_took: last_sync, proposals, replica, .. } = self.shared();
+        let metrics = self.node.metrics();
         metrics.disk_wal_write_bytes_total.add_count(bytes);
         let write_took = took.saturating_sub(sync_took.unwrap_or_default());
         metrics.disk_wal_write_duration_seconds.observe_duration(write_took);
         metrics.hop_took(Hop::Log, took);
         metrics.timeline.record(Hop::Log, took, entries.iter().map(request_id));
         let Some(took) = sync_took else { return };
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        last_sync.store(micros, Ordering::Relaxed);
-        proposals.background().note_sync(took, replica.is_sole_voter());
+        self.node.scheduler().set_last_sync(took);
         metrics.disk_wal_fsync_duration_seconds.observe_duration(took);
         if took > SYNC_WARNING {
             tracing::warn!(took = %logging::took(took), expected_duration = %logging::took(SYNC_WARNING), "slow fdatasync");

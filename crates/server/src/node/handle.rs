@@ -12,8 +12,9 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
-use retcd_api::{raftpb, walpb};
+use retcd_api::raftpb;
 use retcd_backup::{Logged, Tail};
+use retcd_commit_scheduler::{Policy, Scheduler};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_peer::Ids;
 use retcd_peer::Network;
@@ -29,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::environment::ServerEnvironment;
 use super::inline_commit;
 use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
-use super::proposals::{Proposals, Pushed};
+use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use crate::damage;
 use crate::host::{Failed, Lifeline};
@@ -56,7 +57,7 @@ pub(crate) struct Shared {
     pub(super) ids: Ids,
     pub(super) limits: Limits,
     pub(super) reader: Reader,
-    pub(super) proposals: Proposals,
+    scheduler: Scheduler<Proposals>,
     pub(super) mailboxes: Mailboxes,
     pub(super) replica: Arc<Replica<ReplyTo>>,
     pub(super) storage: StorageHandle,
@@ -74,8 +75,6 @@ pub(crate) struct Shared {
     pub(super) leaderless_since: AtomicU64,
     /// When the last heartbeats were sent, in milliseconds of the node's clock; 0 while this member does not lead.
     pub(super) heartbeats_left: AtomicU64,
-    /// How long the last sync of the log took, in microseconds. At first it counts as slow.
-    pub(super) sync_took: AtomicU64,
     /// The first entry of a term was applied.
     pub(super) term_began: Notify,
     /// A database of another member has replaced the state.
@@ -139,12 +138,13 @@ impl NodeHandle {
     ) -> Self {
         let watch_counters = mailboxes.iter().map(|_| Mutex::default()).collect();
         let replica = Replica::new(raft, reader.clone(), limits.election_timeout);
-        let memory = limits.memory.clone();
+        let scheduler = Scheduler::new(commit_policy(), limits.heartbeat_interval / 2);
+        scheduler.set_sole_voter(replica.is_sole_voter());
         let shared = Shared {
             ids,
             limits,
             reader,
-            proposals: Proposals::new(memory),
+            scheduler,
             mailboxes,
             replica: Arc::new(replica),
             storage,
@@ -159,7 +159,6 @@ impl NodeHandle {
             leader_since: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(0),
             heartbeats_left: AtomicU64::new(0),
-            sync_took: AtomicU64::new(u64::MAX),
             term_began: Notify::new(),
             database_installed: Notify::new(),
             publications_changed: Notify::new(),
@@ -188,6 +187,14 @@ impl NodeHandle {
     /// Takes reports of damaged files.
     pub(crate) fn damage(&self) -> &damage::Reporter {
         &self.shared.damage
+    }
+
+    pub(crate) fn replica(&self) -> &Arc<Replica<ReplyTo>> {
+        &self.shared.replica
+    }
+
+    pub(crate) fn scheduler(&self) -> &Scheduler<Proposals> {
+        &self.shared.scheduler
     }
 
     pub(crate) fn storage(&self) -> &StorageHandle {
@@ -252,7 +259,7 @@ impl NodeHandle {
 
     /// Requests that wait for the commit thread.
     pub(crate) fn proposals_waiting(&self) -> usize {
-        self.shared.proposals.len()
+        self.scheduler().inspect(|queue| queue.waiting.proposals.len())
     }
 
     /// The member's monotonic clock, used for leases and deadlines.
@@ -327,10 +334,11 @@ impl NodeHandle {
         }
         let (pending, waiter) = self.new_waiter();
         let proposal = Proposal { id, data, waiter: Some(waiter), leaders_term: None };
-        let (is_urgent, may_defer) = (self.is_urgent(request), inline_commit::may_commit(self));
-        match self.shared.proposals.push(proposal, is_urgent, may_defer) {
-            Ok(Pushed::Awake) => {}
-            Ok(Pushed::Deferred) => inline_commit::request(),
+        let is_urgent = self.is_urgent(request);
+        let push = |queue: &mut Proposals| queue.push(proposal, is_urgent, self.memory());
+        match self.scheduler().propose(inline_commit::client(self), push) {
+            Ok(false) => {}
+            Ok(true) => inline_commit::request(),
             Err(error) => {
                 pending.refuse();
                 return Err(error);
@@ -343,7 +351,7 @@ impl NodeHandle {
     pub(crate) fn propose_change(&self, mut change: raftpb::ConfChange) -> Pending {
         change.id = self.new_request_id();
         let (pending, waiter) = self.new_waiter();
-        self.shared.proposals.command(Command::ChangeMembers { change, waiter });
+        self.command(Command::ChangeMembers { change, waiter });
         pending
     }
 
@@ -392,7 +400,10 @@ impl NodeHandle {
         let id = self.new_request_id();
         let (data, _) = encode_request(request, &message.encode_to_vec(), id, caller, stamp);
         let proposal = Proposal { id, data, waiter: None, leaders_term };
-        self.shared.proposals.push(proposal, self.is_urgent(request), false).map(drop)
+        let is_urgent = self.is_urgent(request);
+        self.scheduler()
+            .propose(None, |queue| queue.push(proposal, is_urgent, self.memory()))
+            .map(drop)
     }
 
     /// Whether the request is accepted while others are refused because too many wait.
@@ -427,18 +438,13 @@ impl NodeHandle {
         self.forget_given_up();
     }
 
-    /// Whether the last sync of the log was done within `limit`.
-    pub(super) fn syncs_within(&self, limit: Duration) -> bool {
-        u128::from(self.shared.sync_took.load(Ordering::Relaxed)) <= limit.as_micros()
-    }
-
     /// Drops the requests of calls of this thread that have timed out, or whose clients have cancelled them.
     pub(crate) fn forget_given_up(&self) {
         let mut given_up = mailbox::take_given_up(RUNTIME.get());
         if !given_up.is_empty() {
             given_up.sort_unstable();
             self.shared.replica.forget_reads(&given_up);
-            self.shared.proposals.forget(given_up);
+            self.scheduler().request_turn(|queue| queue.forget(given_up, self.memory()));
         }
     }
 
@@ -511,9 +517,8 @@ impl NodeHandle {
         )
     }
 
-    /// Asks the commit loop to write the record of a saved snapshot file to the log.
-    pub(crate) fn note_snapshot(&self, record: walpb::Snapshot) {
-        self.shared.proposals.command(Command::SnapshotSaved(record));
+    pub(crate) fn command(&self, command: Command<ReplyTo>) {
+        self.scheduler().request_turn(|queue| queue.waiting.commands.push(command));
     }
 
     pub(crate) async fn defragment(&self) -> Result<(), RpcError> {
@@ -564,8 +569,15 @@ impl NodeHandle {
 
     /// Refuses new requests. Those accepted before are still applied, then the commit thread ends.
     pub(crate) fn close(&self) {
-        self.shared.proposals.close();
+        self.scheduler().request_turn(|queue| queue.waiting.is_closed = true);
     }
+}
+
+/// In test builds, `RETCD_COMMIT_THREAD` forces a mode.
+fn commit_policy() -> Policy {
+    let is_test_build = cfg!(debug_assertions) || retcd_failpoints::IS_ACTIVE;
+    let thread = std::env::var("RETCD_COMMIT_THREAD").ok().filter(|_| is_test_build);
+    thread.as_deref().and_then(Policy::forcing).unwrap_or(Policy::DEFAULT)
 }
 
 pub(super) fn millis(time: Duration) -> u64 {

@@ -62,7 +62,7 @@ impl NodeHandle {
                 newcomer_id = %format!("{:x}", request.newcomer),
                 "a member is gone for longer than --replace-after, and gives its place to a newcomer"
             );
-            self.shared.proposals.command(Command::RemoveAbsent(removal));
+            self.command(Command::RemoveAbsent(removal));
         }
         place
     }

@@ -12,10 +12,8 @@
 //!
 //! - What happens in which order is decided by the crate [`retcd_replica`], which knows no threads; [`environment`]
 //!   connects it with the rest.
-//! - The **commit thread** ([`commit_thread`]) is the only writer of the log and of the state machine. While it waits for the
-//!   disk, requests queue up and become the next batch: no timer, no tuning. A client thread with few calls commits them itself
-//!   ([`inline_commit`]). In a lightly loaded cluster, the background thread takes the place of the commit thread
-//!   ([`background_commit`]). While a write or an apply is late, a separate thread takes the turns ([`slow_disk`]).
+//! - The **commit loop** ([`committer`]) is the only writer of the log and of the state machine. Under load the commit thread runs
+//!   it; otherwise the [scheduler](retcd_commit_scheduler) chooses a client thread or the background thread.
 //! - The **Raft node** has a lock that is never held during disk I/O, so ticks and messages of peers ([`peers`]) do not
 //!   wait for the disk.
 //! - The **storage thread** ([`storage_thread`](crate::storage_thread)) writes the applied state to the database later.
@@ -28,7 +26,7 @@
 //! log, and the next start replays it.
 
 pub(crate) mod background_commit;
-pub(crate) mod commit_thread;
+pub(crate) mod committer;
 mod environment;
 mod failure;
 mod full_disk;
@@ -42,7 +40,6 @@ mod reads;
 mod renewals;
 mod request;
 mod short_timer;
-pub(crate) mod slow_disk;
 
 pub(crate) use handle::{Limits, NodeHandle, enter_runtime};
 pub(crate) use request::Request;

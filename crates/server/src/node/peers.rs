@@ -29,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, millis};
-use super::slow_disk::STEP_MAX;
 
 /// How often calls that need a leader look for one. This and the next poll only local state.
 const LEADER_POLL: Duration = Duration::from_millis(5);
@@ -312,11 +311,7 @@ impl NodeHandle {
         let is_leader = self.shared.replica.tick(&mut ServerEnvironment::new(self));
         self.note_heartbeats(is_leader);
         let (replica, now) = (&self.shared.replica, self.now());
-        if replica.stalled_for(now).max(replica.applying_for(now)) > STEP_MAX
-            && !self.is_sole_voter()
-        {
-            self.shared.proposals.slow_disk().set_late(true);
-        }
+        self.scheduler().tick(replica.stalled_for(now).max(replica.applying_for(now)));
         if is_leader {
             self.transfer_if_disk_is_full();
         }

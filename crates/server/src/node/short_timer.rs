@@ -21,8 +21,9 @@ impl ShortTimer {
         ShortTimer { descriptor: system::create().and_then(|timer| AsyncFd::new(timer).ok()) }
     }
 
-    /// Sleeps for `duration`. May return early if the previous sleep was cancelled.
-    pub(super) async fn sleep(&self, duration: Duration) {
+    /// Sleeps for `duration`, or forever without one. May return early if the previous sleep was cancelled.
+    pub(super) async fn sleep(&self, duration: Option<Duration>) {
+        let Some(duration) = duration else { return std::future::pending().await };
         if let Some(descriptor) = &self.descriptor
             && system::set(descriptor.get_ref(), duration)
             && let Ok(mut ready) = descriptor.readable().await
@@ -87,7 +88,7 @@ mod tests {
         assert_eq!(timer.descriptor.is_some(), cfg!(target_os = "linux"));
         for duration in [Duration::from_micros(300), Duration::ZERO, Duration::from_micros(300)] {
             let begun = Instant::now();
-            timer.sleep(duration).await;
+            timer.sleep(Some(duration)).await;
             assert!(begun.elapsed() >= duration);
         }
     }

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use retcd_backup::{Position, Tail};
 use retcd_config::{Config, Gate};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_peer::{self as peer, Network};
-use retcd_replica::commit_loop;
+use retcd_replica::{Command, CommitLoop, commit_loop};
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
 use retcd_tokens::Tokens;
@@ -22,7 +21,7 @@ use crate::bootstrap::{Boot, PeerAccess};
 use crate::disk_room::DiskRoom;
 use crate::encryption::Encryption;
 use crate::host::Host;
-use crate::node::commit_thread::Committer;
+use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{Limits, NodeHandle};
 use crate::services::Services;
@@ -135,8 +134,9 @@ impl Member {
             group_wait: GROUP_WAIT,
             notice_wait: NOTICE_WAIT,
         };
-        let committer = Committer::new(&node, machine, wal, snapshots.clone(), settings);
-        let committer = Arc::new(Mutex::new(committer));
+        let replica = node.replica().clone();
+        let commit_loop = CommitLoop::new(replica, machine, wal, snapshots.clone(), settings);
+        let committer = Arc::new(Committer::new(node.clone(), commit_loop));
         let importer = Importer::new(
             data_dir.layout(),
             files::backend_options(&config, &peer_access),
@@ -158,7 +158,7 @@ impl Member {
             encryption: encryption.clone(),
         };
         let log = node.clone();
-        let note_snapshot = move |record| log.note_snapshot(record);
+        let note_snapshot = move |record| log.command(Command::SnapshotSaved(record));
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
         let checks_at_start = !is_new
             && !config.is_arbiter

@@ -4,12 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use parking_lot::Mutex;
-use retcd_state_machine::backend::Failure;
-
 use crate::backup::Backup;
-use crate::node::commit_thread::{self, Committer};
-use crate::node::{NodeHandle, slow_disk};
+use crate::node::NodeHandle;
+use crate::node::committer::Committer;
 use crate::storage_thread::StorageLoop;
 
 /// Dropping this stops the threads once all accepted requests are applied and written. After a failure they write nothing more.
@@ -28,30 +25,33 @@ impl Threads {
 
     pub(super) fn start(
         &mut self,
-        committer: Arc<Mutex<Committer>>,
+        committer: Arc<Committer>,
         storage_loop: StorageLoop,
     ) -> io::Result<()> {
-        let commit_loop = committer.lock().commit_loop();
         // First, since the commit thread may wait for it.
-        self.storage = Some(self.spawn("storage", move |_| storage_loop.run())?);
-        self.commit = Some(self.spawn("commit", move |node| commit_thread::run(node, &committer))?);
-        self.slow_disk =
-            Some(self.spawn("slow-disk", move |node| slow_disk::run(node, &commit_loop))?);
+        self.storage = Some(self.spawn("storage", move |node| {
+            if let Err(failure) = storage_loop.run() {
+                node.fail(&failure);
+            }
+        })?);
+        let member = committer.clone();
+        let run = move |node: &NodeHandle| node.scheduler().run_commit_thread(&*member);
+        self.commit = Some(self.spawn("commit", run)?);
+        let run = move |node: &NodeHandle| node.scheduler().run_slow_disk_thread(&*committer);
+        self.slow_disk = Some(self.spawn("slow-disk", run)?);
         Ok(())
     }
 
-    /// Starts a thread whose failure ends the member.
+    /// Starts a thread whose panic ends the member.
     fn spawn(
         &self,
         name: &str,
-        run: impl FnOnce(&NodeHandle) -> Result<(), Failure> + Send + 'static,
+        run: impl FnOnce(&NodeHandle) + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
         let node = self.node.clone();
         std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             let _guard = node.fail_on_panic();
-            if let Err(failure) = run(&node) {
-                node.fail(&failure);
-            }
+            run(&node);
         })
     }
 }
@@ -63,7 +63,7 @@ impl Drop for Threads {
             let _ = commit.join();
         }
         if let Some(slow_disk) = self.slow_disk.take() {
-            slow_disk::stop(&self.node, slow_disk.thread());
+            self.node.scheduler().stop();
             let _ = slow_disk.join();
         }
         if let Some(backup) = self.backup.take() {

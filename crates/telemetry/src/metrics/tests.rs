@@ -146,6 +146,7 @@ retcd_backup_last_copy_timestamp_seconds gauge - -
 retcd_backup_written_bytes_total counter - -
 retcd_commit_batch_requests histogram - 1/2/14
 retcd_commit_hop_duration_seconds histogram hop 0.00001/2/20
+retcd_commit_turns_total counter thread -
 retcd_disk_shortage gauge file -
 retcd_mvcc_cached_value_bytes gauge - -
 retcd_mvcc_history_revisions gauge - -

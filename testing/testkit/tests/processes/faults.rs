@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 /// The number of acknowledged writes that shows that a cluster works.
-const WRITES: usize = 100;
+pub(crate) const WRITES: usize = 100;
 
 /// How long a fault lasts.
 fn fault_duration() -> Duration {
@@ -40,7 +40,7 @@ async fn let_fault_last() {
 }
 
 /// Members with a short election timeout, so that short faults cause elections.
-fn plan(size: usize) -> Plan {
+pub(crate) fn plan(size: usize) -> Plan {
     Plan::new(size).with_args(&["--heartbeat-interval", "50", "--election-timeout", "500"])
 }
 
@@ -50,7 +50,11 @@ fn member() -> MemberPlan {
 
 /// Runs a workload on a cluster while `fault` happens, and checks its history. `fault` must leave all members running;
 /// faults of the links are ended here.
-async fn test_fault(name: &str, plan: Plan, fault: impl AsyncFnOnce(&mut Cluster, &Workload)) {
+pub(crate) async fn test_fault(
+    name: &str,
+    plan: Plan,
+    fault: impl AsyncFnOnce(&mut Cluster, &Workload),
+) {
     let _permit = CLUSTERS.acquire().await.expect("never closed");
     let begun = Instant::now();
     let mut cluster = Cluster::start(plan.with_links()).await;

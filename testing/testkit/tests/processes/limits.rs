@@ -24,7 +24,7 @@ fn put(value: Vec<u8>) -> PutRequest {
 }
 
 /// The value of a metric, by its name with labels.
-fn metric(endpoint: &str, name: &str) -> f64 {
+pub(crate) fn metric(endpoint: &str, name: &str) -> f64 {
     let mut stream = TcpStream::connect(endpoint).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();

@@ -10,6 +10,7 @@ mod arbiters;
 mod auth;
 mod bad_input;
 mod cluster;
+mod commit_modes;
 mod consistent_lists;
 mod corruption;
 mod database_files;

@@ -11,12 +11,12 @@ use crate::fixture::is_ours;
 
 #[test]
 fn a_leader_answers_while_its_disk_hangs() {
-    answers_while_its_disk_hangs(0);
+    answers_while_its_disk_hangs(0, &[]);
 }
 
 #[test]
 fn a_follower_answers_while_its_disk_hangs() {
-    answers_while_its_disk_hangs(1);
+    answers_while_its_disk_hangs(1, &[]);
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_single_member_renews_leases_while_its_disk_hangs() {
 }
 
 /// The disk is that of member 0.
-fn answers_while_its_disk_hangs(leader: usize) {
+pub(crate) fn answers_while_its_disk_hangs(leader: usize, environment: &[(&str, String)]) {
     if !is_ours() {
         return skip("members of etcd wait for their own disk");
     }
@@ -56,7 +56,7 @@ fn answers_while_its_disk_hangs(leader: usize) {
         let plan =
             Plan::of((0..3).map(member).collect()).with_args(&["--election-timeout", "5000"]);
         let test = async {
-            let mut cluster = Cluster::start(plan).await;
+            let mut cluster = Cluster::start(plan.with_environment(environment)).await;
             let client = |cluster: &Cluster, slot| {
                 Client::builder([cluster.endpoint(slot)]).build().unwrap().with_timeout(TIMEOUT)
             };

@@ -1,0 +1,117 @@
+//! [`Committer`]: runs the steps of the [`CommitLoop`] on the thread that the [scheduler](retcd_commit_scheduler) has chosen.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use retcd_commit_scheduler::{Member, Mode, Progress};
+use retcd_replica::{CommitLoop, Progress as Turn};
+use retcd_state_machine::LongEntry;
+use retcd_state_machine::backend::Failure;
+use retcd_telemetry::metrics::Counter;
+
+use super::background_commit::ParkedRuntime;
+use super::environment::ServerEnvironment;
+use super::handle::NodeHandle;
+use super::mailbox::ReplyTo;
+
+pub(crate) struct Committer {
+    pub(super) node: NodeHandle,
+    /// Locked before Raft and the scheduler. Unlocked during a write or an apply, so that another thread can take turns.
+    commit_loop: Mutex<(CommitLoop<ReplyTo>, Environment)>,
+    pub(super) background: ParkedRuntime,
+    turns: [Arc<Counter>; 4],
+}
+
+type Environment = ServerEnvironment<NodeHandle>;
+type Locked<'a> = MutexGuard<'a, (CommitLoop<ReplyTo>, Environment)>;
+
+impl Committer {
+    pub(crate) fn new(node: NodeHandle, commit_loop: CommitLoop<ReplyTo>) -> Self {
+        let commit_loop = Mutex::new((commit_loop, Environment::of_commit_loop(node.clone())));
+        let threads = ["client", "background", "commit", "slow_disk"];
+        let turns = threads.map(|thread| node.metrics().commit_turns_total.with([thread]));
+        Committer { node, commit_loop, background: ParkedRuntime::default(), turns }
+    }
+
+    fn run_steps(&self, locked: &mut Locked<'_>, mode: Mode) -> Result<Progress, Failure> {
+        let (mut commit, mut environment) = self.unless_failed(locked)?;
+        if !mode.may_advance(commit.has_to_write(), commit.is_writing() || commit.is_applying()) {
+            return Ok(Progress::Declined);
+        }
+        if let Some(mut write) = commit.begin_write(environment)? {
+            // A write that overlaps with an apply does not end that apply's delay.
+            let took = if commit.is_applying() { Some(Duration::MAX) } else { commit.write_took() };
+            self.node.scheduler().write_begins(took.unwrap_or_default());
+            MutexGuard::unlocked(locked, || write.run());
+            (commit, environment) = self.unless_failed(locked)?;
+            commit.end_write(write, environment)?;
+        }
+        self.count_turn(mode);
+        let mut progress = match commit.turn(environment)? {
+            Turn::Busy => Progress::Busy,
+            Turn::Idle { due, batch_slots, has_unwritten } => {
+                Progress::Idle { due, batch_slots, has_unwritten }
+            }
+            Turn::Stalled => Progress::Stalled,
+            Turn::Closed => Progress::Ended,
+        };
+        let long = if mode.applies_long_entries() { LongEntry::Apply } else { LongEntry::Leave };
+        while let Some(mut apply) = commit.begin_apply(environment) {
+            MutexGuard::unlocked(locked, || apply.run(long))?;
+            (commit, environment) = self.unless_failed(locked)?;
+            commit.end_apply(apply, environment)?;
+            if long == LongEntry::Leave && commit.has_to_apply() {
+                return Ok(Progress::Stalled);
+            }
+            // Another turn must report the applied index to Raft.
+            progress = Progress::Busy;
+        }
+        Ok(progress)
+    }
+
+    /// A step that fails may leave anything half done, so no other step may follow it.
+    fn unless_failed<'a>(
+        &self,
+        locked: &'a mut Locked<'_>,
+    ) -> Result<(&'a mut CommitLoop<ReplyTo>, &'a mut Environment), Failure> {
+        if self.node.failed().is_some() {
+            return Err(Failure::new("the member has failed before"));
+        }
+        let (commit, environment) = &mut **locked;
+        Ok((commit, environment))
+    }
+
+    fn count_turn(&self, mode: Mode) {
+        let [client, background, commit, slow_disk] = &self.turns;
+        match mode {
+            Mode::Inline | Mode::InlineProposal => client.increment(),
+            Mode::Background => background.increment(),
+            Mode::CommitThread => commit.increment(),
+            Mode::SlowDisk => slow_disk.increment(),
+        }
+    }
+}
+
+impl Member for Committer {
+    fn now(&self) -> Duration {
+        self.node.now()
+    }
+
+    /// A failure or a panic ends the member before the loop is unlocked. Unwinding would leave this thread the driver forever.
+    fn advance(&self, mode: Mode) -> Progress {
+        let mut locked = self.commit_loop.lock();
+        let result = catch_unwind(AssertUnwindSafe(|| self.run_steps(&mut locked, mode)));
+        let result = result.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")));
+        result.map_err(|failure| self.node.fail(&failure)).unwrap_or(Progress::Ended)
+    }
+
+    fn write_commit_index(&self) {
+        self.commit_loop.lock().0.write_commit_index();
+    }
+
+    fn run_background(&self, until: impl Future<Output = ()>) {
+        self.background.run_until(until);
+    }
+}
