@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_server::control::Control;
-use retcd_server::host::{Failed, Host, Lifeline, Supervisor};
+use retcd_server::host::{Failed, Host, Supervisor};
 use retcd_server::server::{self, End};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -186,11 +186,9 @@ impl Life {
         let host = Host {
             listeners: self.setup.listen().map_err(|error| Ending::Start(error.to_string()))?,
             files: self.setup.files(self.disk.clone()),
-            lifeline: Lifeline {
-                supervisor: self.clone(),
-                stop: self.stop.clone(),
-                halt: self.halt.child_token(),
-            },
+            supervisor: self.clone(),
+            stop: self.stop.clone(),
+            halt: self.halt.child_token(),
             restarts,
         };
         let config = config.clone();

@@ -7,7 +7,7 @@ use retcd_config::{Config, logging};
 use retcd_ports::listeners;
 use retcd_ports::signal::{self, Signal, Signals};
 use retcd_server::control::Control;
-use retcd_server::host::{Failed, Files, Host, Lifeline, Supervisor};
+use retcd_server::host::{Failed, Files, Host, Supervisor};
 use retcd_server::server;
 use tokio_util::sync::CancellationToken;
 
@@ -44,9 +44,9 @@ pub(crate) fn run(config: Config) -> Result<(), Error> {
     let (stop, received) = (CancellationToken::new(), Arc::new(OnceLock::new()));
     let process =
         Process { config: config.clone(), stop: stop.clone(), received: received.clone() };
-    let lifeline = Lifeline { supervisor: Arc::new(process), stop, halt: CancellationToken::new() };
-    let restarts = restart::consecutive();
-    server::run(&config, Host { listeners, files: Files::default(), lifeline, restarts })?;
+    let (supervisor, halt) = (Arc::new(process), CancellationToken::new());
+    let (files, restarts) = (Files::default(), restart::consecutive());
+    server::run(&config, Host { listeners, files, supervisor, stop, halt, restarts })?;
     received.get().copied().into_iter().for_each(signal::exit_by);
     Ok(())
 }

@@ -32,17 +32,18 @@ use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::{self, Kind, Member};
-use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
+use retcd_storage::data_dir::{DataDir, Layout, has_member_files, is_bbolt};
 use retcd_storage::encryption::Keys;
-use retcd_storage::fs::Fs;
+use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Wal};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::host::{Files, GivenUp, Lifeline};
+use crate::lifeline::{GivenUp, Lifeline};
+use crate::member_profile::MemberProfile;
 use crate::storage_thread::applied_index;
-use crate::{arbiter, discovery, etcd_members};
+use crate::{discovery, etcd_members};
 
 /// Why a member cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -180,9 +181,35 @@ impl Start {
     }
 }
 
-/// What a start needs besides the configuration: access to other members, and the encryption keys.
-pub(crate) struct PeerAccess<'a> {
+/// How the member uses its disk.
+#[derive(Debug, Clone)]
+pub struct Files {
+    /// Writes the log and the snapshot files.
+    pub log: Arc<dyn Fs>,
+    /// Each segment of the log is filled with zeros before its use, which takes time and disk space.
+    pub segment_bytes_max: u64,
+    /// The address space for the database.
+    pub map_bytes: usize,
+    /// Whether a data directory that is locked is waited for; otherwise it is an error.
+    pub waits_for_lock: bool,
+}
+
+/// For a member that has the process to itself.
+impl Default for Files {
+    fn default() -> Self {
+        Files {
+            log: Arc::new(RealFs),
+            segment_bytes_max: wal::SEGMENT_BYTES,
+            map_bytes: retcd_storage::backend::Options::default().map_bytes,
+            waits_for_lock: true,
+        }
+    }
+}
+
+/// What a start needs besides the configuration.
+pub(crate) struct StartContext<'a> {
     pub(crate) keys: &'a Keys,
+    pub(crate) profile: &'a MemberProfile,
     pub(crate) runtime: &'a Runtime,
     pub(crate) dialer: &'a Dialer,
     pub(crate) listeners: &'a [(Bound, TlsMode)],
@@ -191,7 +218,7 @@ pub(crate) struct PeerAccess<'a> {
     pub(crate) lifeline: &'a Lifeline,
 }
 
-impl PeerAccess<'_> {
+impl StartContext<'_> {
     /// Runs a task that waits for other members, unless the start is cancelled first.
     pub(crate) fn block_on<T, E: From<GivenUp>>(
         &self,
@@ -214,8 +241,15 @@ impl PeerAccess<'_> {
         Ok(answers)
     }
 
-    fn log_options(&self, config: &Config) -> wal::Options {
-        let segment_bytes = arbiter::segment_bytes(config).min(self.files.segment_bytes_max);
+    fn refuse_old_members(&self, members: &[Member], config: &Config) -> Result<(), Error> {
+        self.block_on(async {
+            let old = etcd_members::find_old(members, config, self.dialer).await;
+            old.map_or(Ok(()), |(url, version)| Err(Error::OldMember { url, version }))
+        })
+    }
+
+    fn log_options(&self) -> wal::Options {
+        let segment_bytes = self.profile.segment_bytes.min(self.files.segment_bytes_max);
         wal::Options { segment_bytes, keys: self.keys.clone(), ..wal::Options::default() }
     }
 }
@@ -229,13 +263,13 @@ pub(crate) fn boot(
     config: &Config,
     data_dir: &DataDir,
     open: impl FnOnce(&walpb::Snapshot, &InitialState) -> Result<StateMachine, Failure>,
-    peer_access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
     joined: Option<Joined>,
 ) -> Result<Boot, Error> {
-    let fs = peer_access.files.log.clone();
+    let fs = context.files.log.clone();
     let dir = data_dir.layout().wal_dir();
-    let snapshots = Snapshots::new(fs.clone(), &data_dir.layout().snap_dir())
-        .with_keys(peer_access.keys.clone());
+    let snapshots =
+        Snapshots::new(fs.clone(), &data_dir.layout().snap_dir()).with_keys(context.keys.clone());
     let is_initialized = wal::exists(fs.as_ref(), &dir);
     config.log_start(is_initialized);
     // A member creates its log before its database. A new log would hide the loss, from this member and from `etcdutl recover`.
@@ -245,16 +279,16 @@ pub(crate) fn boot(
         return Err(Error::LogMissing { dir, database });
     }
     let start = if is_initialized {
-        restart(config, fs, data_dir.layout(), &snapshots, peer_access, joined)?
+        restart(config, data_dir.layout(), &snapshots, context, joined)?
     } else if let Some(joined) = joined {
-        join(config, fs, &dir, joined, peer_access)?
+        join(config, &dir, joined, context)?
     } else {
         let snap_dir = data_dir.layout().snap_dir();
-        if config.is_new_cluster && !database.exists() && crate::replacement::has_files(&snap_dir) {
+        if config.is_new_cluster && !database.exists() && has_member_files(&snap_dir) {
             return Err(Error::Leftovers(snap_dir));
         }
-        let config = peer_access.block_on(with_members(config))?;
-        first_start(&config, fs, &dir, peer_access)?
+        let config = context.block_on(with_members(config))?;
+        first_start(&config, &dir, context)?
     };
     let Start { ids, wal, initial, snapshot, log_bytes, is_new, peers } = start;
     let machine = open(&snapshot, &initial)?;
@@ -263,7 +297,7 @@ pub(crate) fn boot(
         retcd_consensus::Config::new(ids.member, ids.member ^ u64::from(std::process::id()));
     raft_config.election_ticks = config.election_ticks();
     raft_config.pre_vote = config.pre_vote;
-    raft_config.is_arbiter = config.is_arbiter;
+    raft_config.is_arbiter = !context.profile.holds_keys;
     raft_config.priority = config.leader_priority;
     let raft = start::start_raft(&raft_config, initial, &machine)?;
     Ok(Boot { ids, wal, machine, raft, snapshots, snapshot_index, log_bytes, is_new, peers })
@@ -301,36 +335,23 @@ async fn with_members(config: &Config) -> Result<Cow<'_, Config>, Error> {
 }
 
 /// Creates the log of a new member.
-fn first_start(
-    config: &Config,
-    fs: Arc<dyn Fs>,
-    dir: &Path,
-    peer_access: &PeerAccess<'_>,
-) -> Result<Start, Error> {
+fn first_start(config: &Config, dir: &Path, context: &StartContext<'_>) -> Result<Start, Error> {
     if config.is_new_cluster {
         if config.joining.is_pinned {
             return Err(Error::Pinned);
         }
         let first = FirstMembers::of(config);
-        if config.is_arbiter && first.members.len() == 1 {
+        if !context.profile.holds_keys && first.members.len() == 1 {
             return Err(Error::OnlyArbiter);
         }
-        peer_access.block_on(first.check_not_bootstrapped(config, peer_access))?;
-        let mut wal = create_log(config, fs, dir, first.ids, peer_access)?;
+        context.block_on(first.check_not_bootstrapped(config, context))?;
+        let mut wal = create_log(dir, first.ids, context)?;
         let initial = first.write(&mut wal)?;
         let (ids, peers) = (first.ids, first.members);
-        return Ok(Start {
-            ids,
-            wal,
-            initial,
-            snapshot: walpb::Snapshot::default(),
-            log_bytes: 0,
-            is_new: true,
-            peers,
-        });
+        return Ok(Start { initial, ..Start::empty(ids, wal, peers) });
     }
-    let (ids, peers) = peer_access.block_on(find_running_cluster(config, peer_access.dialer))?;
-    join(config, fs, dir, Joined { ids, members: peers }, peer_access)
+    let (ids, peers) = context.block_on(find_running_cluster(config, context))?;
+    join(config, dir, Joined { ids, members: peers }, context)
 }
 
 /// A member that others have added to their cluster.
@@ -343,15 +364,14 @@ pub(crate) struct Joined {
 /// Creates an empty log: the others send everything.
 fn join(
     config: &Config,
-    fs: Arc<dyn Fs>,
     dir: &Path,
     joined: Joined,
-    peer_access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
 ) -> Result<Start, Error> {
     let Joined { ids, members } = joined;
     check_pin(config, ids.cluster)?;
-    peer_access.block_on(etcd_members::refuse_old(&members, config, peer_access.dialer))?;
-    Ok(Start::empty(ids, create_log(config, fs, dir, ids, peer_access)?, members))
+    context.refuse_old_members(&members, config)?;
+    Ok(Start::empty(ids, create_log(dir, ids, context)?, members))
 }
 
 fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
@@ -359,35 +379,29 @@ fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
     other.map_or(Ok(()), |pinned| Err(Error::NotPinnedCluster { pinned, found }))
 }
 
-fn create_log(
-    config: &Config,
-    fs: Arc<dyn Fs>,
-    dir: &Path,
-    ids: Ids,
-    peer_access: &PeerAccess<'_>,
-) -> Result<Wal, wal::Error> {
+fn create_log(dir: &Path, ids: Ids, context: &StartContext<'_>) -> Result<Wal, wal::Error> {
     let metadata = etcdserverpb::Metadata { node_id: ids.member, cluster_id: ids.cluster };
-    Wal::create(fs, dir, &metadata.encode_to_vec(), peer_access.log_options(config))
+    let fs = context.files.log.clone();
+    Wal::create(fs, dir, &metadata.encode_to_vec(), context.log_options())
 }
 
 /// Restarts from the log.
 fn restart(
     config: &Config,
-    fs: Arc<dyn Fs>,
     layout: &Layout,
     snapshots: &Snapshots,
-    peer_access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
     joined: Option<Joined>,
 ) -> Result<Start, Error> {
-    let dir = &*layout.wal_dir();
-    let old_members = retcd_conversion::check_data_dir(layout, peer_access.keys)?;
+    let (fs, dir) = (context.files.log.clone(), &*layout.wal_dir());
+    let old_members = retcd_conversion::check_data_dir(layout, context.keys)?;
     if !config.force_new_cluster {
-        peer_access.block_on(etcd_members::refuse_old(&old_members, config, peer_access.dialer))?;
+        context.refuse_old_members(&old_members, config)?;
     }
-    let applied = applied_index(layout, peer_access.keys);
+    let applied = applied_index(layout, context.keys);
     // `--force-new-cluster` needs all entries to find the members that it must remove.
     let forgotten = if config.force_new_cluster { 0 } else { applied };
-    let options = wal::Options { applied_index: forgotten, ..peer_access.log_options(config) };
+    let options = wal::Options { applied_index: forgotten, ..context.log_options() };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
     let metadata = etcdserverpb::Metadata::decode(replayed.metadata.clone())
         .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
@@ -398,12 +412,12 @@ fn restart(
         if let Some(Joined { members, .. }) = joined.filter(|joined| joined.ids == ids) {
             return Ok(Start::empty(ids, wal, members));
         }
-        return restart_empty(config, dir, ids, wal, peer_access);
+        return restart_empty(config, dir, ids, wal, context);
     }
     let log_bytes = replayed.data_bytes;
     let mut initial = start::initial_state(&from, replayed);
     if config.force_new_cluster {
-        let database = Database::read(&layout.backend_path(), peer_access.keys)?;
+        let database = Database::read(&layout.backend_path(), context.keys)?;
         force_new_cluster(&mut wal, &mut initial, ids.member, &database)?;
     }
     let peers = Vec::new();
@@ -415,14 +429,14 @@ fn restart_empty(
     dir: &Path,
     found: Ids,
     mut wal: Wal,
-    peer_access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
 ) -> Result<Start, Error> {
-    let config = &*peer_access.block_on(with_members(config))?;
+    let config = &*context.block_on(with_members(config))?;
     let first = FirstMembers::of(config);
     let (ids, peers) = if config.is_new_cluster {
         (first.ids, first.members.clone())
     } else {
-        peer_access.block_on(find_running_cluster(config, peer_access.dialer))?
+        context.block_on(find_running_cluster(config, context))?
     };
     if ids != found {
         return Err(Error::OtherMember {
@@ -435,15 +449,7 @@ fn restart_empty(
     }
     let initial =
         if config.is_new_cluster { first.write(&mut wal)? } else { InitialState::default() };
-    Ok(Start {
-        ids,
-        wal,
-        initial,
-        snapshot: walpb::Snapshot::default(),
-        log_bytes: 0,
-        is_new: true,
-        peers,
-    })
+    Ok(Start { initial, ..Start::empty(ids, wal, peers) })
 }
 
 /// The members of a new cluster, this one among them.
@@ -478,11 +484,11 @@ impl FirstMembers {
     async fn check_not_bootstrapped(
         &self,
         config: &Config,
-        access: &PeerAccess<'_>,
+        context: &StartContext<'_>,
     ) -> Result<(), Error> {
         // The members of a new cluster ask each other at the same time, and must not wait for the timeout.
-        let _answers = access.answer_as(None, config).map_err(Error::Listen)?;
-        let Some(running) = next_members(&mut request_members(config, access.dialer)).await else {
+        let _answers = context.answer_as(None, config).map_err(Error::Listen)?;
+        let Some(running) = next_members(&mut request_members(config, context.dialer)).await else {
             return Ok(());
         };
         let known = running.members.iter().find(|member| member.id == self.ids.member);
@@ -499,12 +505,12 @@ impl FirstMembers {
 /// lists this member as unstarted.
 async fn find_running_cluster(
     config: &Config,
-    dialer: &Dialer,
+    context: &StartContext<'_>,
 ) -> Result<(Ids, Vec<Member>), Error> {
-    let mut requests = request_members(config, dialer);
+    let mut requests = request_members(config, context.dialer);
     let mut best = Err(Error::NoAnswer);
     while let Some(running) = next_members(&mut requests).await {
-        match find_own_member(config, running) {
+        match find_own_member(config, context.profile.kind, running) {
             Ok((ids, members))
                 if members.iter().any(|it| it.id == ids.member && !it.is_published()) =>
             {
@@ -517,7 +523,11 @@ async fn find_running_cluster(
     best
 }
 
-fn find_own_member(config: &Config, running: Membership) -> Result<(Ids, Vec<Member>), Error> {
+fn find_own_member(
+    config: &Config,
+    kind: Kind,
+    running: Membership,
+) -> Result<(Ids, Vec<Member>), Error> {
     let Membership { cluster_id, members } = running;
     let other = |reason: String| Error::OtherCluster {
         urls: members
@@ -542,7 +552,7 @@ fn find_own_member(config: &Config, running: Membership) -> Result<(Ids, Vec<Mem
         let known = known
             .ok_or_else(|| other(format!("unmatched member while checking PeerURLs ({urls})")))?;
         if name == config.name {
-            check_kind(known.kind, arbiter::kind(config))?;
+            check_kind(known.kind, kind)?;
             own = Some(known.id);
         }
     }
@@ -670,12 +680,7 @@ mod tests {
     /// The log of member 1 of three, with entries up to index 5, of which it knows 3 to be committed.
     fn forced(applied: u64) -> Result<InitialState, Error> {
         let dir = tempfile::tempdir().unwrap();
-        let mut wal = Wal::create(
-            Arc::new(retcd_storage::fs::RealFs),
-            dir.path(),
-            &[],
-            wal::Options::default(),
-        )?;
+        let mut wal = Wal::create(Arc::new(RealFs), dir.path(), &[], wal::Options::default())?;
         let entry = |index| Entry { index, term: 1, ..Entry::default() };
         let mut initial = InitialState {
             hard_state: HardState { term: 1, vote: 1, commit: 3 },

@@ -80,7 +80,7 @@ impl MemberFiles {
     }
 
     async fn open_file(self, open: Open) -> io::Result<Opened> {
-        if self.node.kind() == Kind::Arbiter {
+        if !self.node.profile().holds_keys {
             return Err(io::Error::other("an arbiter has no database to give"));
         }
         let receiver = open.message.to;

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::AlarmRequest;
 use retcd_config::Config;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::Layout;
@@ -19,8 +18,7 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
 
-use crate::node::Request;
-use crate::services::{Services, inspection};
+use crate::member_profile::MemberProfile;
 use crate::waiting_ports::WaitingPorts;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,8 +28,6 @@ const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a start repeats a command that fails: the vault or its agent may be starting, too.
 const START_PATIENCE: Duration = Duration::from_secs(20);
-/// The interval of the entries that advance an idle member's log.
-const ENTRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a member does not start. Nothing has changed then.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +61,7 @@ impl Encryption {
     /// Reads the keys, and checks that they are all that the files need.
     pub(crate) async fn load(
         config: &Config,
-        layout: &Layout,
+        profile: &MemberProfile,
         ports: WaitingPorts<'_>,
     ) -> Result<Self, Error> {
         let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
@@ -73,12 +69,12 @@ impl Encryption {
             Some(source) => Keys::new(&read_at_start(source, ports).await?),
             None => Keys::default(),
         };
-        let mut former = wal::check_keys(&RealFs, &layout.wal_dir(), &keys)?;
-        former.extend(LmdbBackend::check_keys(&layout.backend_path(), &keys)?);
+        let mut former = wal::check_keys(&RealFs, &profile.layout.wal_dir(), &keys)?;
+        former.extend(LmdbBackend::check_keys(&profile.layout.backend_path(), &keys)?);
         let encryption = Encryption {
             keys,
             source,
-            dispensable_index: AtomicU64::new(if config.is_arbiter { 0 } else { u64::MAX }),
+            dispensable_index: AtomicU64::new(if profile.holds_keys { u64::MAX } else { 0 }),
             ..Encryption::default()
         };
         encryption.add_former(former);
@@ -217,22 +213,5 @@ pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
             tracing::error!(error, "the keys stay as they were; a restart would fail");
         }
         *problem = error;
-    }
-}
-
-/// Proposes entries while the log has former keys, so that old segments can be removed. Runs until it is dropped.
-pub(crate) async fn move_log_on(services: Arc<Services>) {
-    let Services { encryption, node, config, .. } = &*services;
-    while encryption.has_source() {
-        tokio::time::sleep(ENTRY_INTERVAL).await;
-        if !encryption.needs_entries.swap(false, Ordering::Relaxed) {
-            continue;
-        }
-        // A request that lists the alarms serves as a no-op entry.
-        let _ = node.propose_unattended(Request::Alarm, &AlarmRequest::default(), None);
-        if config.is_arbiter {
-            let applied = inspection::applied_by_other_voters(&services).await;
-            encryption.dispensable_index.fetch_max(applied, Ordering::Relaxed);
-        }
     }
 }

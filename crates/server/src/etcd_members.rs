@@ -11,19 +11,18 @@ use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
 use crate::background::Minor;
-use crate::bootstrap::Error;
 use crate::node::NodeHandle;
 use crate::storage_thread::Importer;
 
 /// A member that is down must not delay a start for long.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Refuses to start while one of `members` answers as etcd 3.4 or older. It would stop at the first entry that this member proposes.
-pub(crate) async fn refuse_old(
+/// The URL and version of a member that runs etcd 3.4 or older. It would stop at the first entry that this member proposes.
+pub(crate) async fn find_old(
     members: &[Member],
     config: &Config,
     dialer: &Dialer,
-) -> Result<(), Error> {
+) -> Option<(String, String)> {
     let own = config.initial_advertise_peer_urls.to_strings();
     let urls = members.iter().flat_map(|member| &member.peer_urls).filter(|url| !own.contains(url));
     let mut requests = JoinSet::new();
@@ -36,10 +35,7 @@ pub(crate) async fn refuse_old(
     }
     let is_old =
         |version: &str| Minor::parse(version).is_some_and(|it| Some(it) < Minor::parse("3.5"));
-    match requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version)) {
-        Some((url, version)) => Err(Error::OldMember { url, version }),
-        None => Ok(()),
-    }
+    requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version))
 }
 
 /// Receives databases, but ends the member before it accepts a snapshot with keys of the v2 API.

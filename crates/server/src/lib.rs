@@ -5,7 +5,6 @@
 //! path and linearizable reads, `storage_thread/` the database, `background/` what happens without a call.
 
 mod access_log;
-mod arbiter;
 mod background;
 mod backup;
 mod bootstrap;
@@ -18,12 +17,14 @@ mod disk_room;
 mod encryption;
 mod etcd_members;
 pub mod host;
+mod lifeline;
 mod load;
-mod member_thread;
+mod member_profile;
 mod node;
 mod port_backend;
 mod reminder;
 mod replacement;
+mod replacement_history;
 pub mod server;
 mod services;
 mod storage_thread;

@@ -9,14 +9,15 @@
 //! unlock the data dir. A halt drops all connections instead of the first five steps.
 
 mod announced_urls;
+mod client_thread;
 mod error;
 mod files;
+mod key_rotation;
 mod mounts;
 mod start;
 mod threads;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use retcd_config::Config;
 use retcd_net::Bound;
@@ -27,7 +28,6 @@ use retcd_ports::connection_limit::{ConnectionLimit, Shares};
 use retcd_ports::listeners::{ClientListener, Listeners, Scope, TlsMode};
 use retcd_ports::runtime;
 use retcd_state_machine::backend::Failure;
-use retcd_storage::data_dir::Layout;
 use retcd_telemetry::traces::Tracer;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -39,17 +39,15 @@ use crate::access_log::AccessLog;
 use crate::background::{self, Inconsistent};
 use crate::control::Control;
 use crate::database_files::MemberFiles;
-use crate::host::{Host, Lifeline};
+use crate::host::{Host, Supervisor};
 use crate::node::background_commit;
 use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
 use crate::services::peer_requests::PeerService;
 use crate::services::{Services, conditions, inspection, limits};
 use crate::storage_thread::Importer;
-use crate::{arbiter, damage, encryption, etcd_members, member_thread, replacement};
-
-/// How long the member waits for a leader before it serves without one. It still becomes ready later.
-pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::waiting_ports::READY_TIMEOUT;
+use crate::{damage, encryption, etcd_members, replacement};
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -62,7 +60,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
     let member = Arc::new(Member::start(config.clone(), &host, &runtime)?);
     let node = member.services.node.clone();
 
-    let (serving, halt) = (member.clone(), host.lifeline.halt);
+    let (serving, halt) = (member.clone(), host.halt);
     let Listeners { clients, peers, .. } = host.listeners;
     let serving = runtime.spawn(node.vital(async move {
         let served =
@@ -112,7 +110,8 @@ enum Reason {
 struct Member {
     config: Arc<Config>,
     services: Arc<Services>,
-    lifeline: Lifeline,
+    supervisor: Arc<dyn Supervisor>,
+    stop_request: CancellationToken,
     /// Whether it compares its data with the other members' before it serves.
     checks_at_start: bool,
     /// Exports the spans of calls.
@@ -152,33 +151,19 @@ impl Member {
         self.start_network(peers, shares.peers, &tasks)?;
         let reader = &self.services.reader;
         tasks.spawn(
-            self.until_stop(member_thread::deliver_answers(node.clone(), self.client_threads)),
+            self.until_stop(client_thread::deliver_answers(node.clone(), self.client_threads)),
         );
-        background::start(&self.config, node, reader, self.tracer.as_ref(), &self.stop, &tasks);
+        let (encryption, tracer) = (&self.services.encryption, self.tracer.as_ref());
+        background::start(&self.config, node, reader, &encryption.keys, tracer, &self.stop, &tasks);
         // This task locks the store, which the background runtime must not.
         let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::time_reads(self.services.clone())));
-        let encryption = &self.services.encryption;
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
-        tasks.spawn(self.until_stop(encryption::move_log_on(self.services.clone())));
+        tasks.spawn(self.until_stop(key_rotation::advance_log(self.services.clone())));
         tasks.spawn(self.until_stop(limits::keep_agreed(self.services.clone())));
-        if self.config.is_arbiter {
-            let dir = Layout::of_arbiter(&self.config.data_dir).wal_dir();
-            let period = self.config.heartbeat_interval;
-            tasks.spawn(self.until_stop(arbiter::report_log_start(
-                node.clone(),
-                dir.clone(),
-                period,
-            )));
-            tasks.spawn(self.until_stop(arbiter::give_entries(
-                node.clone(),
-                dir,
-                encryption.keys.clone(),
-            )));
-        }
         let connections = TaskTracker::new();
         let accept = |listeners: Vec<ClientListener>, limit: &ConnectionLimit| {
             for ClientListener { bound, scope, tls_mode } in listeners {
@@ -208,12 +193,12 @@ impl Member {
                 tracing::warn!("timed out waiting for the ready notification");
             }
             accept(clients, &ConnectionLimit::new("clients", shares.clients))?;
-            self.lifeline.supervisor.accepts_clients();
+            self.supervisor.accepts_clients();
             if !is_ready {
                 ready.await;
             }
             tracing::info!("ready to serve client requests");
-            self.lifeline.supervisor.ready();
+            self.supervisor.ready();
             background::keep_rules_published(node, reader, &self.config).await;
             std::future::pending().await
         };
@@ -234,7 +219,7 @@ impl Member {
         drop(threads);
         // A restart would forget a stop that was requested meanwhile.
         let is_restart = matches!(reason, Reason::Damaged(_));
-        Ok(if is_restart && self.lifeline.stop.is_cancelled() {
+        Ok(if is_restart && self.stop_request.is_cancelled() {
             Reason::End(End::Stopped)
         } else {
             reason
@@ -246,7 +231,7 @@ impl Member {
         let (services, committer, stop) =
             (self.services.clone(), self.committer.clone(), self.stop.clone());
         let threads = ClientThreads::start(self.client_threads, move |number, runtime, end| {
-            member_thread::run(&services, &committer, number, runtime, &stop, end);
+            client_thread::run(&services, &committer, number, runtime, &stop, end);
         });
         let threads = threads.map_err(Error::Thread)?;
         let control = Control {
@@ -254,13 +239,13 @@ impl Member {
             background: Handle::current(),
             client_threads: threads.handles(),
         };
-        self.lifeline.supervisor.started(control).map_err(Error::Thread)?;
+        self.supervisor.started(control).map_err(Error::Thread)?;
         Ok(threads)
     }
 
     async fn reason_to_stop(&self) -> Reason {
         tokio::select! {
-            () = self.lifeline.stop.cancelled() => Reason::End(End::Stopped),
+            () = self.stop_request.cancelled() => Reason::End(End::Stopped),
             () = self.services.node.removal().cancelled() => {
                 // The client that removed it gets the answer, and the other members the commit index.
                 tokio::time::sleep(self.config.election_timeout / 2).await;

@@ -3,7 +3,7 @@
 //! `/livez` succeeds, since a restart would not help. The status and `/readyz` name the reason, and all other calls are refused.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
@@ -27,8 +27,8 @@ use tokio::runtime::Handle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::server::READY_TIMEOUT;
-
+/// How long the member waits for a leader before it serves without one. It still becomes ready later.
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections per listener. More wait in the kernel.
 const CONNECTIONS_MAX: usize = 128;
 
@@ -163,7 +163,7 @@ impl Backend for WaitingHost {
         if has_gateway && retcd_gateway::serves(request.uri().path()) {
             let limits = retcd_gateway::Limits { message_bytes_max: settings.message_bytes_max };
             let response = retcd_gateway::handle(request, &**self, limits).await;
-            return response.map(crate::port_backend::gateway_body);
+            return response.map(Body::from);
         }
         admin::handle(Scope::Metrics, &request.map(drop), &**self).await.map(Body::Plain)
     }

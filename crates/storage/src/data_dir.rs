@@ -306,6 +306,24 @@ fn sync_dir(path: &Path) -> Result<(), Error> {
     })
 }
 
+/// Whether `dir` has a [file of a member](first_file).
+pub fn has_member_files(dir: &Path) -> bool {
+    first_file(dir).is_some()
+}
+
+/// Any file under `path`, except the temporary files of an interrupted bootstrap, and the hidden files and `lost+found` of a new volume.
+pub fn first_file(path: &Path) -> Option<PathBuf> {
+    let Ok(entries) = path.read_dir() else { return path.is_file().then(|| path.to_owned()) };
+    let is_ignored = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.starts_with('.')
+            || name == "lost+found"
+            || path.extension().is_some_and(|it| it == "tmp")
+    };
+    let paths = entries.flatten().map(|entry| entry.path());
+    paths.filter(|path| !is_ignored(path)).find_map(|path| first_file(&path))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! The methods of the gRPC API: one table of names, paths and kinds.
+//! The methods of the gRPC API: one table of their names, their effects, and the members that serve them.
 
 use retcd_api::error::{Code, RpcError};
 
@@ -21,8 +21,25 @@ impl Kind {
     }
 }
 
+/// The class of a method in the access log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// A state change, a login, or a snapshot, which exposes all data.
+    Change,
+    Read,
+    /// Never logged.
+    Probe,
+}
+
+/// A member that serves only the methods whose rows name it. A learner also serves serializable ranges.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitedMember {
+    Learner,
+    Arbiter,
+}
+
 macro_rules! rpcs {
-    ($($name:ident: $service:literal $method:literal $kind:ident;)*) => {
+    ($($name:ident: $service:literal $method:literal $kind:ident $effect:ident [$($member:ident)*];)*) => {
         /// Every method that a client may call.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Rpc { $($name,)* }
@@ -53,79 +70,88 @@ macro_rules! rpcs {
             pub fn kind(self) -> Kind {
                 match self { $(Rpc::$name => Kind::$kind,)* }
             }
+
+            #[inline]
+            pub fn effect(self) -> Effect {
+                match self { $(Rpc::$name => Effect::$effect,)* }
+            }
+
+            pub fn is_served_by(self, member: LimitedMember) -> bool {
+                match self { $(Rpc::$name => [$(LimitedMember::$member),*].contains(&member),)* }
+            }
         }
     };
 }
 
 rpcs! {
-    Put: "etcdserverpb.KV" "Put" Unary;
-    Range: "etcdserverpb.KV" "Range" Unary;
-    Txn: "etcdserverpb.KV" "Txn" Unary;
-    DeleteRange: "etcdserverpb.KV" "DeleteRange" Unary;
-    Compact: "etcdserverpb.KV" "Compact" Unary;
-    RangeStream: "etcdserverpb.KV" "RangeStream" ServerStream;
-    Watch: "etcdserverpb.Watch" "Watch" BidiStream;
-    LeaseGrant: "etcdserverpb.Lease" "LeaseGrant" Unary;
-    LeaseRevoke: "etcdserverpb.Lease" "LeaseRevoke" Unary;
-    LeaseKeepAlive: "etcdserverpb.Lease" "LeaseKeepAlive" BidiStream;
-    LeaseTimeToLive: "etcdserverpb.Lease" "LeaseTimeToLive" Unary;
-    LeaseLeases: "etcdserverpb.Lease" "LeaseLeases" Unary;
-    MemberAdd: "etcdserverpb.Cluster" "MemberAdd" Unary;
-    MemberRemove: "etcdserverpb.Cluster" "MemberRemove" Unary;
-    MemberUpdate: "etcdserverpb.Cluster" "MemberUpdate" Unary;
-    MemberList: "etcdserverpb.Cluster" "MemberList" Unary;
-    MemberPromote: "etcdserverpb.Cluster" "MemberPromote" Unary;
-    Alarm: "etcdserverpb.Maintenance" "Alarm" Unary;
-    Status: "etcdserverpb.Maintenance" "Status" Unary;
-    Defragment: "etcdserverpb.Maintenance" "Defragment" Unary;
-    Hash: "etcdserverpb.Maintenance" "Hash" Unary;
-    HashKv: "etcdserverpb.Maintenance" "HashKV" Unary;
-    Snapshot: "etcdserverpb.Maintenance" "Snapshot" ServerStream;
-    MoveLeader: "etcdserverpb.Maintenance" "MoveLeader" Unary;
-    Downgrade: "etcdserverpb.Maintenance" "Downgrade" Unary;
-    AuthEnable: "etcdserverpb.Auth" "AuthEnable" Unary;
-    AuthDisable: "etcdserverpb.Auth" "AuthDisable" Unary;
-    AuthStatus: "etcdserverpb.Auth" "AuthStatus" Unary;
-    Authenticate: "etcdserverpb.Auth" "Authenticate" Unary;
-    UserAdd: "etcdserverpb.Auth" "UserAdd" Unary;
-    UserGet: "etcdserverpb.Auth" "UserGet" Unary;
-    UserList: "etcdserverpb.Auth" "UserList" Unary;
-    UserDelete: "etcdserverpb.Auth" "UserDelete" Unary;
-    UserChangePassword: "etcdserverpb.Auth" "UserChangePassword" Unary;
-    UserGrantRole: "etcdserverpb.Auth" "UserGrantRole" Unary;
-    UserRevokeRole: "etcdserverpb.Auth" "UserRevokeRole" Unary;
-    RoleAdd: "etcdserverpb.Auth" "RoleAdd" Unary;
-    RoleGet: "etcdserverpb.Auth" "RoleGet" Unary;
-    RoleList: "etcdserverpb.Auth" "RoleList" Unary;
-    RoleDelete: "etcdserverpb.Auth" "RoleDelete" Unary;
-    RoleGrantPermission: "etcdserverpb.Auth" "RoleGrantPermission" Unary;
-    RoleRevokePermission: "etcdserverpb.Auth" "RoleRevokePermission" Unary;
-    Lock: "v3lockpb.Lock" "Lock" Unary;
-    Unlock: "v3lockpb.Lock" "Unlock" Unary;
-    Campaign: "v3electionpb.Election" "Campaign" Unary;
-    Proclaim: "v3electionpb.Election" "Proclaim" Unary;
-    Leader: "v3electionpb.Election" "Leader" Unary;
-    Observe: "v3electionpb.Election" "Observe" ServerStream;
-    Resign: "v3electionpb.Election" "Resign" Unary;
-    HealthCheck: "grpc.health.v1.Health" "Check" Unary;
-    HealthList: "grpc.health.v1.Health" "List" Unary;
-    HealthWatch: "grpc.health.v1.Health" "Watch" ServerStream;
-    Children: "retcdpb.Inspection" "Children" Unary;
-    Usage: "retcdpb.Inspection" "Usage" Unary;
-    History: "retcdpb.Inspection" "History" Unary;
-    Locks: "retcdpb.Inspection" "Locks" Unary;
-    Members: "retcdpb.Inspection" "Members" Unary;
-    Load: "retcdpb.Inspection" "Load" Unary;
-    Rules: "retcdpb.Inspection" "Rules" Unary;
-    Kinds: "retcdpb.Inspection" "Kinds" Unary;
-    Redundancy: "retcdpb.Inspection" "Redundancy" Unary;
-    Limits: "retcdpb.Inspection" "Limits" Unary;
-    Search: "retcdpb.Inspection" "Search" Unary;
-    Decode: "retcdpb.Inspection" "Decode" Unary;
-    TransferLeadership: "retcdpb.Operations" "TransferLeadership" Unary;
-    AddObserver: "retcdpb.Operations" "AddObserver" Unary;
-    JoinToken: "retcdpb.Operations" "JoinToken" Unary;
-    SetLimit: "retcdpb.Operations" "SetLimit" Unary;
+    Put: "etcdserverpb.KV" "Put" Unary Change [];
+    Range: "etcdserverpb.KV" "Range" Unary Read [];
+    Txn: "etcdserverpb.KV" "Txn" Unary Change [];
+    DeleteRange: "etcdserverpb.KV" "DeleteRange" Unary Change [];
+    Compact: "etcdserverpb.KV" "Compact" Unary Change [];
+    RangeStream: "etcdserverpb.KV" "RangeStream" ServerStream Read [];
+    Watch: "etcdserverpb.Watch" "Watch" BidiStream Read [];
+    LeaseGrant: "etcdserverpb.Lease" "LeaseGrant" Unary Change [];
+    LeaseRevoke: "etcdserverpb.Lease" "LeaseRevoke" Unary Change [];
+    LeaseKeepAlive: "etcdserverpb.Lease" "LeaseKeepAlive" BidiStream Probe [];
+    LeaseTimeToLive: "etcdserverpb.Lease" "LeaseTimeToLive" Unary Read [];
+    LeaseLeases: "etcdserverpb.Lease" "LeaseLeases" Unary Read [];
+    MemberAdd: "etcdserverpb.Cluster" "MemberAdd" Unary Change [];
+    MemberRemove: "etcdserverpb.Cluster" "MemberRemove" Unary Change [];
+    MemberUpdate: "etcdserverpb.Cluster" "MemberUpdate" Unary Change [];
+    MemberList: "etcdserverpb.Cluster" "MemberList" Unary Read [Arbiter];
+    MemberPromote: "etcdserverpb.Cluster" "MemberPromote" Unary Change [];
+    Alarm: "etcdserverpb.Maintenance" "Alarm" Unary Change [];
+    Status: "etcdserverpb.Maintenance" "Status" Unary Read [Learner Arbiter];
+    Defragment: "etcdserverpb.Maintenance" "Defragment" Unary Change [];
+    Hash: "etcdserverpb.Maintenance" "Hash" Unary Read [];
+    HashKv: "etcdserverpb.Maintenance" "HashKV" Unary Read [];
+    Snapshot: "etcdserverpb.Maintenance" "Snapshot" ServerStream Change [Learner];
+    MoveLeader: "etcdserverpb.Maintenance" "MoveLeader" Unary Change [];
+    Downgrade: "etcdserverpb.Maintenance" "Downgrade" Unary Change [];
+    AuthEnable: "etcdserverpb.Auth" "AuthEnable" Unary Change [];
+    AuthDisable: "etcdserverpb.Auth" "AuthDisable" Unary Change [];
+    AuthStatus: "etcdserverpb.Auth" "AuthStatus" Unary Read [];
+    Authenticate: "etcdserverpb.Auth" "Authenticate" Unary Change [Arbiter];
+    UserAdd: "etcdserverpb.Auth" "UserAdd" Unary Change [];
+    UserGet: "etcdserverpb.Auth" "UserGet" Unary Read [];
+    UserList: "etcdserverpb.Auth" "UserList" Unary Read [];
+    UserDelete: "etcdserverpb.Auth" "UserDelete" Unary Change [];
+    UserChangePassword: "etcdserverpb.Auth" "UserChangePassword" Unary Change [];
+    UserGrantRole: "etcdserverpb.Auth" "UserGrantRole" Unary Change [];
+    UserRevokeRole: "etcdserverpb.Auth" "UserRevokeRole" Unary Change [];
+    RoleAdd: "etcdserverpb.Auth" "RoleAdd" Unary Change [];
+    RoleGet: "etcdserverpb.Auth" "RoleGet" Unary Read [];
+    RoleList: "etcdserverpb.Auth" "RoleList" Unary Read [];
+    RoleDelete: "etcdserverpb.Auth" "RoleDelete" Unary Change [];
+    RoleGrantPermission: "etcdserverpb.Auth" "RoleGrantPermission" Unary Change [];
+    RoleRevokePermission: "etcdserverpb.Auth" "RoleRevokePermission" Unary Change [];
+    Lock: "v3lockpb.Lock" "Lock" Unary Change [];
+    Unlock: "v3lockpb.Lock" "Unlock" Unary Change [];
+    Campaign: "v3electionpb.Election" "Campaign" Unary Change [];
+    Proclaim: "v3electionpb.Election" "Proclaim" Unary Change [];
+    Leader: "v3electionpb.Election" "Leader" Unary Read [];
+    Observe: "v3electionpb.Election" "Observe" ServerStream Read [];
+    Resign: "v3electionpb.Election" "Resign" Unary Change [];
+    HealthCheck: "grpc.health.v1.Health" "Check" Unary Probe [Arbiter];
+    HealthList: "grpc.health.v1.Health" "List" Unary Probe [Arbiter];
+    HealthWatch: "grpc.health.v1.Health" "Watch" ServerStream Probe [Arbiter];
+    Children: "retcdpb.Inspection" "Children" Unary Read [];
+    Usage: "retcdpb.Inspection" "Usage" Unary Read [];
+    History: "retcdpb.Inspection" "History" Unary Read [];
+    Locks: "retcdpb.Inspection" "Locks" Unary Read [];
+    Members: "retcdpb.Inspection" "Members" Unary Read [Learner Arbiter];
+    Load: "retcdpb.Inspection" "Load" Unary Read [Learner Arbiter];
+    Rules: "retcdpb.Inspection" "Rules" Unary Read [Learner Arbiter];
+    Kinds: "retcdpb.Inspection" "Kinds" Unary Read [Learner Arbiter];
+    Redundancy: "retcdpb.Inspection" "Redundancy" Unary Read [Learner Arbiter];
+    Limits: "retcdpb.Inspection" "Limits" Unary Read [Learner];
+    Search: "retcdpb.Inspection" "Search" Unary Read [];
+    Decode: "retcdpb.Inspection" "Decode" Unary Read [];
+    TransferLeadership: "retcdpb.Operations" "TransferLeadership" Unary Change [];
+    AddObserver: "retcdpb.Operations" "AddObserver" Unary Change [];
+    JoinToken: "retcdpb.Operations" "JoinToken" Unary Change [];
+    SetLimit: "retcdpb.Operations" "SetLimit" Unary Change [];
 }
 
 /// The error for a path that is not in the table.

@@ -6,6 +6,7 @@
 use std::fmt;
 
 pub mod callers;
+pub mod cycles;
 pub mod error_texts;
 pub mod references;
 pub mod rust;

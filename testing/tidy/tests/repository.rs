@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use retcd_tidy::{Finding, Tree, callers, error_texts, references, size, vocabulary};
+use retcd_tidy::{Finding, Tree, callers, cycles, error_texts, references, size, vocabulary};
 
 static TREE: LazyLock<Tree> =
     LazyLock::new(|| Tree::of_repository().expect("the repository can be read"));
@@ -53,6 +53,11 @@ fn public_items_have_callers() {
 #[test]
 fn crates_are_small_enough() {
     check("no crate is too large", size::large_crates(&TREE, 25_000));
+}
+
+#[test]
+fn the_modules_of_the_server_form_no_cycle() {
+    check("imports point down", cycles::among_modules(&TREE, "crates/server/src/"));
 }
 
 fn check(rule: &str, mut findings: Vec<Finding>) {

@@ -53,6 +53,16 @@ pub(super) type Pieces = Box<dyn Iterator<Item = Result<Bytes, RpcError>> + Send
 #[error("a response could not be completed: {}", .0.message())]
 pub struct Interrupted(RpcError);
 
+impl From<retcd_gateway::Body> for Body {
+    fn from(body: retcd_gateway::Body) -> Body {
+        match body {
+            retcd_gateway::Body::Whole(body) => Body::Plain(body),
+            retcd_gateway::Body::Large(text) => Body::Json(text),
+            retcd_gateway::Body::Lines(lines) => Body::Lines(lines),
+        }
+    }
+}
+
 impl Body {
     /// One message of a call, whose bytes come in two parts.
     pub fn message(head: &[u8], rest: Bytes) -> Self {

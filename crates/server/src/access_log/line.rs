@@ -13,17 +13,17 @@ use super::subject::Subject;
 pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
-pub(super) struct Line<'a> {
-    pub(super) started: Instant,
-    pub(super) took: Duration,
-    pub(super) user: &'a [u8],
-    pub(super) address: &'a [u8],
-    pub(super) rpc: Rpc,
-    pub(super) subject: &'a Subject<'a>,
+pub(crate) struct Line<'a> {
+    pub(crate) started: Instant,
+    pub(crate) took: Duration,
+    pub(crate) user: &'a [u8],
+    pub(crate) address: &'a [u8],
+    pub(crate) rpc: Rpc,
+    pub(crate) subject: &'a Subject<'a>,
     /// 0 if the call has no revision.
-    pub(super) revision: i64,
+    pub(crate) revision: i64,
     /// The status code and message of a failed call.
-    pub(super) error: Option<(Code, &'a [u8])>,
+    pub(crate) error: Option<(Code, &'a [u8])>,
 }
 
 /// Formats the lines of calls that ended shortly before the formatter was created.

@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 128 << 10;
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
     dropped: AtomicU64,
@@ -34,7 +34,7 @@ struct State {
 
 impl Queue {
     #[inline]
-    pub(super) fn push(&self, line: &Line<'_>) {
+    pub(crate) fn push(&self, line: &Line<'_>) {
         let mut state = self.state.lock();
         if state.calls.bytes() >= BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);

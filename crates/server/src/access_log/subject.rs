@@ -4,93 +4,21 @@ use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use retcd_state_machine::mvcc::KeyRange;
 use retcd_telemetry::metrics::is_read_only_txn;
-use retcd_telemetry::rpc::Rpc;
+use retcd_telemetry::rpc::{Effect, Rpc};
 
 use super::line::TEXT_BYTES_MAX;
 
 /// Deeper transactions are refused before they are served.
 const TXN_LEVELS_MAX: usize = 64;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
-    /// A state change, a login, or a snapshot, which exposes all data.
-    Change,
-    Read,
-    /// Never logged.
-    Probe,
-}
-
+/// The effect of a call, which for two methods depends on the request.
 #[inline]
-pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
+pub(super) fn effect(rpc: Rpc, request: &Bytes) -> Effect {
     match rpc {
-        Rpc::Txn if is_read_only_txn(request) => Class::Read,
+        Rpc::Txn if is_read_only_txn(request) => Effect::Read,
         // The action is GET.
-        Rpc::Alarm if number(request, 1) == 0 => Class::Read,
-        Rpc::Put
-        | Rpc::Txn
-        | Rpc::DeleteRange
-        | Rpc::Compact
-        | Rpc::LeaseGrant
-        | Rpc::LeaseRevoke
-        | Rpc::MemberAdd
-        | Rpc::MemberRemove
-        | Rpc::MemberUpdate
-        | Rpc::MemberPromote
-        | Rpc::Alarm
-        | Rpc::Defragment
-        | Rpc::Snapshot
-        | Rpc::MoveLeader
-        | Rpc::Downgrade
-        | Rpc::AuthEnable
-        | Rpc::AuthDisable
-        | Rpc::Authenticate
-        | Rpc::UserAdd
-        | Rpc::UserDelete
-        | Rpc::UserChangePassword
-        | Rpc::UserGrantRole
-        | Rpc::UserRevokeRole
-        | Rpc::RoleAdd
-        | Rpc::RoleDelete
-        | Rpc::RoleGrantPermission
-        | Rpc::RoleRevokePermission
-        | Rpc::Lock
-        | Rpc::Unlock
-        | Rpc::Campaign
-        | Rpc::Proclaim
-        | Rpc::Resign
-        | Rpc::TransferLeadership
-        | Rpc::AddObserver
-        | Rpc::JoinToken
-        | Rpc::SetLimit => Class::Change,
-        Rpc::Range
-        | Rpc::RangeStream
-        | Rpc::Watch
-        | Rpc::LeaseTimeToLive
-        | Rpc::LeaseLeases
-        | Rpc::MemberList
-        | Rpc::Status
-        | Rpc::Hash
-        | Rpc::HashKv
-        | Rpc::AuthStatus
-        | Rpc::UserGet
-        | Rpc::UserList
-        | Rpc::RoleGet
-        | Rpc::RoleList
-        | Rpc::Leader
-        | Rpc::Observe
-        | Rpc::Children
-        | Rpc::Usage
-        | Rpc::History
-        | Rpc::Locks
-        | Rpc::Members
-        | Rpc::Load
-        | Rpc::Rules
-        | Rpc::Kinds
-        | Rpc::Redundancy
-        | Rpc::Search
-        | Rpc::Decode
-        | Rpc::Limits => Class::Read,
-        Rpc::LeaseKeepAlive | Rpc::HealthCheck | Rpc::HealthList | Rpc::HealthWatch => Class::Probe,
+        Rpc::Alarm if number(request, 1) == 0 => Effect::Read,
+        _ => rpc.effect(),
     }
 }
 
@@ -98,7 +26,7 @@ pub(super) fn class(rpc: Rpc, request: &Bytes) -> Class {
 type Range<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     /// Most calls have a single range, which needs no allocation.
     first: Option<Range<'a>>,
     others: Vec<Range<'a>>,
@@ -118,7 +46,7 @@ pub(super) struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     /// Parses a call. `answer` is the response without its header. The field numbers are those in `proto/`.
-    pub(super) fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
+    pub(crate) fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
         let names = |numbers: &[u32]| numbers.iter().map(|field| bytes(request, *field)).collect();
         let none = Subject::default();
         match rpc {
@@ -213,7 +141,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Keeps the first range, and as many others as fit into `bytes_max`.
-    pub(super) fn truncate(&mut self, bytes_max: usize) {
+    pub(crate) fn truncate(&mut self, bytes_max: usize) {
         /// Quotes, commas and the operation.
         const RANGE_BYTES: usize = 16;
         let mut bytes = 0;
@@ -241,7 +169,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether the call has no keys, or has keys under one of these prefixes. An empty list matches all keys.
-    pub(super) fn concerns(&self, prefixes: &[String]) -> bool {
+    pub(crate) fn concerns(&self, prefixes: &[String]) -> bool {
         let overlaps = |prefix: &[u8], (key, end): Range<'_>| {
             key.starts_with(prefix)
                 || KeyRange::new(key, end).contains(prefix)

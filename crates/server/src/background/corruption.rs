@@ -154,7 +154,7 @@ pub(super) async fn check_data(
     );
     loop {
         tokio::time::sleep(period).await;
-        if node.is_learner() && node.kind() != Kind::Arbiter {
+        if node.is_learner() && node.profile().holds_keys {
             if let Ok(own) = node.hash_kv(0).await {
                 compare_with_voters(&node, &reader, &own, limit).await;
             }
@@ -279,7 +279,7 @@ pub(super) async fn check_compactions(
         if node.is_leader() {
             compare_compactions(&node, &reader, limit, &mut checked).await;
         } else if node.is_learner()
-            && node.kind() != Kind::Arbiter
+            && node.profile().holds_keys
             && let Some(newest) = reader.compaction_hashes().first()
         {
             compare_with_voters(&node, &reader, newest, limit).await;

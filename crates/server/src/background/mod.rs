@@ -1,6 +1,7 @@
 //! Background tasks of a member: lease expiry, compaction, version and corruption monitors, clocks, publication.
 
 mod alarms;
+mod arbiter;
 mod clock;
 mod compactor;
 mod corruption;

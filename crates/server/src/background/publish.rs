@@ -38,7 +38,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
         tokio::time::sleep(MEMBER_POLL).await;
     }
     super::member_repair::adopt_advertised_urls(node, reader, config).await;
-    let client_urls = client_urls(config);
+    let client_urls = node.profile().client_urls.clone();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
     propose_attributes(node, config, levels_to_publish(node, reader), None).await;
     tracing::info!(
@@ -79,11 +79,6 @@ pub(crate) async fn publish_backup_copy(
     propose_attributes(node, config, levels_to_publish(node, reader), Some(is_mounted)).await;
 }
 
-/// The client URLs to publish. An arbiter has none, so clients that use all members skip it.
-fn client_urls(config: &Config) -> Vec<String> {
-    if config.is_arbiter { Vec::new() } else { config.advertise_client_urls.to_strings() }
-}
-
 /// The feature levels to publish. Never empty: a publication without a level resets the levels of all members.
 fn levels_to_publish(node: &NodeHandle, reader: &Reader) -> &'static [u32] {
     let missing = reader.missing_rules_levels(node.member_id());
@@ -121,11 +116,11 @@ async fn propose_attributes(
             member_id: node.member_id(),
             member_attributes: Some(membershippb::Attributes {
                 name: config.name.clone(),
-                client_urls: client_urls(config),
+                client_urls: node.profile().client_urls.clone(),
             }),
             rules_level: *rules_level,
             backup: backup.clone(),
-            is_arbiter: config.is_arbiter,
+            is_arbiter: !node.profile().holds_keys,
         };
         propose_until_done(node, Request::ClusterMemberAttrSet, &publish.encode_to_vec()).await;
     }

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use retcd_config::{AutoCompaction, Config, Gate};
 use retcd_state_machine::Reader;
+use retcd_storage::encryption::Keys;
 use retcd_telemetry::traces::{Exporter, Tracer};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
-use super::{alarms, clock, corruption, divergence, leases, member_repair, space, versions};
+use super::{
+    alarms, arbiter, clock, corruption, divergence, leases, member_repair, space, versions,
+};
 use crate::node::NodeHandle;
 
 /// Starts all tasks on the caller's runtime. They run until `stop`.
@@ -17,6 +20,7 @@ pub(crate) fn start(
     config: &Config,
     node: &NodeHandle,
     reader: &Reader,
+    keys: &Keys,
     tracer: Option<&Arc<Tracer>>,
     stop: &CancellationToken,
     tasks: &TaskTracker,
@@ -38,16 +42,20 @@ pub(crate) fn start(
     if let Some(period) = config.corrupt_check_time {
         tasks.until_stop(corruption::check_data(node.clone(), reader.clone(), period, limit));
     }
-    if !config.is_arbiter {
+    if node.profile().holds_keys {
         tasks.until_stop(divergence::check(node.clone(), reader.clone(), limit));
+        if node.damage().is_enabled() {
+            tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));
+        }
+    } else {
+        let (dir, period) = (node.profile().layout.wal_dir(), config.heartbeat_interval);
+        tasks.until_stop(arbiter::report_log_start(node.clone(), dir.clone(), period));
+        tasks.until_stop(arbiter::give_entries(node.clone(), dir, keys.clone()));
     }
     tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
     let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
     tasks.until_stop(space::keep_room(node.clone(), reader.clone(), quota, patience));
     tasks.until_stop(alarms::end_corrupt_alarms(node.clone(), reader.clone()));
-    if node.damage().is_enabled() && !config.is_arbiter {
-        tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));
-    }
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         let period = config.compact_hash_check_time;
         let check = corruption::check_compactions(node.clone(), reader.clone(), period, limit);

@@ -10,7 +10,7 @@ use retcd_state_machine::backend::Failure;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::NodeHandle;
-use crate::host::Failed;
+use crate::lifeline::Failed;
 
 impl NodeHandle {
     /// The client's error for a read that was rejected; a local failure ends the member.
@@ -35,7 +35,7 @@ impl NodeHandle {
             let reason = failure.to_string();
             let is_noted = failure.is_damage && self.damage().leave_note(&reason);
             let failed = Failed { reason, is_noted };
-            shared.lifeline.supervisor.failed(&failed);
+            (shared.lifeline.report_failure)(failed.clone());
             failed
         });
         shared.lifeline.halt.cancel();

@@ -33,12 +33,13 @@ use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use crate::damage;
-use crate::host::{Failed, Lifeline};
+use crate::lifeline::{Failed, Lifeline};
+use crate::member_profile::MemberProfile;
 use crate::storage_thread::{Exporter, StorageHandle};
 
 /// The node's part of the configuration.
-#[derive(Debug, Clone)]
 pub(crate) struct Limits {
+    pub(crate) profile: Arc<MemberProfile>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
     /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).
@@ -187,6 +188,10 @@ impl NodeHandle {
     /// Takes reports of damaged files.
     pub(crate) fn damage(&self) -> &damage::Reporter {
         &self.shared.damage
+    }
+
+    pub(crate) fn profile(&self) -> &MemberProfile {
+        &self.shared.limits.profile
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica<ReplyTo>> {

@@ -18,7 +18,6 @@ use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::rpc::Rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub(crate) use self::routes::gateway_body;
 use crate::services::dispatch::{self, execute};
 use crate::services::{Answer, Services};
 use retcd_ports::calls::{Call, Requests};

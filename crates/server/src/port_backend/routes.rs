@@ -120,15 +120,7 @@ where
     if let Some(error) = account.and_then(|account| account.refusal()) {
         return received_body::refuse(&error).map(Body::Plain);
     }
-    response.map(gateway_body)
-}
-
-pub(crate) fn gateway_body(body: retcd_gateway::Body) -> Body {
-    match body {
-        retcd_gateway::Body::Whole(body) => Body::Plain(body),
-        retcd_gateway::Body::Large(text) => Body::Json(text),
-        retcd_gateway::Body::Lines(lines) => Body::Lines(lines),
-    }
+    response.map(Body::from)
 }
 
 /// Serves the gateway call of a connection that was upgraded to a WebSocket.

@@ -22,7 +22,7 @@ use super::search::{Search, waiting_host};
 use super::{
     Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id, save, urls_of,
 };
-use crate::bootstrap::PeerAccess;
+use crate::bootstrap::StartContext;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
@@ -34,18 +34,18 @@ pub(crate) fn prepare(
     config: &Config,
     data_dir: &DataDir,
     damage: Option<String>,
-    access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
 ) -> Result<Prepared, Error> {
     let plan = load(data_dir.layout());
     if let Some(damage) = &damage {
         tracing::error!(damage, "files of this member are damaged");
     }
-    let ports = WaitingPorts::new(config, access.client_listeners);
+    let ports = WaitingPorts::new(config, context.client_listeners);
     let mut replacement = Replacement {
         ports: &ports,
         config,
         data_dir,
-        access,
+        context,
         damage,
         others: Vec::new(),
         warning: Reminder::default(),
@@ -54,9 +54,9 @@ pub(crate) fn prepare(
         looks: 0,
     };
     let joins = !config.joining.urls.is_empty() && replacement.files() == Files::Missing;
-    access.block_on(async {
+    context.block_on(async {
         if joins {
-            return replacement.join(&Search::begin(config, access, &ports)?).await;
+            return replacement.join(&Search::begin(config, context, &ports)?).await;
         }
         if plan.is_some() || replacement.damage.is_some() {
             // Each step waits out the timeout of a member that does not answer.
@@ -75,7 +75,7 @@ struct Replacement<'a> {
     ports: &'a WaitingPorts<'a>,
     config: &'a Config,
     data_dir: &'a DataDir,
-    access: &'a PeerAccess<'a>,
+    context: &'a StartContext<'a>,
     damage: Option<String>,
     /// The URLs of each other member.
     others: Vec<Vec<Url>>,
@@ -177,7 +177,7 @@ impl Replacement<'_> {
                     // One of the members is the leader, which may remove an absent learner.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
-                        ask_place(self.access.dialer, urls, request, self.config.peer_timeout())
+                        ask_place(self.context.dialer, urls, request, self.config.peer_timeout())
                             .await;
                     }
                     self.wait(Some(Reason::OtherLearner)).await;
@@ -217,12 +217,13 @@ impl Replacement<'_> {
         if History::load(layout.data_dir()).is_too_often() {
             return Err(self.refused(Refusal::TooOften));
         }
-        let remains = Remains::read(layout, self.access.keys);
+        let remains = Remains::read(layout, self.context.keys);
         let own = remains.ids();
         let named = others(self.config, &remains, own.as_ref().map(|own| own.node_id));
         // The flags may name only former members, and the damage may hide the present ones. Those keep calling this host.
-        let host = waiting_host(self.config, Some("it has damaged files".to_owned()));
-        let _answers = self.access.answer_as(Some(&host), self.config).map_err(Error::Listen)?;
+        let sign = Some("it has damaged files".to_owned());
+        let host = waiting_host(self.config, self.context.profile.kind, sign);
+        let _answers = self.context.answer_as(Some(&host), self.config).map_err(Error::Listen)?;
         let listened = Instant::now() + self.config.peer_timeout();
         let peer_urls = self.config.initial_advertise_peer_urls.to_strings();
         let is_own = |cluster: u64, member: &Member| match &own {
@@ -248,7 +249,7 @@ impl Replacement<'_> {
             if let Some((cluster, mut own)) = answers.iter().find_map(find) {
                 own.peer_urls.sort();
                 // An arbiter may not have published itself.
-                if self.config.is_arbiter {
+                if !self.context.profile.holds_keys {
                     own.kind = Kind::Arbiter;
                 }
                 return Ok(Plan::new(cluster, &own, new_id(&own.peer_urls), Vec::from_iter(urls)));
@@ -267,7 +268,7 @@ impl Replacement<'_> {
     async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<Membership> {
         let mut requests = tokio::task::JoinSet::new();
         for urls in self.others.clone() {
-            let (dialer, limit) = (self.access.dialer.clone(), self.config.peer_timeout());
+            let (dialer, limit) = (self.context.dialer.clone(), self.config.peer_timeout());
             requests.spawn(async move {
                 for url in &urls {
                     match (Client { dialer: &dialer, url, limit }).members().await {
@@ -314,8 +315,11 @@ impl Replacement<'_> {
         self.proposals += 1;
         let Some(member) = others.get(self.proposals % others.len().max(1)) else { return };
         for url in urls_of(member) {
-            let client =
-                Client { dialer: self.access.dialer, url: &url, limit: self.config.peer_timeout() };
+            let client = Client {
+                dialer: self.context.dialer,
+                url: &url,
+                limit: self.config.peer_timeout(),
+            };
             match client.propose(ids, member.id, change).await {
                 Ok(()) => return,
                 Err(error) => {

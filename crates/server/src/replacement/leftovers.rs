@@ -1,9 +1,9 @@
 //! Files that an earlier member has left on a host. They prove that a cluster exists.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use retcd_config::Config;
-use retcd_storage::data_dir::Layout;
+use retcd_storage::data_dir::{Layout, first_file};
 
 use crate::damage;
 
@@ -33,21 +33,4 @@ pub(super) fn leftover_file(config: &Config) -> Option<PathBuf> {
         [super::path(&Layout::new(dir, None)), super::history::path(dir), dir.join(FOUND_CLUSTER)];
     let mut places = damaged.chain(members.clone()).chain(notes).chain(config.wal_dir.clone());
     places.find_map(|place| first_file(&place))
-}
-
-pub(crate) fn has_files(dir: &Path) -> bool {
-    first_file(dir).is_some()
-}
-
-/// Ignores the temporary files of a bootstrap that was interrupted, and hidden files and `lost+found`, which a new volume may have.
-fn first_file(path: &Path) -> Option<PathBuf> {
-    let Ok(entries) = path.read_dir() else { return path.is_file().then(|| path.to_owned()) };
-    let is_ignored = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with('.')
-            || name == "lost+found"
-            || path.extension().is_some_and(|it| it == "tmp")
-    };
-    let paths = entries.flatten().map(|entry| entry.path());
-    paths.filter(|path| !is_ignored(path)).find_map(|path| first_file(&path))
 }

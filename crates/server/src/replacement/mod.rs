@@ -10,7 +10,6 @@
 //! Damage is found elsewhere, and reported by [`damage`](crate::damage): here it is only a text.
 
 mod before_start;
-mod history;
 mod leftovers;
 mod search;
 mod while_running;
@@ -27,13 +26,12 @@ use retcd_state_machine::cluster::{Member, Place, member_id};
 use retcd_storage::data_dir::{self, Layout};
 
 pub(crate) use before_start::prepare;
-pub(crate) use history::History;
-pub(crate) use leftovers::has_files;
 pub(crate) use search::as_founder;
 pub(crate) use while_running::{settle, until_replaceable};
 
 use crate::bootstrap::Joined;
 use crate::damage;
+use crate::replacement_history::{self as history, History};
 
 /// The pause between two steps, each of which waits for its responses.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -61,7 +59,7 @@ pub enum Error {
     #[error(transparent)]
     DataDir(#[from] data_dir::Error),
     #[error(transparent)]
-    GivenUp(#[from] crate::host::GivenUp),
+    GivenUp(#[from] crate::lifeline::GivenUp),
 }
 
 /// How a member starts.

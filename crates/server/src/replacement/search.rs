@@ -10,13 +10,12 @@ use retcd_peer::client::{Client, Membership};
 use retcd_peer::joining::{Applicant, Application, Denial, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
-use retcd_state_machine::cluster::Member;
+use retcd_state_machine::cluster::{Kind, Member};
 use tokio::task::JoinSet;
 
 use super::leftovers::{leftover_file, note_cluster};
 use super::{Error, PAUSE, new_id, urls_of};
-use crate::arbiter;
-use crate::bootstrap::PeerAccess;
+use crate::bootstrap::StartContext;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
@@ -36,16 +35,20 @@ pub(crate) fn as_founder(config: &Config) -> Config {
 }
 
 /// Describes this host to the peers that call it before its member has started.
-pub(super) fn waiting_host(config: &Config, sign_of_cluster: Option<String>) -> WaitingHost {
+pub(super) fn waiting_host(
+    config: &Config,
+    kind: Kind,
+    sign_of_cluster: Option<String>,
+) -> WaitingHost {
     let url = config.initial_advertise_peer_urls.to_strings().into_iter().min().unwrap_or_default();
-    let (kind, process) = (arbiter::kind(config), retcd_tokens::random_letters());
+    let process = retcd_tokens::random_letters();
     WaitingHost::new(Applicant { url, kind, process, sign_of_cluster })
 }
 
 /// A running search. While it exists, the peer ports report that this host is waiting.
 pub(super) struct Search<'a> {
     config: &'a Config,
-    dialer: &'a Dialer,
+    context: &'a StartContext<'a>,
     ports: &'a WaitingPorts<'a>,
     host: WaitingHost,
     began: Instant,
@@ -63,7 +66,7 @@ enum Answer {
 impl<'a> Search<'a> {
     pub(super) fn begin(
         config: &'a Config,
-        access: &PeerAccess<'a>,
+        context: &'a StartContext<'a>,
         ports: &'a WaitingPorts<'a>,
     ) -> Result<Self, Error> {
         let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
@@ -71,19 +74,11 @@ impl<'a> Search<'a> {
         let leftover = leftover_file(config).map(|path| format!("it still has {}", path.display()));
         let sign_of_cluster =
             leftover.or_else(|| config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
-        let host = waiting_host(config, sign_of_cluster);
-        let answers = access.answer_as(Some(&host), config).map_err(Error::Listen)?;
+        let host = waiting_host(config, context.profile.kind, sign_of_cluster);
+        let answers = context.answer_as(Some(&host), config).map_err(Error::Listen)?;
         ports.set_reason("waiting for the addresses of --join to answer", RpcError::NoLeader);
         let began = Instant::now();
-        Ok(Search {
-            config,
-            dialer: access.dialer,
-            ports,
-            host,
-            began,
-            peer_urls,
-            _answers: answers,
-        })
+        Ok(Search { config, context, ports, host, began, peer_urls, _answers: answers })
     }
 
     pub(super) fn pin(&self) -> Pin {
@@ -152,7 +147,7 @@ impl<'a> Search<'a> {
     async fn ask_all(&self, urls: Vec<Url>) -> Vec<(Url, Answer)> {
         let mut requests = JoinSet::new();
         for url in urls {
-            let (dialer, limit) = (self.dialer.clone(), self.config.peer_timeout());
+            let (dialer, limit) = (self.context.dialer.clone(), self.config.peer_timeout());
             requests.spawn(async move {
                 let answer = ask(&dialer, &url, limit).await;
                 (url, answer)
@@ -175,7 +170,7 @@ impl<'a> Search<'a> {
 
     /// The plan to join the cluster that was found at `url`. `None` if it has not said whether it admits this host.
     async fn apply(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
-        let (urls, kind) = (&self.peer_urls, arbiter::kind(self.config));
+        let (urls, kind) = (&self.peer_urls, self.context.profile.kind);
         let name =
             Some(self.config.name.clone()).filter(|name| name != DEFAULT_NAME).unwrap_or_default();
         let own =
@@ -197,7 +192,8 @@ impl<'a> Search<'a> {
         let issuer = others.iter().find(|member| Some(member.id) == issuer);
         let application = Application { kind, token };
         for url in issuer.map(|member| urls_of(member)).unwrap_or_default().iter().chain([url]) {
-            let client = Client { dialer: self.dialer, url, limit: self.config.peer_timeout() };
+            let client =
+                Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };
             match client.admission(&application).await {
                 Ok(None) if !kind.is_full() => {
                     return Err(Denial::OtherProgram(url.to_string()).into());
@@ -221,7 +217,8 @@ impl<'a> Search<'a> {
         let urls = found.members.iter().flat_map(|member| &member.client_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
         for url in &urls {
-            let client = Client { dialer: self.dialer, url, limit: self.config.peer_timeout() };
+            let client =
+                Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };
             match client.has_authentication().await {
                 Ok(true) => return Err(Error::EtcdAuthentication),
                 Ok(false) => {}
@@ -234,7 +231,7 @@ impl<'a> Search<'a> {
     /// Checks that no other running process responds at this host's peer URLs.
     async fn check_own_urls(&self) -> Result<(), Error> {
         for url in &self.config.initial_advertise_peer_urls {
-            match ask(self.dialer, url, self.config.peer_timeout()).await {
+            match ask(self.context.dialer, url, self.config.peer_timeout()).await {
                 Answer::Applicant(applicant)
                     if applicant.process == self.host.applicant().process => {}
                 // Not every host can reach its own public address.

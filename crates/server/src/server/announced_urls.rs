@@ -8,21 +8,17 @@ use retcd_config::Config;
 use retcd_net::Url;
 
 /// `known_peer_urls` are those that the cluster has for this member. After the first start they count, and not the flag.
-pub(super) fn check(config: &Config, known_peer_urls: Option<Vec<String>>) {
+pub(super) fn check(config: &Config, client_urls: &[String], known_peer_urls: Option<Vec<String>>) {
     let peer_urls =
         known_peer_urls.unwrap_or_else(|| config.initial_advertise_peer_urls.to_strings());
     let listening: Vec<&Url> = config.listen_peer_urls.iter().collect();
     for url in peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
         warn(&url, &listening, "--listen-peer-urls", "other members");
     }
-    // An arbiter announces no client URLs.
-    if config.is_arbiter {
-        return;
-    }
     let listening: Vec<&Url> =
         config.listen_client_urls.iter().chain(&config.listen_client_http_urls).collect();
-    for url in &config.advertise_client_urls {
-        warn(url, &listening, "--listen-client-urls", "clients");
+    for url in client_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        warn(&url, &listening, "--listen-client-urls", "clients");
     }
 }
 

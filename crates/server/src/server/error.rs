@@ -8,8 +8,8 @@ use retcd_storage::{backend, data_dir};
 use retcd_tokens as tokens;
 
 use crate::background::Inconsistent;
-use crate::host::{Failed, GivenUp};
-use crate::{arbiter, bootstrap, encryption, replacement};
+use crate::lifeline::{Failed, GivenUp};
+use crate::{bootstrap, encryption, member_profile, replacement};
 
 /// Why a member does not start, or could not go on.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +39,7 @@ pub enum Error {
     )]
     Unforced { damage: String },
     #[error(transparent)]
-    OtherKind(#[from] arbiter::OtherKind),
+    OtherKind(#[from] member_profile::OtherKind),
     #[error(transparent)]
     Encryption(#[from] encryption::Error),
     #[error("--access-log: {0}")]

@@ -15,7 +15,7 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
 use super::Error;
-use crate::bootstrap::{self, Boot, PeerAccess};
+use crate::bootstrap::{self, Boot, StartContext};
 use crate::reminder::Reminder;
 use crate::replacement::{self, Prepared};
 use crate::{damage, storage_thread};
@@ -48,17 +48,17 @@ pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Er
 pub(super) fn boot(
     config: &Config,
     data_dir: &DataDir,
-    access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
     damage: &damage::Reporter,
     restarts: u64,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
     let layout = data_dir.layout();
-    let try_boot = |prepared| try_boot(config, data_dir, access, prepared, restarts);
+    let try_boot = |prepared| try_boot(config, data_dir, context, prepared, restarts);
     if !damage.is_enabled() {
         let booted = if config.joining.urls.is_empty() {
             try_boot(Prepared::Nothing)
         } else {
-            try_boot(replacement::prepare(config, data_dir, None, access)?)
+            try_boot(replacement::prepare(config, data_dir, None, context)?)
         };
         return booted.map_err(|error| {
             let damage = error.to_string();
@@ -67,12 +67,13 @@ pub(super) fn boot(
         });
     }
     let noted = damage::read_note(layout).and_then(|note| still_damaged(note, layout, restarts));
-    let prepared = replacement::prepare(config, data_dir, noted, access)?;
+    let prepared = replacement::prepare(config, data_dir, noted, context)?;
     // The damaged files are set aside, or were repaired. A note that stays would be about the new ones.
     damage::remove_note(&config.data_dir)?;
     match try_boot(prepared) {
         Err(error) if error.is_damage() => {
-            let prepared = replacement::prepare(config, data_dir, Some(error.to_string()), access)?;
+            let prepared =
+                replacement::prepare(config, data_dir, Some(error.to_string()), context)?;
             try_boot(prepared)
         }
         booted => booted,
@@ -98,7 +99,7 @@ fn still_damaged(note: damage::Note, layout: &Layout, restarts: u64) -> Option<S
 fn try_boot(
     config: &Config,
     data_dir: &DataDir,
-    access: &PeerAccess<'_>,
+    context: &StartContext<'_>,
     prepared: Prepared,
     restarts: u64,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
@@ -115,7 +116,7 @@ fn try_boot(
         }
         let opened = Arc::new(storage_thread::recover(
             data_dir.layout(),
-            backend_options(config, access),
+            backend_options(config, context),
             snapshot,
             initial,
         )?);
@@ -127,8 +128,8 @@ fn try_boot(
         if let Some(bytes) = config.bootstrap_defrag_threshold_bytes {
             storage_thread::defragment_at_start(&opened, bytes)?;
         }
-        let machine =
-            opened.skim(|| StateMachine::open(opened.clone(), state_machine_config(config)))?;
+        let settings = state_machine_config(config, context.profile.holds_keys);
+        let machine = opened.skim(|| StateMachine::open(opened.clone(), settings))?;
         if opened.excludes_plain()? {
             let (wal_dir, applied) =
                 (data_dir.layout().wal_dir(), machine.reader().applied_index());
@@ -140,22 +141,22 @@ fn try_boot(
         backend = Some(opened);
         Ok(machine)
     };
-    let boot = bootstrap::boot(config, data_dir, open, access, joined)?;
+    let boot = bootstrap::boot(config, data_dir, open, context, joined)?;
     replacement::note_start(data_dir.layout(), boot.ids.member)?;
     Ok((boot, backend.expect("the state machine was opened")))
 }
 
-pub(super) fn backend_options(config: &Config, access: &PeerAccess<'_>) -> backend::Options {
+pub(super) fn backend_options(config: &Config, context: &StartContext<'_>) -> backend::Options {
     backend::Options {
-        map_bytes: access.files.map_bytes,
+        map_bytes: context.files.map_bytes,
         compresses: config.compresses_values(),
         expands_up_to: (!config.compress_values)
             .then(|| config.quota_backend_bytes.unwrap_or(u64::MAX)),
-        keys: access.keys.clone(),
+        keys: context.keys.clone(),
     }
 }
 
-fn state_machine_config(config: &Config) -> retcd_state_machine::Config {
+fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_machine::Config {
     let minimum_ttl =
         config.heartbeat_interval * u32::try_from(config.election_ticks()).unwrap_or(u32::MAX) * 3
             / 2;
@@ -173,6 +174,6 @@ fn state_machine_config(config: &Config) -> retcd_state_machine::Config {
         answer_bytes_max: MemoryBudget::new(config.request_memory_bytes()).largest_request(),
         learners_max: config.learners_max(),
         token_ttl: config.auth_token_ttl,
-        holds_keys: !config.is_arbiter,
+        holds_keys,
     }
 }

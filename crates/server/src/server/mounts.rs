@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_config::Config;
-use retcd_storage::data_dir::Layout;
+use retcd_storage::data_dir::{Layout, has_member_files};
 
-use crate::host::GivenUp;
+use crate::lifeline::GivenUp;
 use crate::reminder::Reminder;
-use crate::replacement::has_files;
 use crate::waiting_ports::WaitingPorts;
 
 const MOUNT_UNITS: &str = "/etc/systemd/system";
@@ -38,9 +37,10 @@ pub(super) async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(),
 
 fn missing_mount(config: &Config) -> Option<PathBuf> {
     let layouts = [Layout::new(&config.data_dir, None), Layout::of_arbiter(&config.data_dir)];
-    let has_data = layouts.iter().any(|layout| has_files(&layout.member_dir()));
+    let has_data = layouts.iter().any(|layout| has_member_files(&layout.member_dir()));
     let dirs = [(&config.data_dir, has_data)].into_iter();
-    let dirs: Vec<_> = dirs.chain(config.wal_dir.iter().map(|dir| (dir, has_files(dir)))).collect();
+    let dirs: Vec<_> =
+        dirs.chain(config.wal_dir.iter().map(|dir| (dir, has_member_files(dir)))).collect();
     // Without --join, a host without any files replaces nobody.
     let may_replace = !config.joining.urls.is_empty() || dirs.iter().any(|(_, is_used)| *is_used);
     let empty: Vec<_> = dirs.iter().filter(|(_, is_used)| may_replace && !is_used).collect();

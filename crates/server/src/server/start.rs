@@ -17,17 +17,19 @@ use super::threads::Threads;
 use super::{Error, Member, announced_urls, files, mounts};
 use crate::access_log::AccessLog;
 use crate::backup::Backup;
-use crate::bootstrap::{Boot, PeerAccess};
+use crate::bootstrap::{Boot, StartContext};
+use crate::damage;
 use crate::disk_room::DiskRoom;
 use crate::encryption::Encryption;
 use crate::host::Host;
+use crate::lifeline::Lifeline;
+use crate::member_profile::MemberProfile;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{Limits, NodeHandle};
 use crate::services::Services;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::waiting_ports::WaitingPorts;
-use crate::{arbiter, damage};
 
 /// See [`commit_loop::Settings`]. Both only delay a message to save others, and wait for no response.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
@@ -40,18 +42,22 @@ impl Member {
         host: &Host,
         runtime: &Runtime,
     ) -> Result<Self, Error> {
-        let Host { listeners, files, lifeline, restarts } = host;
+        let Host { listeners, files, stop, halt, restarts, .. } = host;
+        let supervisor = host.supervisor.clone();
+        let report_failure = Arc::new(move |failed| supervisor.failed(&failed));
+        let lifeline = &Lifeline { report_failure, stop: stop.clone(), halt: halt.clone() };
         let tokens = Tokens::load(&config.auth_token)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);
         lifeline.block_on(runtime, mounts::wait(&config, ports))?;
-        let layout = arbiter::layout(&config)?;
-        let data_dir = files::lock(&layout, files.waits_for_lock)?;
+        let profile = Arc::new(MemberProfile::of(&config)?);
+        let data_dir = files::lock(&profile.layout, files.waits_for_lock)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);
-        let load = async { Encryption::load(&config, &layout, ports).await.map_err(Error::from) };
+        let load = async { Encryption::load(&config, &profile, ports).await.map_err(Error::from) };
         let encryption = Arc::new(lifeline.block_on(runtime, load)?);
         let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
-        let peer_access = PeerAccess {
+        let context = StartContext {
             keys: &encryption.keys,
+            profile: &profile,
             runtime,
             dialer: &listeners.dialer,
             listeners: &listeners.peers,
@@ -64,7 +70,7 @@ impl Member {
         } else {
             damage::Reporter::default()
         };
-        let (boot, backend) = files::boot(&config, &data_dir, &peer_access, &damage, *restarts)?;
+        let (boot, backend) = files::boot(&config, &data_dir, &context, &damage, *restarts)?;
         let Boot { ids, wal, machine, raft, snapshots, snapshot_index, log_bytes, is_new, peers } =
             boot;
         tracing::info!(
@@ -77,7 +83,7 @@ impl Member {
 
         let reader = machine.reader();
         let own = reader.members().into_iter().find(|member| member.id == ids.member);
-        announced_urls::check(&config, own.map(|member| member.peer_urls));
+        announced_urls::check(&config, &profile.client_urls, own.map(|member| member.peer_urls));
         let client_threads = u16::try_from(config.client_threads()).unwrap_or(u16::MAX - 1);
         let mailboxes = (0..=client_threads).map(|_| Mailbox::default()).collect();
         let memory = Arc::new(MemoryBudget::new(config.request_memory_bytes()));
@@ -87,6 +93,7 @@ impl Member {
         let tracer = config.tracing.clone();
         let tracer = tracer.map(|settings| Arc::new(Tracer::new(settings, metrics.clone())));
         let limits = Limits {
+            profile: profile.clone(),
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
             peer_timeout: config.peer_timeout(),
@@ -127,8 +134,7 @@ impl Member {
         node.load_members();
 
         let settings = commit_loop::Settings {
-            // An arbiter reads old entries from its disk.
-            catch_up_entries: if config.is_arbiter { 0 } else { config.snapshot_catchup_entries },
+            catch_up_entries: profile.catch_up_entries,
             request_timeout: config.request_timeout(),
             is_unsynced: config.unsafe_no_fsync,
             group_wait: GROUP_WAIT,
@@ -139,11 +145,11 @@ impl Member {
         let committer = Arc::new(Committer::new(node.clone(), commit_loop));
         let importer = Importer::new(
             data_dir.layout(),
-            files::backend_options(&config, &peer_access),
+            files::backend_options(&config, &context),
             node.metrics().clone(),
             memory,
         );
-        let importer = if config.is_arbiter { importer.without_keys() } else { importer };
+        let importer = if profile.holds_keys { importer } else { importer.without_keys() };
         let inputs = storage_thread::Inputs {
             member_id: ids.member,
             reader: reader.clone(),
@@ -152,7 +158,7 @@ impl Member {
             snapshots,
             snapshot_index,
             log_bytes,
-            settings: storage_settings(&config),
+            settings: storage_settings(&config, &profile),
             importer: importer.clone(),
             data_dir,
             encryption: encryption.clone(),
@@ -161,7 +167,7 @@ impl Member {
         let note_snapshot = move |record| log.command(Command::SnapshotSaved(record));
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
         let checks_at_start = !is_new
-            && !config.is_arbiter
+            && profile.holds_keys
             && config.feature_gates.is_enabled(Gate::InitialCorruptCheck);
         let mut threads = Threads::new(node.clone());
         let backup = config.backup.as_ref().zip(tail);
@@ -193,7 +199,8 @@ impl Member {
         Ok(Member {
             config,
             services,
-            lifeline: lifeline.clone(),
+            supervisor: host.supervisor.clone(),
+            stop_request: stop.clone(),
             checks_at_start,
             tracer,
             stop: lifeline.halt.child_token(),
@@ -205,7 +212,7 @@ impl Member {
     }
 }
 
-fn storage_settings(config: &Config) -> storage_thread::Settings {
+fn storage_settings(config: &Config, profile: &MemberProfile) -> storage_thread::Settings {
     let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
     storage_thread::Settings {
         flush_interval: config.backend_batch_interval,
@@ -214,6 +221,6 @@ fn storage_settings(config: &Config) -> storage_thread::Settings {
         snapshot_entries: config.snapshot_count,
         wal_files_max: count(config.max_wals),
         snapshots_max: count(config.max_snapshots),
-        log_bytes: config.is_arbiter.then_some(config.arbiter_log_bytes),
+        log_bytes: profile.retained_log_bytes,
     }
 }

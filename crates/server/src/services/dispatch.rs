@@ -10,11 +10,11 @@ use retcd_ports::calls::{Call, Requests};
 use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
+use super::logged_calls::{self, LoggedCall};
 use super::{
     Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
     limits, lock, maintenance, slow_calls, snapshot, values, watch,
 };
-use crate::access_log::{self, Entry};
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
 pub(crate) async fn execute(
@@ -25,12 +25,12 @@ pub(crate) async fn execute(
     remote: Option<SocketAddr>,
 ) -> Result<Answer, RpcError> {
     let request = message.clone();
-    let mut entry = Entry::begin(services, call.rpc, metadata, &request, call.started());
+    let mut logged = LoggedCall::begin(services, call.rpc, metadata, &request, call.started());
     let outcome = execute_traced(services, call, metadata, message).await;
-    entry.iter().for_each(Entry::prepare_end);
+    logged.iter().for_each(LoggedCall::prepare_end);
     let took = call.answered();
-    if let Some(entry) = &mut entry {
-        entry.end(outcome.as_ref().map(Some), took);
+    if let Some(logged) = &mut logged {
+        logged.end(outcome.as_ref().map(Some), took);
     }
     if took > services.config.warning_unary_request_duration {
         slow_calls::warn(call.rpc, took, remote, &request, &outcome);
@@ -73,7 +73,7 @@ async fn unary(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     guard::require_leader(services, metadata).await?;
-    guard::check_learner(services, rpc, &message)?;
+    guard::check_member(services, rpc, &message)?;
     match rpc {
         Rpc::Put => kv::put(services, metadata, message).await,
         Rpc::Range => kv::range(services, metadata, message).await,
@@ -159,7 +159,7 @@ pub(crate) fn server_stream(
     message: Bytes,
 ) -> Result<Body, RpcError> {
     let body = open_server_stream(rpc, services, metadata, message.clone());
-    access_log::wrap(body, services, rpc, metadata, message)
+    logged_calls::wrap(body, services, rpc, metadata, message)
 }
 
 fn open_server_stream(
@@ -168,7 +168,7 @@ fn open_server_stream(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Body, RpcError> {
-    guard::check_learner_stream(services, rpc)?;
+    guard::check_member(services, rpc, &[])?;
     let body = match rpc {
         Rpc::RangeStream => {
             Ok(Body::Stream(Box::new(kv::RangeStream::open(services, metadata, message)?)))
@@ -191,7 +191,7 @@ pub(crate) fn bidi_stream(
     metadata: &Metadata,
     requests: Requests,
 ) -> Result<Body, RpcError> {
-    guard::check_learner_stream(services, rpc)?;
+    guard::check_member(services, rpc, &[])?;
     let body = match rpc {
         Rpc::Watch => Ok(Body::Stream(Box::new(watch::Stream::open(services, metadata, requests)))),
         Rpc::LeaseKeepAlive => {

@@ -12,7 +12,7 @@ use retcd_api::retcdpb::stamp::Kind;
 use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata, Origin};
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::stamps::Author;
-use retcd_telemetry::rpc::Rpc;
+use retcd_telemetry::rpc::{LimitedMember, Rpc};
 use retcd_tokens::Tokens;
 use sha2::{Digest, Sha256};
 
@@ -30,57 +30,15 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses unary calls on a learner, except those about its state and serializable ranges; and most on an arbiter.
-pub(super) fn check_learner(
-    services: &Services,
-    rpc: Rpc,
-    message: &Bytes,
-) -> Result<(), RpcError> {
-    check_arbiter(services, rpc)?;
-    if !services.is_promotable() {
-        return Ok(());
+/// Refuses a call that this member does not serve because it is an arbiter or a learner.
+pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
+    if !services.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
+        return Err(no_keys());
     }
-    let is_served = match rpc {
-        Rpc::Status
-        | Rpc::Members
-        | Rpc::Load
-        | Rpc::Rules
-        | Rpc::Kinds
-        | Rpc::Redundancy
-        | Rpc::Limits => true,
-        Rpc::Range => {
-            pb::RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
-        }
-        _ => false,
-    };
+    let is_served = !services.is_promotable()
+        || rpc.is_served_by(LimitedMember::Learner)
+        || rpc == Rpc::Range && pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
     if is_served { Ok(()) } else { Err(RpcError::NotSupportedForLearner) }
-}
-
-/// Refuses streaming calls on a learner, except snapshots.
-pub(super) fn check_learner_stream(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
-    check_arbiter(services, rpc)?;
-    if rpc == Rpc::Snapshot || !services.is_promotable() {
-        return Ok(());
-    }
-    Err(RpcError::NotSupportedForLearner)
-}
-
-/// An arbiter serves only calls about the status of itself and the cluster.
-fn check_arbiter(services: &Services, rpc: Rpc) -> Result<(), RpcError> {
-    const SERVED: [Rpc; 11] = [
-        Rpc::Status,
-        Rpc::MemberList,
-        Rpc::Members,
-        Rpc::Load,
-        Rpc::Rules,
-        Rpc::Kinds,
-        Rpc::Redundancy,
-        Rpc::Authenticate,
-        Rpc::HealthCheck,
-        Rpc::HealthList,
-        Rpc::HealthWatch,
-    ];
-    if services.config.is_arbiter && !SERVED.contains(&rpc) { Err(no_keys()) } else { Ok(()) }
 }
 
 /// Clients repeat a read at another endpoint after this code.

@@ -22,6 +22,7 @@ mod lease;
 pub(crate) mod limits;
 mod lock;
 mod lock_queue;
+mod logged_calls;
 mod maintenance;
 mod metering;
 pub(crate) mod peer_requests;
@@ -41,7 +42,6 @@ use retcd_state_machine::cluster::Kind;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::answer::{Answer, decode};
-pub(crate) use self::guard::known_user;
 pub(crate) use self::header::HeaderKind;
 use retcd_config::Config;
 use retcd_tokens::{PasswordHasher, Tokens};
@@ -55,7 +55,7 @@ use crate::backup;
 use crate::encryption::Encryption;
 use crate::load::Load;
 use crate::node::NodeHandle;
-use crate::replacement;
+use crate::replacement_history::History;
 
 /// The state that all services share.
 pub(crate) struct Services {
@@ -77,7 +77,7 @@ pub(crate) struct Services {
     decoding: Arc<Semaphore>,
     load: Load,
     join_tokens: JoinTokens,
-    replacements: replacement::History,
+    replacements: History,
     backup: Option<backup::BackupStatus>,
     forwarder: lease::Forwarder,
 }
@@ -95,7 +95,7 @@ impl Services {
         let headers = Headers::new(node.cluster_id(), node.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
         let large_answers = LargeAnswers::new(node.clone());
-        let replacements = replacement::History::load(&config.data_dir);
+        let replacements = History::load(&config.data_dir);
         Services {
             config,
             node,

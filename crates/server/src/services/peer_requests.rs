@@ -111,7 +111,7 @@ impl PeerRequests for PeerService {
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            if services.config.is_arbiter {
+            if !services.node.profile().holds_keys {
                 return Err(guard::no_keys());
             }
             services.node.hash_kv(revision).await

@@ -25,10 +25,10 @@ use retcd_state_machine::mvcc::Record;
 use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId, Topic};
 use tokio::sync::Notify;
 
+use super::logged_calls;
 use super::watch_counts::{WatchCounts, first_key};
 use super::watch_throttle::WatchThrottle;
 use super::{Services, decode, guard};
-use crate::access_log;
 use crate::node::NodeHandle;
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
@@ -457,7 +457,7 @@ impl Stream {
             let author = guard::author(self.metadata.origin.as_deref(), caller.as_ref());
             local.create(self.in_hub.0, create, author.name)
         });
-        access_log::note_watch(&self.services, &self.metadata, create, created.as_ref().err());
+        logged_calls::note_watch(&self.services, &self.metadata, create, created.as_ref().err());
         if let Err(error) = created {
             local.refuse(self.in_hub.0, &error);
         }

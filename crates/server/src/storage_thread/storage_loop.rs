@@ -25,9 +25,9 @@ use super::exporter::snapshot_of;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
 use super::rekeying::{Need, Rekeying};
-use crate::arbiter;
 use crate::disk_room::DiskRoom;
 use crate::encryption::Encryption;
+use crate::member_profile;
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -464,7 +464,7 @@ impl StorageLoop {
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
                 let files_max = match self.settings.log_bytes {
-                    Some(bytes) => arbiter::segments_kept(&dir, bytes),
+                    Some(bytes) => member_profile::segments_kept(&dir, bytes),
                     None => self.settings.wal_files_max,
                 };
                 wal::purge(&RealFs, &dir, limit(files_max))

@@ -18,11 +18,11 @@ pub(crate) struct History {
     times: Vec<u64>,
 }
 
-pub(super) fn path(data_dir: &Path) -> PathBuf {
+pub(crate) fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("replacements.json")
 }
 
-pub(super) fn now_secs() -> u64 {
+fn now_secs() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
@@ -34,7 +34,7 @@ impl History {
     }
 
     /// Adds a replacement, durably.
-    pub(super) fn add(data_dir: &Path) -> Result<(), data_dir::Error> {
+    pub(crate) fn add(data_dir: &Path) -> Result<(), data_dir::Error> {
         let mut history = History::load(data_dir);
         history.times.push(now_secs());
         let json = serde_json::to_vec(&history).expect("plain data has a JSON form");

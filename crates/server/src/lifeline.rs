@@ -1,0 +1,40 @@
+//! [`Lifeline`]: how the parts of a member learn of its end, and report a failure.
+
+use std::sync::Arc;
+
+use tokio::runtime::Runtime;
+use tokio_util::sync::CancellationToken;
+
+/// The fields come from the [`Host`](crate::host::Host).
+#[derive(Clone)]
+pub(crate) struct Lifeline {
+    pub(crate) report_failure: Arc<dyn Fn(Failed) + Send + Sync>,
+    pub(crate) stop: CancellationToken,
+    pub(crate) halt: CancellationToken,
+}
+
+impl Lifeline {
+    /// Runs a startup task, unless the member is stopped or halted first.
+    pub(crate) fn block_on<T, E: From<GivenUp>>(
+        &self,
+        runtime: &Runtime,
+        task: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let task = self.halt.run_until_cancelled(self.stop.run_until_cancelled(task));
+        runtime.block_on(task).flatten().ok_or(GivenUp)?
+    }
+}
+
+/// Why a member that ran cannot go on.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{reason}")]
+pub struct Failed {
+    pub reason: String,
+    /// A damage note was written: a restart replaces the member, unless the files are intact by then.
+    pub is_noted: bool,
+}
+
+/// A stop or a halt came while the start waited for other members.
+#[derive(Debug, thiserror::Error)]
+#[error("the member was stopped while it started")]
+pub struct GivenUp;

@@ -1,0 +1,103 @@
+//! [`MemberProfile`]: how a member's kind changes what it stores and serves. No other file of the server reads `--arbiter`.
+
+use std::path::{Path, PathBuf};
+
+use retcd_config::Config;
+use retcd_state_machine::cluster::Kind;
+use retcd_storage::data_dir::Layout;
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal;
+
+const SEGMENT_BYTES_MIN: u64 = 4_000_000;
+/// A longer log gets larger segments, since a reader keeps all of them open.
+const SEGMENTS_MAX: u64 = 150;
+
+pub(crate) struct MemberProfile {
+    /// The kind that the flags ask for. The cluster may have added an observer that has no such flag.
+    pub(crate) kind: Kind,
+    /// Without keys, a member neither serves data nor compares it with other members.
+    pub(crate) holds_keys: bool,
+    pub(crate) layout: Layout,
+    pub(crate) segment_bytes: u64,
+    /// The bytes of the log that are kept for other members, if snapshots do not decide that.
+    pub(crate) retained_log_bytes: Option<u64>,
+    /// Applied entries that stay in memory for followers that lag.
+    pub(crate) catch_up_entries: u64,
+    /// The client URLs to publish. Clients that use all members skip a member without any.
+    pub(crate) client_urls: Vec<String>,
+}
+
+impl MemberProfile {
+    /// # Errors
+    /// The data directory has the files of another kind of member.
+    pub(crate) fn of(config: &Config) -> Result<Self, OtherKind> {
+        let dir = &config.data_dir;
+        let (member, arbiter) = (Layout::new(dir, config.wal_dir.clone()), Layout::of_arbiter(dir));
+        let is_used = |layout: &Layout| wal::exists(&RealFs, &layout.wal_dir());
+        let segment_bytes = config.arbiter_log_bytes / SEGMENTS_MAX;
+        match config.is_arbiter {
+            true if is_used(&member) => Err(OtherKind::Member(dir.clone())),
+            false if is_used(&arbiter) => Err(OtherKind::Arbiter(dir.clone())),
+            true => Ok(MemberProfile {
+                kind: Kind::Arbiter,
+                holds_keys: false,
+                layout: arbiter,
+                segment_bytes: segment_bytes.clamp(SEGMENT_BYTES_MIN, wal::SEGMENT_BYTES),
+                retained_log_bytes: Some(config.arbiter_log_bytes),
+                catch_up_entries: 0,
+                client_urls: Vec::new(),
+            }),
+            false => Ok(MemberProfile {
+                kind: if config.joining.is_observer { Kind::Observer } else { Kind::Full },
+                holds_keys: true,
+                layout: member,
+                segment_bytes: wal::SEGMENT_BYTES,
+                retained_log_bytes: None,
+                catch_up_entries: config.snapshot_catchup_entries,
+                client_urls: config.advertise_client_urls.to_strings(),
+            }),
+        }
+    }
+}
+
+/// The data directory has files of an arbiter, and the flags ask for another member, or the reverse.
+#[derive(Debug, thiserror::Error)]
+pub enum OtherKind {
+    #[error("{} has the files of an arbiter, which holds no keys: start it with --arbiter", .0.display())]
+    Arbiter(PathBuf),
+    #[error("{} has the files of a member with keys: an arbiter needs an empty data directory", .0.display())]
+    Member(PathBuf),
+}
+
+/// How many segments of the log in `dir` hold its newest `log_bytes`: counted by their sizes, since a large write makes one longer.
+/// 0 for all.
+pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
+    let Ok(files) = std::fs::read_dir(dir) else { return 0 };
+    let mut segments: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
+    segments.retain(|path| path.extension().is_some_and(|ending| ending == "wal"));
+    segments.sort();
+    let mut bytes = 0;
+    let is_needed = |path: &&PathBuf| {
+        let newer = bytes;
+        bytes += path.metadata().map_or(0, |file| file.len());
+        newer < log_bytes
+    };
+    // The newest segment may be empty despite its size.
+    1 + segments.iter().rev().skip(1).take_while(is_needed).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fewer_segments_stay_if_they_are_long() {
+        for (bytes, kept) in [(SEGMENT_BYTES_MIN, 15), (20_000_000, 4)] {
+            let dir = tempfile::tempdir().unwrap();
+            for name in (10..40).map(|number| format!("{number}.wal")).chain(["9.tmp".to_owned()]) {
+                std::fs::File::create(dir.path().join(name)).unwrap().set_len(bytes).unwrap();
+            }
+            assert_eq!(segments_kept(dir.path(), 56_000_000), kept);
+        }
+    }
+}

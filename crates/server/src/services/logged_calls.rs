@@ -1,0 +1,188 @@
+//! Records calls and streams in the [access log](crate::access_log), with their users.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::WatchCreateRequest;
+use retcd_http_server::grpc::{Body, MessageStream, Metadata};
+use retcd_telemetry::rpc::Rpc;
+
+use super::guard::known_user;
+use super::{Answer, HeaderKind, Services};
+use crate::access_log::{Line, Subject, prefetch};
+
+/// The most bytes of keys in a line, before escaping. The limit is lower for failed calls, which need no login.
+const KEYS_BYTES_MAX: usize = 32 << 10;
+const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
+
+/// A call that is to be logged. Dropped before its end, it is logged as cancelled: a change may be applied all the same.
+pub(super) struct LoggedCall<'a> {
+    services: &'a Services,
+    rpc: Rpc,
+    metadata: &'a Metadata,
+    request: &'a Bytes,
+    started: Instant,
+    /// The user at the start of the call, which may itself invalidate the token.
+    user: Option<String>,
+    is_ended: bool,
+}
+
+impl<'a> LoggedCall<'a> {
+    /// `None` if such a call is not logged.
+    #[inline]
+    pub(super) fn begin(
+        services: &'a Services,
+        rpc: Rpc,
+        metadata: &'a Metadata,
+        request: &'a Bytes,
+        started: Instant,
+    ) -> Option<Self> {
+        services.access_log.as_ref().filter(|log| log.wants(rpc, request))?;
+        let user = known_user(services, metadata);
+        Some(LoggedCall { services, rpc, metadata, request, started, user, is_ended: false })
+    }
+
+    /// Prefetches the request, shortly before [`end`](Self::end).
+    #[inline]
+    pub(super) fn prepare_end(&self) {
+        prefetch(self.request.as_ptr());
+    }
+
+    /// Logs the call. Must be called only once. For a stream, `outcome` has no answer.
+    pub(super) fn end(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
+        self.is_ended = true;
+        let Some(log) = &self.services.access_log else { return };
+        let answer = outcome.ok().flatten();
+        let mut subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
+        if !subject.concerns(&log.settings.prefixes) {
+            return;
+        }
+        subject.truncate(if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX });
+        // A new token may have reached this member only during the call.
+        let user = self.user.take().or_else(|| known_user(self.services, self.metadata));
+        let origin = self.metadata.origin.as_deref();
+        let user = user.as_deref().or_else(|| Some(&origin?.certificate)).unwrap_or_default();
+        log.queue.push(&Line {
+            started: self.started,
+            took,
+            user: user.as_bytes(),
+            address: origin.map_or("", |origin| &origin.address).as_bytes(),
+            rpc: self.rpc,
+            subject: &subject,
+            revision: match answer.map(|answer| answer.header) {
+                Some(HeaderKind::Full { revision }) => revision,
+                _ => 0,
+            },
+            error: outcome.err().map(|error| (error.code(), error.message().as_bytes())),
+        });
+    }
+}
+
+impl Drop for LoggedCall<'_> {
+    fn drop(&mut self) {
+        if !self.is_ended {
+            self.end(Err(&RpcError::ContextCanceled), self.started.elapsed());
+        }
+    }
+}
+
+/// Logs the creation of a watcher.
+pub(super) fn note_watch(
+    services: &Services,
+    metadata: &Metadata,
+    create: &WatchCreateRequest,
+    error: Option<&RpcError>,
+) {
+    if services.access_log.is_none() {
+        return;
+    }
+    let request = create.encode_to_vec().into();
+    if let Some(mut call) =
+        LoggedCall::begin(services, Rpc::Watch, metadata, &request, Instant::now())
+    {
+        call.end(error.map_or(Ok(None), Err), Duration::ZERO);
+    }
+}
+
+/// Wraps a response stream, so that the call is logged when the stream ends.
+pub(super) fn wrap(
+    body: Result<Body, RpcError>,
+    services: &Arc<Services>,
+    rpc: Rpc,
+    metadata: &Metadata,
+    request: Bytes,
+) -> Result<Body, RpcError> {
+    match body {
+        Ok(Body::Stream(stream))
+            if services.access_log.as_ref().is_some_and(|log| log.wants(rpc, &request)) =>
+        {
+            let (services, metadata, started) =
+                (services.clone(), metadata.clone(), Instant::now());
+            let outcome = Err(RpcError::ContextCanceled);
+            Ok(Body::Stream(Box::new(LoggedStream {
+                user: known_user(&services, &metadata),
+                stream,
+                services,
+                rpc,
+                metadata,
+                request,
+                started,
+                outcome,
+            })))
+        }
+        Err(error) => {
+            if let Some(mut call) =
+                LoggedCall::begin(services, rpc, metadata, &request, Instant::now())
+            {
+                call.end(Err(&error), Duration::ZERO);
+            }
+            Err(error)
+        }
+        body => body,
+    }
+}
+
+struct LoggedStream {
+    stream: Box<dyn MessageStream>,
+    services: Arc<Services>,
+    rpc: Rpc,
+    metadata: Metadata,
+    request: Bytes,
+    started: Instant,
+    /// The user at the start of the call: the token may expire before the stream ends.
+    user: Option<String>,
+    outcome: Result<(), RpcError>,
+}
+
+impl MessageStream for LoggedStream {
+    fn poll_messages(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, RpcError>>> {
+        let next = ready!(self.stream.poll_messages(context));
+        match &next {
+            // A new token may have reached this member only now.
+            Some(Ok(_)) if self.user.is_none() => {
+                self.user = known_user(&self.services, &self.metadata);
+            }
+            Some(Ok(_)) => {}
+            Some(Err(error)) => self.outcome = Err(error.clone()),
+            None => self.outcome = Ok(()),
+        }
+        Poll::Ready(next)
+    }
+}
+
+impl Drop for LoggedStream {
+    fn drop(&mut self) {
+        let LoggedStream { services, rpc, metadata, request, started, user, outcome, .. } = &*self;
+        if let Some(mut call) = LoggedCall::begin(services, *rpc, metadata, request, *started) {
+            call.user.clone_from(user);
+            call.end(outcome.as_ref().map(|()| None), started.elapsed());
+        }
+    }
+}
