@@ -17,7 +17,6 @@ use aws_lc_rs::{error::KeyRejected, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use retcd_api::error::RpcError;
-use retcd_state_machine::auth::Identity;
 use rustls_pki_types::pem::{PemObject, SectionKind};
 use serde_json::{Value, json};
 
@@ -194,8 +193,8 @@ impl Signer {
         }
     }
 
-    /// The user of a token; `None` if its signature is invalid or it has expired.
-    pub fn verify(&self, token: &str, now: SystemTime) -> Option<Identity> {
+    /// The user and the auth revision of a token; `None` if its signature is invalid or it has expired.
+    pub fn verify(&self, token: &str, now: SystemTime) -> Option<(String, u64)> {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
         let parse = |part: &str| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
@@ -224,7 +223,7 @@ impl Signer {
         )]
         let revision =
             revision.as_u64().or_else(|| revision.as_f64().map(|number| number as u64))?;
-        Some(Identity { user, revision })
+        Some((user, revision))
     }
 }
 
@@ -413,7 +412,7 @@ mod tests {
             let both = signer(method, Some(&public), Some(&private)).unwrap();
             let token = both.sign("alice", 7).unwrap();
             let now = SystemTime::now();
-            let alice = Some(Identity { user: "alice".into(), revision: 7 });
+            let alice = Some(("alice".into(), 7));
             for verifier in [
                 &both,
                 &signer(method, Some(&public), None).unwrap(),
@@ -470,7 +469,7 @@ mod tests {
             let signature = BASE64.encode(signer.signature(message.as_bytes()).unwrap());
             signer.verify(&format!("{message}.{signature}"), UNIX_EPOCH + Duration::from_secs(100))
         };
-        let found = Some(Identity { user: "u".into(), revision: 2 });
+        let found = Some(("u".into(), 2));
         assert_eq!(verify(r#"{"username":"u","revision":2.0}"#), found);
         assert_eq!(verify(r#"{"username":"u","revision":2,"exp":101,"nbf":100}"#), found);
         for bad in [

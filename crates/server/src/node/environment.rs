@@ -205,7 +205,9 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         if let Some(backup) = backup {
             backup.push(entries, reader.revision(), writer::now_ms());
         }
-        metrics.entries_applied(entries, results, took);
+        let new = entries.iter().zip(results).filter(|(_, result)| !result.is_skipped);
+        metrics.entries_applied(new.map(|(entry, result)| (entry, result.outcome.is_ok())), took);
+        metrics.timeline.record(Hop::Apply, took, results.iter().map(|result| result.request_id));
         storage.applied(entries.last().map_or(0, |entry| entry.index));
     }
 
@@ -247,7 +249,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn snapshot_saved(&mut self, times: SaveTimes) {
-        self.shared().metrics.snapshot_saved(times);
+        self.shared().metrics.snapshot_saved(times.encode, times.sync, times.total);
     }
 
     fn installs(&mut self, applied: u64, snapshot: &walpb::Snapshot, is_done: bool) {

@@ -13,7 +13,7 @@ use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata, Origin
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::stamps::Author;
 use retcd_telemetry::rpc::{LimitedMember, Rpc};
-use retcd_tokens::Tokens;
+use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
 use super::Services;
@@ -154,7 +154,7 @@ fn user_of_token(services: &Services, token: &str) -> Option<String> {
         _ if !services.reader.auth_is_enabled() => None,
         Tokens::None => None,
         Tokens::Simple => token_user(services, token, services.node.now()),
-        Tokens::Signed(signer) => signer.verify(token, SystemTime::now()),
+        Tokens::Signed(signer) => signed_token(signer, token),
     };
     found.map(|identity| identity.user)
 }
@@ -279,7 +279,7 @@ pub(super) async fn authenticate_with(
     let found = match &services.tokens {
         Tokens::None => None,
         Tokens::Simple => simple_token(services, token).await,
-        Tokens::Signed(signer) => signer.verify(token, SystemTime::now()),
+        Tokens::Signed(signer) => signed_token(signer, token),
     };
     if found.is_none() {
         // The fingerprint finds the same token in other log lines without revealing it.
@@ -289,6 +289,10 @@ pub(super) async fn authenticate_with(
         tracing::warn!(token_fingerprint = fingerprint, "invalid auth token");
     }
     found.map(Some).ok_or(RpcError::InvalidAuthToken)
+}
+
+fn signed_token(signer: &Signer, token: &str) -> Option<Identity> {
+    signer.verify(token, SystemTime::now()).map(|(user, revision)| Identity { user, revision })
 }
 
 /// The user of a simple token. Early releases of etcd 3.5 end it with the index of its entry, and later ones with the index before.

@@ -591,7 +591,7 @@ impl DatabaseEnvironment for Database {
     fn note_snapshot(&mut self, record: walpb::Snapshot, times: SaveTimes) {
         let walpb::Snapshot { index, term, .. } = record;
         tracing::info!(snapshot_index = index, snapshot_term = term, "saved snapshot");
-        self.metrics.snapshot_saved(times);
+        self.metrics.snapshot_saved(times.encode, times.sync, times.total);
         (self.note_snapshot)(record);
     }
 }

@@ -10,8 +10,6 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use retcd_api::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
 use retcd_api::raftpb;
-use retcd_state_machine::Applied;
-use retcd_storage::snapshot::SaveTimes;
 
 use super::registry::Histogram;
 use super::{Metrics, success_label};
@@ -101,16 +99,19 @@ pub fn request_id(entry: &raftpb::Entry) -> u64 {
 }
 
 impl Metrics {
-    /// Records a batch of applied entries with their results. `took` is the time of the whole batch.
-    pub fn entries_applied(&self, entries: &[raftpb::Entry], applied: &[Applied], took: Duration) {
+    /// Records a batch of applied entries, each with whether it succeeded. `took` is the time of the whole batch.
+    pub fn entries_applied<'a>(
+        &self,
+        entries: impl Iterator<Item = (&'a raftpb::Entry, bool)>,
+        took: Duration,
+    ) {
         let mut counts = [[0_u64; 2]; OPS.len()];
-        for (entry, applied) in entries.iter().zip(applied) {
-            if applied.is_skipped || entry.r#type() != raftpb::EntryType::EntryNormal {
-                continue;
-            }
-            if let Some((op, request)) = op_of(&entry.data) {
-                counts[op][usize::from(applied.outcome.is_ok())] += 1;
-                if applied.outcome.is_ok() {
+        for (entry, is_success) in entries {
+            if entry.r#type() == raftpb::EntryType::EntryNormal
+                && let Some((op, request)) = op_of(&entry.data)
+            {
+                counts[op][usize::from(is_success)] += 1;
+                if is_success {
                     self.lease_changed(OPS[op].1, request);
                 }
             }
@@ -121,7 +122,6 @@ impl Metrics {
             return;
         };
         self.hop_took(Hop::Apply, took);
-        self.timeline.record(Hop::Apply, took, applied.iter().map(|applied| applied.request_id));
         for (op, outcomes) in counts.iter().enumerate() {
             for (is_success, count) in [false, true].into_iter().zip(*outcomes) {
                 if count > 0 {
@@ -151,10 +151,10 @@ impl Metrics {
         }
     }
 
-    pub fn snapshot_saved(&self, times: SaveTimes) {
-        self.snap_save_marshalling_duration_seconds.observe_duration(times.encode);
-        self.snap_fsync_duration_seconds.observe_duration(times.sync);
-        self.snap_save_total_duration_seconds.observe_duration(times.total);
+    pub fn snapshot_saved(&self, encode: Duration, sync: Duration, total: Duration) {
+        self.snap_save_marshalling_duration_seconds.observe_duration(encode);
+        self.snap_fsync_duration_seconds.observe_duration(sync);
+        self.snap_save_total_duration_seconds.observe_duration(total);
     }
 
     /// Records the time that a batch spent at a hop.
@@ -168,25 +168,11 @@ impl Metrics {
 mod tests {
     use retcd_api::etcdserverpb as pb;
     use retcd_config::FeatureGates;
-    use retcd_state_machine::{Rejection, Response};
 
     use super::*;
 
     fn entry(request: &InternalRaftRequest) -> raftpb::Entry {
         raftpb::Entry { data: request.encode_to_vec().into(), ..Default::default() }
-    }
-
-    fn applied(outcome: Result<(), Rejection>) -> Applied {
-        let outcome = outcome.map(|()| Response { revision: 1, body: Vec::new() });
-        Applied {
-            index: 1,
-            request_id: 0,
-            outcome,
-            exceeds_quota: false,
-            conf_change: None,
-            is_publication: false,
-            is_skipped: false,
-        }
     }
 
     #[test]
@@ -220,10 +206,8 @@ mod tests {
         };
         let entries =
             [entry(&put), entry(&put), entry(&put), entry(&grant), raftpb::Entry::default()];
-        let refused = applied(Err(Rejection::NoSpace));
-        let outcomes =
-            [applied(Ok(())), applied(Ok(())), refused, applied(Ok(())), applied(Ok(()))];
-        metrics.entries_applied(&entries, &outcomes, Duration::from_millis(4));
+        let outcomes = [true, true, false, true, true];
+        metrics.entries_applied(entries.iter().zip(outcomes), Duration::from_millis(4));
         let took =
             |op, success| metrics.server_apply_duration_seconds.with(["v3", op, success]).count();
         assert_eq!((took("Put", "true"), took("Put", "false")), (2, 1));
@@ -231,7 +215,7 @@ mod tests {
         assert_eq!(metrics.lease_granted_total.get(), 1);
         assert_eq!(metrics.lease_ttl_total.count(), 1);
         assert_eq!(metrics.commit_hop_duration_seconds.with(["apply"]).count(), 1);
-        metrics.entries_applied(&[raftpb::Entry::default()], &[applied(Ok(()))], Duration::ZERO);
+        metrics.entries_applied([(&raftpb::Entry::default(), true)].into_iter(), Duration::ZERO);
         assert_eq!(metrics.commit_hop_duration_seconds.with(["apply"]).count(), 1);
     }
 }
