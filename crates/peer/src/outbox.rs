@@ -402,7 +402,8 @@ mod tests {
 
     /// Reads messages until one has this index. Returns the indexes of all.
     async fn read_until(socket: &mut UnixStream, last: u64) -> Vec<u64> {
-        let (mut decoder, mut buffer) = (chunked::Decoder::default(), BytesMut::new());
+        let decoder = retcd_http_server::http1::body::Decoder::ChunkSize;
+        let (mut decoder, mut buffer) = (chunked::InPlace::new(decoder), BytesMut::new());
         let mut indexes = Vec::new();
         while indexes.last() != Some(&last) {
             let before = buffer.len();

@@ -6,12 +6,13 @@ use std::io;
 
 use bytes::{Buf, BytesMut};
 use http::{HeaderMap, StatusCode, header};
+use retcd_http_server::http1::body::Decoder;
 use retcd_net::Stream;
 use retcd_net::http_connection::host;
 use retcd_net::url::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::wire::chunked;
+use super::wire::chunked::InPlace;
 
 /// The buffer space for each read from the socket.
 const READ_BYTES: usize = 32 << 10;
@@ -28,18 +29,11 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct StreamResponse {
     pub status: StatusCode,
     socket: Stream,
-    body: Framing,
+    body: InPlace,
+    /// The body has neither chunks nor a length.
+    ends_at_close: bool,
     /// Data of the body that was not decoded yet.
     pub buffer: BytesMut,
-}
-
-/// How the end of a body is marked.
-#[derive(Debug)]
-enum Framing {
-    Chunked(chunked::Decoder),
-    /// What is still to come.
-    Length(u64),
-    UntilClose,
 }
 
 impl StreamResponse {
@@ -59,7 +53,9 @@ impl StreamResponse {
                 return Err(ended("connection closed before message completed"));
             }
             if let Some((status, body)) = take_head(&mut buffer)? {
-                let mut response = Self { status, socket, body, buffer };
+                let ends_at_close = body.is_none();
+                let body = InPlace::new(body.unwrap_or(Decoder::Length(u64::MAX)));
+                let mut response = Self { status, socket, body, ends_at_close, buffer };
                 response.decode(0)?;
                 return Ok(response);
             }
@@ -75,7 +71,7 @@ impl StreamResponse {
     /// Waits for more of the body, and adds it to the buffer. Returns its bytes, 0 at the body's end. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> io::Result<usize> {
         loop {
-            if self.is_finished() {
+            if self.body.decoder.is_finished() {
                 return Ok(0);
             }
             if self.buffer.is_empty() && self.buffer.capacity() > BUFFER_BYTES_KEPT {
@@ -101,41 +97,19 @@ impl StreamResponse {
         Ok(String::from_utf8_lossy(&self.buffer).into_owned())
     }
 
-    fn is_finished(&self) -> bool {
-        match &self.body {
-            Framing::Chunked(decoder) => decoder.is_finished(),
-            Framing::Length(missing) => *missing == 0,
-            Framing::UntilClose => false,
-        }
-    }
-
-    /// Removes from the buffer what is not data, in the bytes from `start` on.
     fn decode(&mut self, start: usize) -> io::Result<()> {
-        match &mut self.body {
-            Framing::Chunked(decoder) => decoder
-                .decode(&mut self.buffer, start)
-                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
-            Framing::Length(missing) => {
-                let received = self.buffer.len() - start;
-                let data = usize::try_from(*missing).map_or(received, |len| len.min(received));
-                self.buffer.truncate(start + data);
-                *missing -= data as u64;
-                Ok(())
-            }
-            Framing::UntilClose => Ok(()),
-        }
+        let decoded = self.body.decode(&mut self.buffer, start);
+        decoded.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "invalid chunk"))
     }
 
     /// The peer has closed the connection.
     fn end(&self) -> io::Result<()> {
-        match &self.body {
-            Framing::Chunked(decoder) if !decoder.is_within_data() => {
-                Err(ended("unexpected EOF during chunk size line"))
-            }
-            Framing::Chunked(_) | Framing::Length(_) => {
+        match self.body.decoder {
+            _ if self.ends_at_close => Ok(()),
+            Decoder::Chunk(1..) | Decoder::Length(_) => {
                 Err(ended("end of file before message length reached"))
             }
-            Framing::UntilClose => Ok(()),
+            _ => Err(ended("unexpected EOF during chunk size line")),
         }
     }
 }
@@ -161,7 +135,7 @@ pub(crate) fn write_headers(head: &mut Vec<u8>, headers: &HeaderMap) {
 }
 
 /// Takes the head of a response off the buffer; `None` while it is incomplete.
-fn take_head(buffer: &mut BytesMut) -> io::Result<Option<(StatusCode, Framing)>> {
+fn take_head(buffer: &mut BytesMut) -> io::Result<Option<(StatusCode, Option<Decoder>)>> {
     let invalid = |error: &dyn std::fmt::Display| {
         io::Error::new(io::ErrorKind::InvalidData, error.to_string())
     };
@@ -182,11 +156,11 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<(StatusCode, Framing)>>
         .next()
         .is_some_and(|last| last.trim().eq_ignore_ascii_case("chunked"))
     {
-        Framing::Chunked(chunked::Decoder::default())
+        Some(Decoder::ChunkSize)
     } else if let Some(length) = value(&header::CONTENT_LENGTH) {
-        Framing::Length(length.trim().parse().map_err(|error| invalid(&error))?)
+        Some(Decoder::Length(length.trim().parse().map_err(|error| invalid(&error))?))
     } else {
-        Framing::UntilClose
+        None
     };
     buffer.advance(len);
     Ok(Some((status, body)))

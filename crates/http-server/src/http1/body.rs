@@ -1,4 +1,4 @@
-//! Decoder of request bodies with a length or in chunks.
+//! Decoder of HTTP/1.1 bodies with a length or in chunks: requests of clients, and streams of other members.
 //!
 //! ```text
 //!   4\r\n            size in hexadecimal; ;extensions may follow and are ignored
@@ -8,7 +8,7 @@
 //!   \r\n
 //! ```
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// Limit of a line between chunks: a size with its extensions, or a trailer field.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -17,7 +17,7 @@ const TRAILER_BYTES_MAX: usize = 64 << 10;
 
 /// The position in a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decoder {
+pub enum Decoder {
     /// This many bytes follow.
     Length(u64),
     ChunkSize,
@@ -41,81 +41,69 @@ pub(super) enum Part {
 
 /// The chunked encoding is invalid.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub struct Malformed;
 
 impl Decoder {
     pub(super) const NONE: Decoder = Decoder::Length(0);
 
-    pub(super) fn is_finished(self) -> bool {
+    #[inline]
+    pub fn is_finished(self) -> bool {
         self == Decoder::NONE
     }
 
     /// Decodes the next part and removes it from the front of the buffer.
     pub(super) fn take(&mut self, buffer: &mut BytesMut) -> Result<Part, Malformed> {
-        let part = self.advance(buffer);
-        if part.is_err() {
-            *self = Decoder::Broken;
-        }
-        part
+        let mut rest = &buffer[..];
+        let len = self.next_data(&mut rest).inspect_err(|_| *self = Decoder::Broken)?;
+        buffer.advance(buffer.len() - rest.len());
+        Ok(match len {
+            0 if self.is_finished() => Part::End,
+            0 => Part::Incomplete,
+            _ => Part::Data(buffer.split_to(len).freeze()),
+        })
     }
 
-    fn advance(&mut self, buffer: &mut BytesMut) -> Result<Part, Malformed> {
+    /// Skips the framing at the front of `input`, and returns how many bytes of data follow; the caller must consume them. Returns
+    /// 0 if the body has ended or more input is needed.
+    #[inline]
+    pub fn next_data(&mut self, input: &mut &[u8]) -> Result<usize, Malformed> {
         loop {
-            match *self {
-                Decoder::Length(0) => return Ok(Part::End),
-                Decoder::Length(left) => {
-                    let data = take_up_to(buffer, left);
-                    *self = Decoder::Length(left - data.len() as u64);
-                    return Ok(if data.is_empty() { Part::Incomplete } else { Part::Data(data) });
+            let line = match self {
+                Decoder::Chunk(0) => match input.first_chunk() {
+                    Some(b"\r\n") => Some((2, Decoder::ChunkSize)),
+                    Some(_) => return Err(Malformed),
+                    None => None,
+                },
+                Decoder::Length(left) | Decoder::Chunk(left) => {
+                    let len = usize::try_from(*left).unwrap_or(usize::MAX).min(input.len());
+                    *left -= len as u64;
+                    return Ok(len);
                 }
                 // The parser accepts a line without a number as the last chunk.
-                Decoder::ChunkSize if buffer.first().is_some_and(|b| !b.is_ascii_hexdigit()) => {
+                Decoder::ChunkSize if input.first().is_some_and(|b| !b.is_ascii_hexdigit()) => {
                     return Err(Malformed);
                 }
-                Decoder::ChunkSize => match httparse::parse_chunk_size(buffer) {
-                    Ok(httparse::Status::Complete((line_bytes, size))) => {
-                        let _ = buffer.split_to(line_bytes);
-                        *self = if size == 0 { Decoder::Trailers(0) } else { Decoder::Chunk(size) };
-                    }
-                    Ok(httparse::Status::Partial) if buffer.len() < LINE_BYTES_MAX => {
-                        return Ok(Part::Incomplete);
-                    }
-                    _ => return Err(Malformed),
+                Decoder::ChunkSize => match httparse::parse_chunk_size(input).or(Err(Malformed))? {
+                    httparse::Status::Complete((len, 0)) => Some((len, Decoder::Trailers(0))),
+                    httparse::Status::Complete((len, size)) => Some((len, Decoder::Chunk(size))),
+                    httparse::Status::Partial => None,
                 },
-                Decoder::Chunk(0) => match buffer.first_chunk() {
-                    Some(b"\r\n") => {
-                        let _ = buffer.split_to(2);
-                        *self = Decoder::ChunkSize;
+                Decoder::Trailers(seen) => match input.iter().position(|byte| *byte == b'\n') {
+                    Some(end) if matches!(&input[..end], b"" | b"\r") => {
+                        Some((end + 1, Decoder::NONE))
                     }
-                    Some(_) => return Err(Malformed),
-                    None => return Ok(Part::Incomplete),
+                    Some(end) if *seen + end >= TRAILER_BYTES_MAX => return Err(Malformed),
+                    end => end.map(|end| (end + 1, Decoder::Trailers(*seen + end + 1))),
                 },
-                Decoder::Chunk(left) => {
-                    let data = take_up_to(buffer, left);
-                    *self = Decoder::Chunk(left - data.len() as u64);
-                    return Ok(if data.is_empty() { Part::Incomplete } else { Part::Data(data) });
-                }
-                Decoder::Trailers(seen) => {
-                    let Some(end) = buffer.iter().position(|byte| *byte == b'\n') else {
-                        let is_short = buffer.len() < LINE_BYTES_MAX;
-                        return if is_short { Ok(Part::Incomplete) } else { Err(Malformed) };
-                    };
-                    let line = buffer.split_to(end + 1);
-                    *self = match &line[..] {
-                        b"\r\n" | b"\n" => Decoder::NONE,
-                        _ if seen + line.len() > TRAILER_BYTES_MAX => return Err(Malformed),
-                        _ => Decoder::Trailers(seen + line.len()),
-                    };
-                }
                 Decoder::Broken => return Err(Malformed),
+            };
+            match line {
+                Some((len, next)) => (*input, *self) = (&input[len..], next),
+                None if input.len() < LINE_BYTES_MAX => return Ok(0),
+                None => return Err(Malformed),
             }
         }
     }
-}
-
-fn take_up_to(buffer: &mut BytesMut, max: u64) -> Bytes {
-    let len = usize::try_from(max).unwrap_or(usize::MAX).min(buffer.len());
-    buffer.split_to(len).freeze()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@
 //!
 //! `head` reads request heads and writes response heads, `body` decodes request bodies, `connection` is the task.
 
-mod body;
+pub mod body;
 mod connection;
 mod head;
 mod wire;
