@@ -148,7 +148,7 @@ impl writer::Member for Member {
     }
 
     async fn catch_up(&self) -> bool {
-        if self.node.is_linearizable() {
+        if self.node.replica().is_linearizable() {
             return true;
         }
         let node = self.node.clone();

@@ -225,7 +225,7 @@ impl Lead for Leader {
     }
 
     fn followers(&self) -> Vec<u64> {
-        let mut peers = self.node.raft_status().progress;
+        let mut peers = self.node.replica().status().progress;
         peers.retain(|peer| {
             let holds_keys = self.reader.member(peer.id).is_some_and(|it| it.kind != Kind::Arbiter);
             peer.id != self.node.member_id() && peer.state == ProgressState::Replicate && holds_keys

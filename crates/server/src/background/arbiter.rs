@@ -26,7 +26,7 @@ pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Dur
             && segments[0].sequence > 0
         {
             // The first entry of a segment only tells the term that the next one follows.
-            node.note_log_start(segments[segments.len() / 10].first_index + 1);
+            node.replica().raft().note_log_start(segments[segments.len() / 10].first_index + 1);
         }
         tokio::time::sleep(period).await;
     }
@@ -43,7 +43,7 @@ pub(super) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
             reader = None;
         }
         tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
-        let Some(missing) = node.missing_entries() else { continue };
+        let Some(missing) = node.replica().raft().missing_entries() else { continue };
         let mut moved = reader
             .take()
             .unwrap_or_else(|| wal::ExcerptReader::new(dir.clone(), keys.clone(), EXCERPT_BYTES));
@@ -53,7 +53,7 @@ pub(super) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
         let read = loop {
             match tokio::time::timeout(FOLLOWING_POLL, &mut read).await {
                 Ok(read) => break read,
-                Err(_) => node.note_log_read(),
+                Err(_) => node.replica().raft().note_log_read(),
             }
         };
         let excerpt = match read {

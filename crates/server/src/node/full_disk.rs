@@ -20,7 +20,7 @@ impl NodeHandle {
         if self.is_sole_voter() || !self.disk_room().may_hand_over() {
             return;
         }
-        if let Some(to) = self.transferee(&self.raft_status()) {
+        if let Some(to) = self.transferee(&self.replica().status()) {
             tracing::warn!(to = %format!("{to:x}"), "the disk is full, transferring leadership");
             self.disk_room().handed_over();
             self.transfer_leader(to);

@@ -483,23 +483,13 @@ impl NodeHandle {
         }
     }
 
-    /// Waits until the records of all compactions up to `revision` are removed from the database.
-    pub(crate) async fn compacted_physically(&self, revision: i64) -> Result<(), RpcError> {
-        self.shared.storage.compacted(revision).await
-    }
-
-    /// Like [`compacted_physically`](Self::compacted_physically), but flushes at once and waits only briefly. The hash at a
+    /// Flushes, and waits briefly until the records of compactions up to `revision` are removed. The hash at a
     /// compacted revision is known only after the compaction has finished.
     pub(crate) async fn finish_compaction(&self, revision: i64) -> Result<(), RpcError> {
         const TIMEOUT: Duration = Duration::from_secs(2);
         self.shared.storage.flush_soon();
-        let finished = tokio::time::timeout(TIMEOUT, self.compacted_physically(revision)).await;
+        let finished = tokio::time::timeout(TIMEOUT, self.storage().compacted(revision)).await;
         finished.unwrap_or(Ok(()))
-    }
-
-    /// See [`StorageHandle::measure`](crate::storage_thread::StorageHandle::measure).
-    pub(crate) async fn measure_database(&self) {
-        self.shared.storage.measure().await;
     }
 
     pub(crate) async fn hash(&self) -> Result<u32, RpcError> {
@@ -528,11 +518,6 @@ impl NodeHandle {
 
     pub(crate) async fn defragment(&self) -> Result<(), RpcError> {
         self.shared.storage.defragment().await?.map_err(|failure| self.fail(&failure))
-    }
-
-    /// Ends the storage thread after a last flush.
-    pub(crate) fn stop_storage(&self) {
-        self.shared.storage.stop();
     }
 
     /// A positive lease id that is most likely unused.

@@ -198,27 +198,12 @@ impl NodeHandle {
         self.shared.replica.is_sole_voter()
     }
 
-    /// Whether local reads are linearizable without a read index.
-    pub(crate) fn is_linearizable(&self) -> bool {
-        self.shared.replica.is_linearizable()
-    }
-
-    /// Raft's current term. [`term`](Self::term) may lag.
-    pub(crate) fn raft_term(&self) -> u64 {
-        self.shared.replica.raft().term()
-    }
-
     pub(crate) fn is_learner(&self) -> bool {
         self.shared.replica.is_learner()
     }
 
     pub(crate) fn kind(&self) -> Kind {
         self.shared.replica.kind()
-    }
-
-    /// The follower from which this observer gets the log.
-    pub(crate) fn source(&self) -> Option<u64> {
-        self.shared.replica.raft().source()
     }
 
     /// See [`Replica::serving_leader`](retcd_replica::Replica::serving_leader).
@@ -241,31 +226,6 @@ impl NodeHandle {
             || receiving.get([&format!("{leader:x}")]).is_some_and(|count| count.get() > 0.0)
     }
 
-    /// See [`Node::note_damage`](retcd_consensus::Node::note_damage).
-    pub(crate) fn note_damage(&self) {
-        self.shared.replica.raft().note_damage();
-    }
-
-    /// See [`Node::note_log_start`](retcd_consensus::Node::note_log_start).
-    pub(crate) fn note_log_start(&self, index: u64) {
-        self.shared.replica.raft().note_log_start(index);
-    }
-
-    /// See [`Node::has_lost_entries`](retcd_consensus::Node::has_lost_entries).
-    pub(crate) fn has_lost_entries(&self) -> bool {
-        self.shared.replica.raft().has_lost_entries()
-    }
-
-    /// What this arbiter has to read from its disk for another member.
-    pub(crate) fn missing_entries(&self) -> Option<MissingEntries> {
-        self.shared.replica.raft().missing_entries()
-    }
-
-    /// See [`Node::note_log_read`](retcd_consensus::Node::note_log_read).
-    pub(crate) fn note_log_read(&self) {
-        self.shared.replica.raft().note_log_read();
-    }
-
     pub(crate) fn send_missing(&self, missing: MissingEntries, excerpt: Excerpt) {
         let mut raft = self.shared.replica.raft();
         raft.send_missing(missing, excerpt.before, excerpt.entries);
@@ -283,11 +243,6 @@ impl NodeHandle {
         let peers = self.shared.peers.lock();
         let urls = peers.get(&leader).into_iter().flatten();
         urls.filter_map(|url| Url::parse(url).ok()).collect()
-    }
-
-    /// Raft's current state, with the progress of each peer on the leader.
-    pub(crate) fn raft_status(&self) -> Status {
-        self.shared.replica.status()
     }
 
     /// How many members, this one included, have been in contact for at least `lasting`.
@@ -466,7 +421,7 @@ impl NodeHandle {
 
     /// Transfers the leadership before a stop, so that the others need not wait for an election timeout.
     pub(crate) async fn transfer_before_stop(&self) {
-        let status = self.raft_status();
+        let status = self.replica().status();
         if status.role != Role::Leader {
             return;
         }

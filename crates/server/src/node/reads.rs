@@ -13,17 +13,12 @@ use super::mailbox::{Pending, ReplyTo, WaitsFor};
 impl NodeHandle {
     /// Waits until this member's state holds everything that the cluster had acknowledged before the call.
     pub(crate) async fn read_barrier(&self) -> Result<(), RpcError> {
-        if self.is_linearizable() {
+        if self.replica().is_linearizable() {
             return Ok(());
         }
         let (pending, reply_to) = self.new_read();
         self.shared.replica.join_reads(reply_to, &mut ServerEnvironment::new(self));
         pending.await.map(drop)
-    }
-
-    /// See [`Replica::has_waiting_reads`](retcd_replica::Replica::has_waiting_reads).
-    pub(crate) fn has_waiting_reads(&self) -> bool {
-        self.shared.replica.has_waiting_reads()
     }
 
     pub(super) fn new_read(&self) -> (Pending, ReplyTo) {

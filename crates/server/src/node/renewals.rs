@@ -3,11 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::LeaseRevokeRequest;
 use retcd_peer::Follower;
-use retcd_replica::{Confirmation, LeaseState};
+use retcd_replica::Confirmation;
 use retcd_state_machine::lease::Renewed;
 
 use super::environment::ServerEnvironment;
@@ -62,23 +61,6 @@ impl NodeHandle {
         if self.propose_as_leader(term, Request::LeaseRevoke, &revoke).is_ok() {
             self.metrics().server_lease_expired_total.increment();
         }
-    }
-
-    pub(crate) fn lease_states(
-        &self,
-        confirmation: Confirmation,
-        leases: &[i64],
-    ) -> Vec<LeaseState> {
-        self.shared.replica.lease_states(confirmation, leases)
-    }
-
-    /// See [`Replica::unapplied_keys`](retcd_replica::Replica::unapplied_keys).
-    pub(crate) fn unapplied_keys(
-        &self,
-        confirmation: Confirmation,
-        leases: &[i64],
-    ) -> Option<Vec<Bytes>> {
-        self.shared.replica.unapplied_keys(confirmation, leases)
     }
 
     /// How often a call that waits for other members checks the leader and the connections.

@@ -63,7 +63,7 @@ async fn admin_endpoint<B>(
     services: &Services,
 ) -> Response<Body> {
     if request.uri().path() == "/metrics" {
-        services.node.measure_database().await;
+        services.node.storage().measure().await;
     }
     admin::handle(settings.scope, request, services).await.map(Body::Plain)
 }

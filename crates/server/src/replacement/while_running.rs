@@ -19,7 +19,7 @@ const WAITING_FOR_PLACE: &str = "this member waits as a learner: a voter is miss
 pub(crate) async fn until_replaceable(services: &Services) -> String {
     let node = &services.node;
     let damage = node.damage().reported().await;
-    node.note_damage();
+    node.replica().raft().note_damage();
     if !node.damage().is_enabled() {
         *services.waiting.lock() =
             Some("this member is not replaced, since --self-heal is off".to_owned());
@@ -35,7 +35,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
                     Some(format!("this member cannot be replaced yet: {reason}"));
             }
         }
-        if let Some(to) = node.transferee(&node.raft_status()) {
+        if let Some(to) = node.transferee(&node.replica().status()) {
             node.transfer_leader(to);
         }
         tokio::time::sleep(services.config.election_timeout).await;

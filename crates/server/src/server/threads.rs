@@ -70,7 +70,7 @@ impl Drop for Threads {
             backup.stop();
         }
         if let Some(storage) = self.storage.take() {
-            self.node.stop_storage();
+            self.node.storage().stop();
             let _ = storage.join();
         }
     }

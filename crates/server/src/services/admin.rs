@@ -108,7 +108,8 @@ impl Sources for Services {
         metrics.member_kind.clear();
         metrics.member_kind.with([self.node.kind().name()]).set(1.0);
         metrics.observer_source.clear();
-        if let Some(source) = self.node.source() {
+        let source = self.node.replica().raft().source();
+        if let Some(source) = source {
             metrics.observer_source.with([&format!("{source:x}")]).set(1.0);
         }
         metrics.server_id.with([&format!("{:x}", self.node.member_id())]).set(1.0);

@@ -175,7 +175,7 @@ async fn forward_promotion(
 /// Refuses to promote a learner that lags behind the leader, since as a voter it could cost the cluster its quorum.
 /// Members that do not exist or are voters already are refused when the entry is applied.
 fn check_caught_up(services: &Services, id: u64) -> Result<(), RpcError> {
-    let status = services.node.raft_status();
+    let status = services.node.replica().status();
     let peer = |id: u64| status.progress.iter().find(|peer| peer.id == id);
     let learner = peer(id).filter(|peer| peer.is_learner);
     match (learner, peer(status.id)) {

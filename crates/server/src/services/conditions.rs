@@ -67,7 +67,7 @@ pub(crate) async fn time_reads(services: Arc<Services>) {
         // Another condition explains the reads of a member without a leader, and ends when it has one.
         let leader = node.serving_leader();
         is_slow = leader.is_some()
-            && (is_slow || node.has_waiting_reads())
+            && (is_slow || node.replica().has_waiting_reads())
             && tokio::time::timeout(SLOW_READ, node.read_barrier()).await.is_err()
             && node.serving_leader() == leader;
         services.has_slow_reads.store(is_slow, Ordering::Relaxed);

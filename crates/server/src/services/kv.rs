@@ -153,7 +153,7 @@ pub(super) async fn compact(
     let answer = pending.await.map(Answer::from);
     if request.physical {
         // Also after an error: an earlier compaction may still be running.
-        services.node.compacted_physically(services.reader.compacted_revision()).await?;
+        services.node.storage().compacted(services.reader.compacted_revision()).await?;
     }
     answer
 }

@@ -24,14 +24,14 @@ pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<A
 
 pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     let status = services.node.status();
-    services.node.measure_database().await;
+    services.node.storage().measure().await;
     let size = services.reader.size();
     let downgrade = services.reader.downgrade();
     let mut errors = Vec::new();
     if status.leader.is_none() {
         errors.push(RpcError::NoLeader.message().to_owned());
     }
-    if services.node.has_lost_entries() {
+    if services.node.replica().raft().has_lost_entries() {
         errors.push(
             "etcdserver: this member has lost entries of its log; remove it and add it again"
                 .to_owned(),

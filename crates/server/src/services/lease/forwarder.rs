@@ -136,7 +136,7 @@ async fn send_queued(services: Arc<Services>) {
 async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let Services { node, forwarder, .. } = services;
     let ids = Ids { cluster: node.cluster_id(), member: node.member_id() };
-    let term = node.raft_term();
+    let term = node.replica().raft().term();
     for url in node.leader_urls() {
         if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
             match client_of(node, &url)
@@ -175,11 +175,11 @@ async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let (confirmation, renewed) = tokio::join!(node.confirm(), renewals);
     let confirmation = confirmation.ok()?;
     let mut attempts = super::Attempts::new(services);
-    let mut states = node.lease_states(confirmation, leases);
+    let mut states = node.replica().lease_states(confirmation, leases);
     // The entries up to the index may be on their way. A later index could always be ahead of this member.
     while states.iter().all(|state| *state == LeaseState::Undecided) {
         attempts.pause().await.ok()?;
-        states = node.lease_states(confirmation, leases);
+        states = node.replica().lease_states(confirmation, leases);
     }
     let mut ttls = vec![0; leases.len()];
     for (position, ttl) in renewed {
@@ -199,11 +199,11 @@ async fn under_same_leader<T>(
     node: &NodeHandle,
     call: impl Future<Output = Option<T>>,
 ) -> Option<T> {
-    let (leader, term) = (node.leader()?, node.raft_term());
+    let (leader, term) = (node.leader()?, node.replica().raft().term());
     let mut call = pin!(call);
     loop {
         let result = tokio::time::timeout(node.poll_interval(), &mut call).await;
-        if node.leader() != Some(leader) || node.raft_term() != term {
+        if node.leader() != Some(leader) || node.replica().raft().term() != term {
             return None;
         }
         if let Ok(result) = result {

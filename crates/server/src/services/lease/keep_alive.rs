@@ -118,7 +118,7 @@ impl KeepAlive {
     /// Renews a lease and writes the response, if that needs neither other members nor the log nor a permission.
     fn renew_alone(&self, id: i64, output: &mut BytesMut) -> bool {
         let Services { node, reader, .. } = &*self.services;
-        if !node.is_linearizable() || reader.auth_is_enabled() {
+        if !node.replica().is_linearizable() || reader.auth_is_enabled() {
             return false;
         }
         let header = self.header();

@@ -156,7 +156,7 @@ async fn until_decided(
                 None => *confirmation.insert(node.confirm().await?),
             };
             open = positions.iter().map(|position| leases[*position]).collect();
-            let mut states = node.lease_states(confirmed, &open).into_iter();
+            let mut states = node.replica().lease_states(confirmed, &open).into_iter();
             positions.retain(|_| states.next() != Some(LeaseState::Gone));
             open = positions.iter().map(|position| leases[*position]).collect();
             if !open.is_empty() {
@@ -184,7 +184,7 @@ async fn authorize(
     let confirmation = node.confirm().await?;
     loop {
         let is_applied = reader.applied_index() >= confirmation.index();
-        if let Some(keys) = node.unapplied_keys(confirmation, leases) {
+        if let Some(keys) = node.replica().unapplied_keys(confirmation, leases) {
             if caller.as_ref().is_some_and(|caller| caller.revision != reader.auth_revision()) {
                 caller = guard::authenticate_with(services, credentials).await?;
             }
