@@ -18,8 +18,8 @@ use crate::node::Node;
 /// The last entries that were output as committed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommittedOutput {
-    by_library: u64,
-    to_caller: u64,
+    pub(crate) by_library: u64,
+    pub(crate) to_caller: u64,
 }
 
 impl CommittedOutput {

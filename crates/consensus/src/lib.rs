@@ -45,6 +45,7 @@ mod error;
 mod extensions;
 mod forwarding;
 mod initial;
+mod invariants;
 pub mod journal;
 mod library;
 mod log;

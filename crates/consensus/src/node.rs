@@ -17,7 +17,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use raft::eraftpb::{self, Message, MessageType};
 use retcd_api::raftpb::{self, EntryType};
-use retcd_mutants::{Mutant, is_on};
+use retcd_mutants::{Mutant, checks_invariants, is_on};
 
 use crate::arbiter::Arbiter;
 use crate::commit_notices::{CommitNotices, Confirmed};
@@ -65,9 +65,9 @@ pub struct Node {
     /// As of the last [`Node::update`].
     last_state: ElectionState,
     /// Term and vote that are on disk.
-    durable_ballot: Ballot,
+    pub(crate) durable_ballot: Ballot,
     /// The outputs that were taken but not persisted, oldest first.
-    in_flight: VecDeque<InFlight>,
+    pub(crate) in_flight: VecDeque<InFlight>,
     pub(crate) committed_output: CommittedOutput,
     /// Raft's configuration as of the last applied entry.
     pub(crate) conf_state: raftpb::ConfState,
@@ -77,12 +77,14 @@ pub struct Node {
     /// Until the log has them again the member neither votes nor campaigns, since it could elect a leader without entries that
     /// are committed.
     lost_to: u64,
+    /// The commit index at the last check of the invariants.
+    pub(crate) checked_commit: u64,
     pub(crate) journal: Option<Box<Journal>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Ballot {
-    term: u64,
+pub(crate) struct Ballot {
+    pub(crate) term: u64,
     vote: u64,
 }
 
@@ -95,9 +97,9 @@ struct ElectionState {
 
 /// An output that is being written to disk.
 #[derive(Debug)]
-struct InFlight {
+pub(crate) struct InFlight {
     number: u64,
-    ballot: Ballot,
+    pub(crate) ballot: Ballot,
 }
 
 /// Driving the node.
@@ -144,6 +146,7 @@ impl Node {
             conf_state,
             restored: None,
             lost_to: 0,
+            checked_commit: 0,
             journal: None,
         };
         node.note_log_start(node.first_index());
@@ -298,9 +301,14 @@ impl Node {
         output.messages = at_once.into_iter().map(convert::message_from_raft).collect();
         output.messages_after_persist = later.into_iter().map(convert::message_from_raft).collect();
         self.track(&output);
+        let before = self.committed_output.to_caller;
         self.drop_repeated(&mut output.committed);
         if overlaps {
             self.add_early(&mut output.committed);
+        }
+        if checks_invariants() {
+            self.check_output(&output, before);
+            self.check_invariants();
         }
         self.journal_call(Call::TakeOutput(output.number));
         self.write_journal();
@@ -578,6 +586,7 @@ impl Node {
         self.library.set_election_timeout(self.election_timeout);
         self.start_waiting_reads();
         self.hand_over();
+        self.check_invariants();
         self.write_journal();
     }
 
@@ -621,7 +630,7 @@ impl Node {
         self.in_flight.push_back(InFlight { number: output.number, ballot: self.ballot() });
     }
 
-    fn ballot(&self) -> Ballot {
+    pub(crate) fn ballot(&self) -> Ballot {
         Ballot { term: self.term(), vote: self.vote() }
     }
 
@@ -632,6 +641,7 @@ impl Node {
         } else {
             all.into_iter().partition(needs_no_sync)
         };
+        at_once.iter().filter(|_| checks_invariants()).for_each(|it| self.check_unsynced(it));
         self.adapt_heartbeats(&mut at_once);
         (at_once, later)
     }

@@ -206,6 +206,16 @@ pub fn is_on(_mutant: Mutant) -> bool {
     false
 }
 
+/// Whether to check invariants: in debug builds, unless a bug is injected, which the simulation's own checks must find.
+#[inline]
+pub fn checks_invariants() -> bool {
+    #[cfg(feature = "switch")]
+    if ACTIVE.get().is_some() {
+        return false;
+    }
+    cfg!(debug_assertions)
+}
+
 /// Has this thread make a mistake from now on, or none.
 #[cfg(feature = "switch")]
 pub fn switch(mutant: Option<Mutant>) {

@@ -37,7 +37,7 @@ use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_consensus::{Audience, Node, Output, Refusal, Role};
 use retcd_failpoints::hit;
-use retcd_mutants::{Mutant, is_on};
+use retcd_mutants::{Mutant, checks_invariants, is_on};
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::{Applied, StateMachine};
 use retcd_storage::snapshot::Snapshots;
@@ -256,6 +256,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Result<Progress, Failure> {
+        if checks_invariants() {
+            self.check_invariants();
+        }
         if self.is_applying() && is_on(Mutant::ElectionsWaitForApply) {
             return Ok(Progress::Stalled);
         }
@@ -324,6 +327,23 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let is_closed = requests.is_closed;
         self.requests = requests;
         if is_closed { Progress::Closed } else { Progress::Stalled }
+    }
+
+    fn check_invariants(&self) {
+        let replica = &self.replica;
+        assert!(self.requests.is_empty(), "a turn handles all requests that it takes");
+        assert_eq!(self.held_bytes, data_bytes(&self.held), "held proposals are accounted for");
+        let is_proposed = |held: &Proposal<R>| self.waiters.contains_key(&held.id);
+        assert!(!self.held.iter().any(is_proposed), "a request is not proposed twice");
+        assert!(!replica.is_linearizable() || replica.is_sole_voter(), "reads need a read index");
+        assert!(!replica.is_linearizable() || replica.is_leader(), "followers need a read index");
+        assert!(self.applied_index <= replica.raft().commit_index(), "applied before the commit");
+        if let Some(machine) = &self.machine {
+            assert_eq!(machine.applied_index(), self.applied_index, "only this loop applies");
+            assert_eq!(self.applying_count, 0, "an apply returns its waiters");
+            let next = self.committed.front().map_or(0, |entry| entry.index);
+            assert!(next <= self.applied_index + 1, "entries are applied without a gap");
+        }
     }
 
     fn backlog(&self) -> Backlog {
@@ -476,6 +496,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if requests.given_up.is_empty() {
             return;
         }
+        debug_assert!(requests.given_up.is_sorted());
         for proposals in [&mut requests.proposals, &mut self.held] {
             proposals.retain(|proposal| proposal.is_wanted(&requests.given_up));
         }

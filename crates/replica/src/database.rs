@@ -102,6 +102,7 @@ impl DatabaseWriter {
         environment: &mut impl DatabaseEnvironment,
     ) -> Result<bool, Failure> {
         let Some(flush) = self.taken.take() else { return Ok(true) };
+        debug_assert!(flush.applied_index >= self.reader.flushed_index(), "flushes are in order");
         let schedules_compaction = sets(&flush.batch, meta::SCHEDULED_COMPACT_REVISION);
         hit_if(schedules_compaction, "compactBeforeCommitScheduledCompact");
         let is_logged =

@@ -15,7 +15,7 @@ use retcd_api::raftpb::{Entry, HardState, Message, Snapshot};
 use retcd_api::walpb;
 use retcd_consensus::Persist;
 use retcd_failpoints::hit;
-use retcd_mutants::{Mutant, is_on};
+use retcd_mutants::{Mutant, checks_invariants, is_on};
 use retcd_state_machine::backend::Failure;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Flushed, Wal};
@@ -230,6 +230,10 @@ impl LogWriter {
             self.release(index);
         }
         let took = environment.now().saturating_sub(began);
+        assert!(self.written.is_none(), "the previous write was reported to Raft");
+        if checks_invariants() && self.batch.is_some() {
+            assert!(syncs || self.is_unsynced, "outputs count as written only after a sync");
+        }
         self.written = self.batch.take();
         let batch = self.written.as_ref();
         let snapshot = batch.and_then(|batch| batch.snapshot.clone());
@@ -270,6 +274,8 @@ impl LogWriter {
         let mut queued = std::mem::take(&mut self.queued);
         for Unwritten { number, persist, messages } in queued.drain(..) {
             self.buffer_output(&persist)?;
+            debug_assert!(batch.number < number, "outputs are written in order");
+            debug_assert!(batch.snapshot.is_none(), "a snapshot is written by itself");
             batch.number = number;
             batch.snapshot = persist.snapshot.as_ref().map(wal_record);
             join(&mut batch.entries, persist.entries);

@@ -197,7 +197,8 @@ impl<R: Copy + Ord> Rounds<R> {
         }
         let mut state = self.state.lock();
         while self.awaited.load(Ordering::Relaxed) <= applied() {
-            let (_, mut reads) = state.unapplied.pop_front().expect("an index is awaited");
+            let (index, mut reads) = state.unapplied.pop_front().expect("an index is awaited");
+            debug_assert!(index <= applied(), "a read is answered after its index is applied");
             if finished.is_empty() {
                 finished = reads;
             } else {

@@ -165,6 +165,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             if entry.request_id != 0
                 && let Some(proposed) = self.waiters.remove(&entry.request_id)
             {
+                debug_assert!(entry.index <= machine.applied_index(), "answered before the apply");
                 first_deadline.get_or_insert(proposed.waiter.deadline);
                 let outcome = entry.outcome.map_err(|rejection| RpcError::from(&rejection));
                 environment.answer(proposed.waiter.reply_to, outcome);

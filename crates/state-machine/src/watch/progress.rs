@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::WatchResponse;
-use retcd_mutants::{Mutant, is_on};
+use retcd_mutants::{Mutant, checks_invariants, is_on};
 
 use super::History;
 use super::hub::Hub;
 use super::requests::NO_WATCH_ID;
-use super::watcher::Watcher;
+use super::watcher::{State, Watcher};
 use crate::backend::Failure;
 
 /// Shorter intervals are raised to this.
@@ -98,6 +98,12 @@ impl Hub {
     pub(super) fn put_progress(&mut self, stream: u32, watch_id: i64, history: &impl History) {
         if self.streams[stream].is_full(self.buffer_bytes()) {
             return;
+        }
+        if checks_invariants() {
+            let watchers = &self.streams[stream].watchers;
+            let is_synced = |watcher: &u32| self.watchers[*watcher].state == State::Synced;
+            let all_synced = || watchers.values().all(is_synced);
+            assert!(watchers.get(&watch_id).map_or_else(all_synced, is_synced), "ahead of events");
         }
         let response = WatchResponse { watch_id, ..Default::default() };
         self.put_control(stream, self.next_revision - 1, history, response);
