@@ -454,7 +454,7 @@ mod tests {
         let signer = |method| signer(method, None, Some(&secret)).unwrap();
         let token = signer("HS256").sign("bob", 3).unwrap();
         let now = SystemTime::now();
-        assert_eq!(signer("HS256").verify(&token, now).unwrap().user, "bob");
+        assert_eq!(signer("HS256").verify(&token, now).unwrap().0, "bob");
         assert_eq!(signer("HS512").verify(&token, now), None, "another method");
         assert!(Method::parse("none").is_none());
     }
