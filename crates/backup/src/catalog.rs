@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use crate::names::{CopyName, History, LogName, Position};
-use crate::section::{self, Kind};
+use crate::section::{self, SectionType};
 use crate::tail::{Batch, last_of};
 use crate::{Error, Keys, Store};
 
@@ -221,7 +221,7 @@ impl<'a> LogReader<'a> {
             let (head, content) = section::open(&mut rest, self.keys, &name)?;
             let before = next.get_or_insert(head.index);
             if (head.kind, head.cluster_id, head.index)
-                != (Kind::Log, self.catalog.history.cluster_id, *before)
+                != (SectionType::Log, self.catalog.history.cluster_id, *before)
             {
                 return Err(damaged("a section of it belongs elsewhere"));
             }

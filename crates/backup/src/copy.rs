@@ -17,7 +17,7 @@ use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
 use crate::names::{CopyName, History};
-use crate::section::{self, Head, Kind};
+use crate::section::{self, Head, SectionType};
 use crate::{Error, Keys, Store};
 
 /// Its part number is the number of parts.
@@ -46,7 +46,7 @@ pub(crate) async fn probe(
     history: History,
 ) -> Result<(), Error> {
     let mut sealed = Vec::new();
-    let head = Head { kind: Kind::Copy, cluster_id: history.cluster_id, index: 0, part: 0 };
+    let head = Head { kind: SectionType::Copy, cluster_id: history.cluster_id, index: 0, part: 0 };
     section::seal(head, &[], keys, &mut sealed)?;
     let name = format!("{history}/copies/{PROBE}");
     store.put(&name, sealed).await?;
@@ -107,7 +107,7 @@ async fn write_parts(
             return Err(Error::GivenUp);
         }
         let mut sealed = Vec::new();
-        let head = Head { kind: Kind::Copy, cluster_id, index, part };
+        let head = Head { kind: SectionType::Copy, cluster_id, index, part };
         section::seal(head, content, keys, &mut sealed)?;
         store.put(&format!("{dir}/{object}"), sealed).await
     };
@@ -199,7 +199,7 @@ async fn read_part(
     let bytes = store.get(&name).await?.ok_or_else(|| damaged("it is missing"))?;
     let (head, content) = section::open(&mut &bytes[..], keys, &name)?;
     let expected = Head {
-        kind: Kind::Copy,
+        kind: SectionType::Copy,
         cluster_id: history.cluster_id,
         index: copy.name.index,
         part: head.part,

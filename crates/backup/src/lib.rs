@@ -43,6 +43,6 @@ pub use catalog::{Catalog, Copy, LogReader};
 pub use error::Error;
 pub use keys::Keys;
 pub use names::{History, Position};
-pub use place::{Place, invite};
+pub use place::{BackupLocation, invite};
 pub use store::Store;
 pub use tail::{Batch, Logged, Tail};

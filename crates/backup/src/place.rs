@@ -1,4 +1,4 @@
-//! [`Place`]: where a backup lies, and whether that is still the place where it was.
+//! [`BackupLocation`]: where a backup lies, and whether that is still the place where it was.
 //!
 //! A directory may be on a disk of another machine that is not mounted now. Then there is an empty directory, on the disk of the data,
 //! where a backup would be of no use. So a cluster remembers that it had a backup, and an empty place is filled only if nothing speaks
@@ -14,13 +14,13 @@ use crate::{Catalog, Error, Store, store};
 const INVITATION: &str = "backup-begins-here";
 
 #[derive(Debug)]
-pub struct Place {
+pub struct BackupLocation {
     location: String,
-    kind: Kind,
+    kind: StoreType,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum StoreType {
     Bucket(Store),
     /// `own_devices`: file systems of this machine, on which nothing was mounted for the backup.
     Directory {
@@ -109,7 +109,7 @@ pub(crate) fn judge(sight: Sight, content: Content, known: Known) -> Verdict {
     }
 }
 
-impl Place {
+impl BackupLocation {
     /// `data_dir`: of the member.
     ///
     /// # Errors
@@ -117,19 +117,19 @@ impl Place {
     pub fn new(location: &str, data_dir: &Path) -> Result<Self, Error> {
         let invalid = |reason| Error::Location { location: location.to_owned(), reason };
         let kind = match store::directory(location).map_err(invalid)? {
-            None => Kind::Bucket(Store::open(location, false)?),
+            None => StoreType::Bucket(Store::open(location, false)?),
             Some(path) => {
                 let devices = [data_dir, Path::new("/")].map(std::fs::metadata);
                 let own_devices = devices.iter().flatten().map(MetadataExt::dev).collect();
-                Kind::Directory { path: path.into(), own_devices }
+                StoreType::Directory { path: path.into(), own_devices }
             }
         };
-        Ok(Place { location: location.to_owned(), kind })
+        Ok(BackupLocation { location: location.to_owned(), kind })
     }
 
     /// A store that is open.
     pub fn of(store: Store) -> Self {
-        Place { location: store.location().to_owned(), kind: Kind::Bucket(store) }
+        BackupLocation { location: store.location().to_owned(), kind: StoreType::Bucket(store) }
     }
 
     pub(crate) fn location(&self) -> &str {
@@ -138,7 +138,9 @@ impl Place {
 
     /// Looks at the directory. This may take long if it is on another machine.
     pub(crate) async fn look(&self) -> Result<Sight, Error> {
-        let Kind::Directory { path, own_devices } = &self.kind else { return Ok(Sight::Bucket) };
+        let StoreType::Directory { path, own_devices } = &self.kind else {
+            return Ok(Sight::Bucket);
+        };
         let looked = tokio::task::spawn_blocking({
             let path = path.clone();
             move || match std::fs::metadata(&path) {
@@ -168,8 +170,8 @@ impl Place {
     /// `create`: a missing directory is made.
     pub(crate) fn open(&self, create: bool) -> Result<Store, Error> {
         match &self.kind {
-            Kind::Bucket(store) => Ok(store.clone()),
-            Kind::Directory { .. } => Store::open(&self.location, create),
+            StoreType::Bucket(store) => Ok(store.clone()),
+            StoreType::Directory { .. } => Store::open(&self.location, create),
         }
     }
 }

@@ -34,14 +34,14 @@ const CONTENT_BYTES_MAX: u64 = 256 << 20;
 /// What a section belongs to: it cannot take the place of another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
-    pub(crate) kind: Kind,
+    pub(crate) kind: SectionType,
     pub(crate) cluster_id: u64,
     pub(crate) index: u64,
     pub(crate) part: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SectionType {
     Log = 1,
     Copy = 2,
 }
@@ -60,7 +60,7 @@ pub(crate) fn seal(
     out.extend(head.index.to_le_bytes());
     out.extend(head.part.to_le_bytes());
     out.extend([0; HEAD_BYTES - COVERED_BYTES]);
-    let level = if matches!(head.kind, Kind::Log) { LOG_LEVEL } else { COPY_LEVEL };
+    let level = if matches!(head.kind, SectionType::Log) { LOG_LEVEL } else { COPY_LEVEL };
     let mut body = zstd::bulk::compress(content, level).map_err(|_| Error::Seal("compressed"))?;
     if let Some(keys) = keys {
         let covered = &out[start..start + COVERED_BYTES];
@@ -123,8 +123,8 @@ pub(crate) fn open(
         return Err(damaged("the checksum does not fit"));
     }
     let kind = match section[4] {
-        1 => Kind::Log,
-        2 => Kind::Copy,
+        1 => SectionType::Log,
+        2 => SectionType::Copy,
         _ => return Err(damaged("it is of an unknown kind: a newer release has written it")),
     };
     let head = Head { kind, cluster_id: long(8), index: long(16), part: number(24) };
@@ -154,7 +154,7 @@ pub(crate) fn open(
 mod tests {
     use super::*;
 
-    const HEAD: Head = Head { kind: Kind::Copy, cluster_id: 7, index: 42, part: 3 };
+    const HEAD: Head = Head { kind: SectionType::Copy, cluster_id: 7, index: 42, part: 3 };
 
     fn sealed(key: Option<&Keys>) -> Vec<u8> {
         let mut bytes = Vec::new();

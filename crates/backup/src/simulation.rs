@@ -21,7 +21,9 @@ use tokio_stream::{Stream, StreamExt};
 
 use crate::restore::Backup;
 use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer, now_ms};
-use crate::{Catalog, Error, History, Keys, LogReader, Logged, Place, Store, Tail, copy, place};
+use crate::{
+    BackupLocation, Catalog, Error, History, Keys, LogReader, Logged, Store, Tail, copy, place,
+};
 
 const CLUSTER_ID: u64 = 0xabc;
 /// Entries that a member still has in Raft's log.
@@ -290,8 +292,10 @@ impl Cluster {
             retention: Retention { age: HOUR * 24, copies: 0 },
         };
         let place = match &self.directory {
-            Some(path) => Place::new(path.to_str().unwrap(), path.parent().unwrap()).unwrap(),
-            None => Place::of(self.store()),
+            Some(path) => {
+                BackupLocation::new(path.to_str().unwrap(), path.parent().unwrap()).unwrap()
+            }
+            None => BackupLocation::of(self.store()),
         };
         let member = Arc::new(FakeMember { id, shared: self.shared.clone() });
         let status = Arc::new(Status::default());

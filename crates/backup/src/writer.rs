@@ -22,9 +22,9 @@ use crate::catalog::{Batches, Catalog, LogObject};
 use crate::inspection::{Finding, Inspection, inspect};
 use crate::lineage::{self, Found};
 use crate::names::{CopyName, History, LogName, Position};
-use crate::place::{self, Content, Known, Place, Sight, Verdict};
+use crate::place::{self, BackupLocation, Content, Known, Sight, Verdict};
 use crate::retry::Retry;
-use crate::section::{self, Head, Kind};
+use crate::section::{self, Head, SectionType};
 use crate::tail::{Logged, Next, Tail, last_of};
 use crate::upkeep::{self, Leftovers, Plan};
 use crate::{Batch, Copy, Error, Keys, Store, copy};
@@ -140,7 +140,7 @@ struct Copying {
 
 #[expect(clippy::struct_excessive_bools, reason = "any of them may be true")]
 pub struct Writer<M> {
-    place: Place,
+    place: BackupLocation,
     member: Arc<M>,
     tail: Arc<Tail>,
     status: Arc<Status>,
@@ -194,7 +194,7 @@ pub struct Writer<M> {
 
 impl<M: Member> Writer<M> {
     pub fn new(
-        place: Place,
+        place: BackupLocation,
         member: Arc<M>,
         tail: Arc<Tail>,
         status: Arc<Status>,
@@ -659,7 +659,8 @@ impl<M: Member> Writer<M> {
 
     fn seal(&self, before: Position, batches: Vec<Batch>) -> Result<Vec<u8>, Error> {
         let Settings { cluster_id, keys, .. } = &self.settings;
-        let head = Head { kind: Kind::Log, cluster_id: *cluster_id, index: before.index, part: 0 };
+        let head =
+            Head { kind: SectionType::Log, cluster_id: *cluster_id, index: before.index, part: 0 };
         let content = Batches { batches }.encode_to_vec();
         let mut sealed = Vec::new();
         section::seal(head, &content, keys.as_deref(), &mut sealed)?;

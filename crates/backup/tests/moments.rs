@@ -14,7 +14,7 @@ use retcd_api::etcdserverpb::{self as pb, InternalRaftRequest};
 use retcd_api::raftpb::Entry;
 use retcd_backup::restore::{Backup, Moment, Span, Work, restore};
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
-use retcd_backup::{Catalog, Error, History, Keys, Logged, Place, Position, Store, Tail};
+use retcd_backup::{BackupLocation, Catalog, Error, History, Keys, Logged, Position, Store, Tail};
 use retcd_bbolt::{PageSize, Writer as FileWriter};
 use retcd_conversion::Recipient;
 use retcd_state_machine::backend::Backend;
@@ -301,7 +301,7 @@ fn each_moment_comes_back_as_it_was() {
 
 fn writer_of(member: &Arc<Member>, store: &Store, key: Option<Keys>) -> Writer<Member> {
     let status = Arc::new(Status::default());
-    let place = Place::of(store.clone());
+    let place = BackupLocation::of(store.clone());
     Writer::new(place, member.clone(), member.tail.clone(), status, settings(key))
 }
 

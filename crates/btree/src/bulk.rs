@@ -36,7 +36,7 @@ fn build_leaves<K: AsRef<[u8]>, V: Weight>(
         assert!(len == 0 || last.as_slice() < key, "a bulk load needs strictly ascending keys");
         if is_filled(&leaf, key) {
             let next_fence = separator(&last, key);
-            let full = std::mem::replace(&mut leaf, Leaf::with_room(LEAF_FILL));
+            let full = std::mem::replace(&mut leaf, Leaf::with_larger_map(LEAF_FILL));
             leaves.push((std::mem::replace(&mut fence, next_fence), Node::Leaf(full)));
         }
         leaf.insert(leaf.len(), key, value);

@@ -95,7 +95,7 @@ impl<V: Weight> Leaf<V> {
         }
     }
 
-    pub(crate) fn with_room(entries: usize) -> Self {
+    pub(crate) fn with_larger_map(entries: usize) -> Self {
         let mut leaf = Self::new();
         leaf.slots.reserve(entries);
         leaf.values.reserve_exact(entries);

@@ -8,7 +8,7 @@
 use std::fmt::Write;
 
 use crate::command::{Action, Command, declared};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::resolve::resolve;
 
 /// The shell completes names of files.
@@ -88,11 +88,12 @@ fn awaiting_value(flags: &[&'static Flag], word: &[u8]) -> Option<&'static Flag>
             flag.short.is_some_and(|short| letters.chars().eq(std::iter::once(short)))
         }),
     };
-    flags.iter().find(is_named).copied().filter(|flag| flag.kind != Kind::Bool)
+    flags.iter().find(is_named).copied().filter(|flag| flag.kind != FlagType::Bool)
 }
 
 fn values(flag: &'static Flag, prefix: &str) -> Answer {
-    let values: &[&str] = if flag.kind == Kind::Bool { &["true", "false"] } else { flag.values };
+    let values: &[&str] =
+        if flag.kind == FlagType::Bool { &["true", "false"] } else { flag.values };
     let candidates = values.iter().map(|value| (format!("{prefix}{value}"), "")).collect();
     Answer { candidates, otherwise: if FILE_FLAGS.contains(&flag.name) { FILES } else { NOTHING } }
 }

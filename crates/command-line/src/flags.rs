@@ -8,7 +8,7 @@ use retcd_go_format::{duration, quote::quote};
 
 /// What a flag holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum FlagType {
     Bool,
     Int,
     /// A number of zero or more.
@@ -24,7 +24,7 @@ pub enum Kind {
 pub struct Flag {
     pub name: &'static str,
     pub short: Option<char>,
-    pub kind: Kind,
+    pub kind: FlagType,
     pub default: &'static str,
     pub usage: &'static str,
     /// The possible values, if there are few, for completion. The command that takes the flag checks them.
@@ -39,7 +39,7 @@ pub static HELP: Flag = Flag::bool("help", "print this text").short('h');
 impl Flag {
     const fn new(
         name: &'static str,
-        kind: Kind,
+        kind: FlagType,
         default: &'static str,
         usage: &'static str,
     ) -> Self {
@@ -47,36 +47,36 @@ impl Flag {
     }
 
     pub const fn bool(name: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Bool, "false", usage)
+        Flag::new(name, FlagType::Bool, "false", usage)
     }
 
     pub const fn on(name: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Bool, "true", usage)
+        Flag::new(name, FlagType::Bool, "true", usage)
     }
 
     pub const fn int(name: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Int, "0", usage)
+        Flag::new(name, FlagType::Int, "0", usage)
     }
 
     /// With another default than 0.
     pub const fn int_of(name: &'static str, default: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Int, default, usage)
+        Flag::new(name, FlagType::Int, default, usage)
     }
 
     pub const fn uint_of(name: &'static str, default: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Uint, default, usage)
+        Flag::new(name, FlagType::Uint, default, usage)
     }
 
     pub const fn text(name: &'static str, default: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Text, default, usage)
+        Flag::new(name, FlagType::Text, default, usage)
     }
 
     pub const fn duration(name: &'static str, default: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::Duration, default, usage)
+        Flag::new(name, FlagType::Duration, default, usage)
     }
 
     pub const fn list(name: &'static str, default: &'static str, usage: &'static str) -> Self {
-        Flag::new(name, Kind::List, default, usage)
+        Flag::new(name, FlagType::List, default, usage)
     }
 
     #[must_use]
@@ -97,11 +97,11 @@ impl Flag {
     /// Checks a value and brings it into the form that [`Flags`] keeps.
     fn check(&self, value: &str) -> Result<String, String> {
         match self.kind {
-            Kind::Bool => parse_bool(value).map(|value| value.to_string()),
-            Kind::Int => parse_int(value, 0).map(|value| value.to_string()),
-            Kind::Uint => parse_uint(value, 0).map(|value| value.to_string()),
-            Kind::Duration => return duration::parse(value).map(duration::format),
-            Kind::Text | Kind::List => return Ok(value.to_owned()),
+            FlagType::Bool => parse_bool(value).map(|value| value.to_string()),
+            FlagType::Int => parse_int(value, 0).map(|value| value.to_string()),
+            FlagType::Uint => parse_uint(value, 0).map(|value| value.to_string()),
+            FlagType::Duration => return duration::parse(value).map(duration::format),
+            FlagType::Text | FlagType::List => return Ok(value.to_owned()),
         }
         .map_err(|error| error.to_string())
     }
@@ -189,7 +189,7 @@ impl Flags {
         };
         let value = match value {
             Some(value) => value,
-            None if flag.kind == Kind::Bool => "true".to_owned(),
+            None if flag.kind == FlagType::Bool => "true".to_owned(),
             None => {
                 lossy(rest.next()).ok_or_else(|| format!("flag needs an argument: --{name}"))?
             }
@@ -212,7 +212,7 @@ impl Flags {
             if let Some(value) = glued.strip_prefix('=') {
                 return self.set(flag, value);
             }
-            if flag.kind == Kind::Bool {
+            if flag.kind == FlagType::Bool {
                 self.set(flag, "true")?;
                 continue;
             }
@@ -252,7 +252,7 @@ impl Flags {
             )
         })?;
         let entry = self.entry_mut(flag.name);
-        if flag.kind == Kind::List && entry.is_changed {
+        if flag.kind == FlagType::List && entry.is_changed {
             entry.value = format!("{},{checked}", entry.value);
         } else {
             entry.earlier =

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::command::{Action, Command, Invocation};
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, HELP, Kind};
+use crate::flags::{Flag, FlagType, HELP};
 
 /// The columns of a line.
 pub const WIDTH: usize = 80;
@@ -143,21 +143,21 @@ fn head(flag: &Flag) -> String {
 /// The kind of value that a flag takes, with a space in front; empty for boolean flags.
 pub fn kind(flag: &Flag) -> &'static str {
     match flag.kind {
-        Kind::Bool => "",
-        Kind::Int => " int",
-        Kind::Uint => " uint",
-        Kind::Text => " string",
-        Kind::Duration => " duration",
-        Kind::List => " strings",
+        FlagType::Bool => "",
+        FlagType::Int => " int",
+        FlagType::Uint => " uint",
+        FlagType::Text => " string",
+        FlagType::Duration => " duration",
+        FlagType::List => " strings",
     }
 }
 
 /// The default of a flag, with a space in front; empty for zero values.
 pub fn default(flag: &Flag) -> String {
     match (flag.kind, flag.default) {
-        (_, "" | "false") | (Kind::Int | Kind::Uint, "0") => String::new(),
-        (Kind::Text, default) => format!(" (default {default:?})"),
-        (Kind::List, default) => format!(" (default [{default}])"),
+        (_, "" | "false") | (FlagType::Int | FlagType::Uint, "0") => String::new(),
+        (FlagType::Text, default) => format!(" (default {default:?})"),
+        (FlagType::List, default) => format!(" (default [{default}])"),
         (_, default) => format!(" (default {default})"),
     }
 }

@@ -33,7 +33,7 @@ use std::io::{ErrorKind, Write};
 pub use command::{Action, Command, EXTRA, Invocation};
 pub use complete::answer;
 pub use failure::{Exit, Failure};
-pub use flags::{Flag, Flags, HELP, Kind, Parsed, parse};
+pub use flags::{Flag, FlagType, Flags, HELP, Parsed, parse};
 pub use help::{WIDTH, about, default, flag_usages, kind, synopsis, text};
 pub use resolve::resolve;
 pub use run::run;

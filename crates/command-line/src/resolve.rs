@@ -2,7 +2,7 @@
 
 use crate::command::{Command, EXTRA, declared};
 use crate::failure::{Exit, Failure};
-use crate::flags::{Flag, Kind};
+use crate::flags::{Flag, FlagType};
 use crate::suggest::{closest, did_you_mean};
 
 /// Goes down the tree as far as the arguments name commands; returns the path and the arguments without the names.
@@ -34,7 +34,7 @@ pub fn resolve(
 /// have a value.
 fn first_plain(args: &[Vec<u8>], path: &[&'static Command]) -> Option<usize> {
     let is_switch = |wanted: &dyn Fn(&Flag) -> bool| {
-        declared(path).any(|flag| flag.kind == Kind::Bool && wanted(flag))
+        declared(path).any(|flag| flag.kind == FlagType::Bool && wanted(flag))
     };
     let mut position = 0;
     while position < args.len() {

@@ -5,7 +5,7 @@
 
 use super::error::Error;
 use super::flags::Known;
-use super::value::Kind;
+use super::value::ValueType;
 
 /// The flags that were given.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ pub(super) fn read(arguments: impl IntoIterator<Item = String>) -> Result<Comman
         };
         let value = match value {
             Some(value) => value,
-            None if known.kind() == Kind::Bool => "true".to_owned(),
+            None if known.kind() == ValueType::Bool => "true".to_owned(),
             None => arguments.next().ok_or_else(|| Error::MissingArgument(known.name()))?,
         };
         read.given.push((known, value));

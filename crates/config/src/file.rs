@@ -9,7 +9,7 @@ use std::path::Path;
 use super::error::Error;
 use super::flags::{FILE_KEYS_WITHOUT_MEANING, FLAGS, IGNORED, Known, OLD_NAMES};
 use super::settings::Settings;
-use super::value::Kind;
+use super::value::ValueType;
 use super::warnings::Warning;
 use super::yaml::{self, Map, Meaning, Node, Scalar};
 
@@ -99,11 +99,11 @@ enum Given {
 }
 
 /// Errors name what was expected.
-fn value(kind: Kind, node: &Node) -> Result<Given, &'static str> {
+fn value(kind: ValueType, node: &Node) -> Result<Given, &'static str> {
     let scalar = match node {
         Node::Scalar(Scalar { meaning: Meaning::Null, .. }) => return Ok(Given::Nothing),
         Node::Scalar(scalar) => scalar,
-        Node::List(nodes) if kind == Kind::List => {
+        Node::List(nodes) if kind == ValueType::List => {
             let words = nodes.iter().map(|node| match node {
                 Node::Scalar(scalar) => Some(scalar.text.clone()),
                 Node::List(_) | Node::Map(_) => None,
@@ -113,24 +113,28 @@ fn value(kind: Kind, node: &Node) -> Result<Given, &'static str> {
         Node::List(_) | Node::Map(_) => return Err("expected a single value"),
     };
     let text = match kind {
-        Kind::Bool => match scalar.meaning {
+        ValueType::Bool => match scalar.meaning {
             Meaning::Bool(on) => on.to_string(),
             _ => return Err("expected true or false"),
         },
-        Kind::Int | Kind::Uint | Kind::Uint32 => integer(scalar.meaning, "expected an integer")?,
-        Kind::Duration => {
+        ValueType::Int | ValueType::Uint | ValueType::Uint32 => {
+            integer(scalar.meaning, "expected an integer")?
+        }
+        ValueType::Duration => {
             let expected = "expected a duration as an integer of nanoseconds";
             format!("{}ns", integer(scalar.meaning, expected)?)
         }
-        Kind::OneOf(_) if scalar.text.is_empty() => return Ok(Given::Nothing),
+        ValueType::OneOf(_) if scalar.text.is_empty() => return Ok(Given::Nothing),
         // Only the command line is checked for these words. None of them has an effect.
-        Kind::OneOfQuoted(words) if !words.contains(&scalar.text.as_str()) => words[0].to_owned(),
-        Kind::Text
-        | Kind::OneOf(_)
-        | Kind::OneOfQuoted(_)
-        | Kind::List
-        | Kind::Urls
-        | Kind::Gates => scalar.text.clone(),
+        ValueType::OneOfQuoted(words) if !words.contains(&scalar.text.as_str()) => {
+            words[0].to_owned()
+        }
+        ValueType::Text
+        | ValueType::OneOf(_)
+        | ValueType::OneOfQuoted(_)
+        | ValueType::List
+        | ValueType::Urls
+        | ValueType::Gates => scalar.text.clone(),
     };
     Ok(Given::Text(text))
 }

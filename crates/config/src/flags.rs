@@ -8,21 +8,21 @@ use Category::{
     Auth, Clustering, Features, Logging, Member, Meta, Monitoring, Own, Security, Tracing, Unsafe,
 };
 
-use super::value::Kind::{
+use super::value::Value;
+use super::value::ValueType::{
     self, Bool, Duration, Gates, Int, List, OneOf, OneOfQuoted, Text, Uint, Uint32, Urls,
 };
-use super::value::Value;
 
 /// A row of the table.
 #[derive(Debug)]
 pub struct Flag {
     /// Without the dashes.
     pub name: &'static str,
-    /// Text that [`Kind::parse`] reads.
+    /// Text that [`ValueType::parse`] reads.
     pub default: &'static str,
     /// The value that 0 stands for, in the form of the default; empty if 0 stands for itself.
     zero: &'static str,
-    pub kind: Kind,
+    pub kind: ValueType,
     pub category: Category,
     /// The key in the configuration file, dots for nesting; empty when it cannot stand there.
     pub file_key: &'static str,
@@ -197,7 +197,7 @@ pub static FLAGS: &[Flag] = &[
 const fn flag(
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: ValueType,
     category: Category,
     file_key: &'static str,
     help: &'static str,
@@ -330,7 +330,7 @@ impl Known {
     }
 
     /// How the value is read. Booleans may stand on the command line without one.
-    pub fn kind(self) -> Kind {
+    pub fn kind(self) -> ValueType {
         match self {
             Self::Flag(flag) => flag.kind,
             Self::Old(_, Meaning::Renamed(name)) => Flag::named(name).kind,

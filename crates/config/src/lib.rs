@@ -51,7 +51,7 @@ pub use protection::{AccessLog, Encryption};
 pub use retcd_net::InitialCluster;
 pub use secrets::{shown_arguments, without_secrets};
 pub use security::{Security, UrlKind};
-pub use value::{Kind, Value};
+pub use value::{Value, ValueType};
 pub use warnings::Warning;
 
 #[cfg(test)]

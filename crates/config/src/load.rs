@@ -9,7 +9,7 @@ use super::error::Error;
 use super::flags::Known;
 use super::member_config::Config;
 use super::settings::{Refusal, Settings};
-use super::value::Kind;
+use super::value::ValueType;
 use super::warnings::Warning;
 use super::{command_line, environment, file, help, host};
 
@@ -88,7 +88,7 @@ fn wrong_flag(known: Known, value: &str, refusal: Refusal) -> Error {
     let (flag, value) = (known.name(), value.to_owned());
     match refusal {
         Refusal::Removed(error) => error,
-        Refusal::Invalid(reason) if known.kind() == Kind::Bool => {
+        Refusal::Invalid(reason) if known.kind() == ValueType::Bool => {
             Error::BooleanFlagValue { flag, value, reason }
         }
         Refusal::Invalid(reason) => Error::FlagValue { flag, value, reason },

@@ -7,7 +7,7 @@ use retcd_net::UrlList;
 
 use super::error::Error;
 use super::flags::{DEPRECATED, Flag, Known, Meaning};
-use super::value::{Kind, Value, is_negative_duration};
+use super::value::{Value, ValueType, is_negative_duration};
 use super::warnings::Warning;
 
 /// Given values, and warnings about them. Reading one that was not given yields the default of the table, and reading a 0
@@ -29,7 +29,7 @@ pub(super) enum Refusal {
 impl Settings {
     /// Takes a value for a name of the table, of an older release, or one that is ignored.
     pub(super) fn set(&mut self, known: Known, text: &str) -> Result<(), Refusal> {
-        let is_negative = known.kind() == Kind::Duration && is_negative_duration(text);
+        let is_negative = known.kind() == ValueType::Duration && is_negative_duration(text);
         if is_negative {
             self.warnings.push(Warning::NegativeDuration(known.name()));
         }
@@ -80,7 +80,9 @@ impl Settings {
 
     fn set_flag(&mut self, flag: &'static Flag, text: &str) -> Result<(), Refusal> {
         let joined = match self.given.get(flag.name) {
-            Some(Value::Text(before)) if flag.kind == Kind::Gates => format!("{before},{text}"),
+            Some(Value::Text(before)) if flag.kind == ValueType::Gates => {
+                format!("{before},{text}")
+            }
             _ => text.to_owned(),
         };
         let value = flag.kind.parse(&joined).map_err(Refusal::Invalid)?;

@@ -91,9 +91,11 @@ fn every_number_is_accepted_or_refused() {
     let longest = "2562047h47m16.854775807s";
     for flag in flags::FLAGS {
         let values: &[&str] = match flag.kind {
-            Kind::Duration => &["0", "1ns", "-1ns", longest],
-            Kind::Int => &["0", "1", "-1", "9223372036854775807", "-9223372036854775808"],
-            Kind::Uint | Kind::Uint32 => &["0", "1", "4294967295", "18446744073709551615"],
+            ValueType::Duration => &["0", "1ns", "-1ns", longest],
+            ValueType::Int => &["0", "1", "-1", "9223372036854775807", "-9223372036854775808"],
+            ValueType::Uint | ValueType::Uint32 => {
+                &["0", "1", "4294967295", "18446744073709551615"]
+            }
             _ => continue,
         };
         for value in values {

@@ -10,7 +10,7 @@ use super::feature_gates::FeatureGates;
 
 /// The type of a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueType {
     Bool,
     Int,
     Uint,
@@ -28,7 +28,7 @@ pub enum Kind {
     Gates,
 }
 
-/// A value of a [`Kind`].
+/// A value of a [`ValueType`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     Bool(bool),
@@ -52,7 +52,7 @@ impl Value {
     }
 }
 
-impl Kind {
+impl ValueType {
     /// # Errors
     /// The reason in Go's words, such as `parse error`.
     pub fn parse(self, text: &str) -> Result<Value, String> {
@@ -127,17 +127,17 @@ mod tests {
         for (text, number) in
             [("0", 0), ("10", 10), ("0x10", 16), ("010", 8), ("0b11", 3), ("1_000", 1000)]
         {
-            assert_eq!(Kind::Uint.parse(text), Ok(Value::Uint(number)), "{text}");
+            assert_eq!(ValueType::Uint.parse(text), Ok(Value::Uint(number)), "{text}");
         }
-        assert_eq!(Kind::Int.parse("-9223372036854775808"), Ok(Value::Int(i64::MIN)));
+        assert_eq!(ValueType::Int.parse("-9223372036854775808"), Ok(Value::Int(i64::MIN)));
         for text in ["", "x", "-1", "1.5", "0x", " 1"] {
-            assert_eq!(Kind::Uint.parse(text), Err("parse error".to_owned()), "{text}");
+            assert_eq!(ValueType::Uint.parse(text), Err("parse error".to_owned()), "{text}");
         }
-        assert_eq!(Kind::Uint32.parse("4294967295"), Ok(Value::Uint(u32::MAX.into())));
+        assert_eq!(ValueType::Uint32.parse("4294967295"), Ok(Value::Uint(u32::MAX.into())));
         for (kind, text) in [
-            (Kind::Uint32, "4294967296"),
-            (Kind::Int, "9223372036854775808"),
-            (Kind::Uint, "99999999999999999999"),
+            (ValueType::Uint32, "4294967296"),
+            (ValueType::Int, "9223372036854775808"),
+            (ValueType::Uint, "99999999999999999999"),
         ] {
             assert_eq!(kind.parse(text), Err("value out of range".to_owned()), "{text}");
         }
@@ -145,13 +145,13 @@ mod tests {
 
     #[test]
     fn the_other_kinds() {
-        assert_eq!(Kind::Bool.parse("T"), Ok(Value::Bool(true)));
-        assert!(Kind::Bool.parse("yes").is_err());
-        assert_eq!(Kind::List.parse(""), Ok(Value::List(vec![])));
-        assert_eq!(Kind::List.parse("a,b"), Ok(Value::List(vec!["a".into(), "b".into()])));
-        assert_eq!(Kind::OneOf(&["new"]).parse("old"), Err("invalid value".to_owned()));
-        assert!(Kind::Urls.parse("x").unwrap_err().starts_with("URL scheme"));
-        assert_eq!(Kind::Duration.parse("10"), Err("parse error".to_owned()));
-        assert_eq!(Kind::Duration.parse("-1s"), Err("must not be negative".to_owned()));
+        assert_eq!(ValueType::Bool.parse("T"), Ok(Value::Bool(true)));
+        assert!(ValueType::Bool.parse("yes").is_err());
+        assert_eq!(ValueType::List.parse(""), Ok(Value::List(vec![])));
+        assert_eq!(ValueType::List.parse("a,b"), Ok(Value::List(vec!["a".into(), "b".into()])));
+        assert_eq!(ValueType::OneOf(&["new"]).parse("old"), Err("invalid value".to_owned()));
+        assert!(ValueType::Urls.parse("x").unwrap_err().starts_with("URL scheme"));
+        assert_eq!(ValueType::Duration.parse("10"), Err("parse error".to_owned()));
+        assert_eq!(ValueType::Duration.parse("-1s"), Err("must not be negative".to_owned()));
     }
 }

@@ -106,7 +106,7 @@ impl Node {
     }
 
     /// Adds the current term to the proposal or read that the library has just forwarded.
-    pub(crate) fn name_term(&mut self) {
+    pub(crate) fn add_term_to_forwarded(&mut self) {
         if self.is_leader() {
             return;
         }

@@ -98,8 +98,8 @@ impl Node {
     }
 
     /// The number of votes and pre-votes that this member has granted to other members.
-    pub fn supported_count(&self) -> u64 {
-        self.supported
+    pub fn granted_votes(&self) -> u64 {
+        self.granted_votes
     }
 
     /// Steps a request for a vote or a pre-vote.
@@ -110,7 +110,7 @@ impl Node {
         let last = self.last_index();
         let lags = (message.log_term, message.index) < (self.term_of(last).unwrap_or(0), last);
         let responses = self.library.step(message)?.iter();
-        self.supported += responses.filter(|response| !response.reject).count() as u64;
+        self.granted_votes += responses.filter(|response| !response.reject).count() as u64;
         if lags {
             self.note_lagging_candidate();
         }

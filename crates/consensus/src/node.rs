@@ -55,8 +55,8 @@ pub struct Node {
     /// See [`set_kinds`](Node::set_kinds).
     pub(crate) observers: Vec<u64>,
     pub(crate) arbiters: Vec<u64>,
-    /// See [`supported_count`](Node::supported_count).
-    pub(crate) supported: u64,
+    /// See [`granted_votes`](Node::granted_votes).
+    pub(crate) granted_votes: u64,
     max_uncommitted_bytes: u64,
     random: Random,
     pub(crate) election_ticks: usize,
@@ -133,7 +133,7 @@ impl Node {
             reports: Reports::default(),
             observers: Vec::new(),
             arbiters: Vec::new(),
-            supported: 0,
+            granted_votes: 0,
             max_uncommitted_bytes: config.max_uncommitted_bytes,
             random,
             election_ticks: config.election_ticks,
@@ -380,7 +380,7 @@ impl Node {
 
     /// Compacts entry 1, so that new members start from a snapshot. Members with an older feature level would get different
     /// results by replaying the first entries. Only a member with an empty log needs entry 1.
-    pub fn keep_first_entry_back(&mut self) {
+    pub fn compact_first_entry(&mut self) {
         self.compact_log(1);
     }
 }
@@ -552,7 +552,7 @@ impl Node {
             Message { msg_type: MessageType::MsgPropose, from: self.id(), ..Message::default() };
         message.set_entries(entries.into());
         self.library.step(message).expect("every reason to drop a proposal was checked before");
-        self.name_term();
+        self.add_term_to_forwarded();
         self.update();
     }
 

@@ -55,7 +55,7 @@ impl Node {
             return false;
         }
         self.step_read(request(context));
-        self.name_term();
+        self.add_term_to_forwarded();
         self.update();
         true
     }

@@ -24,7 +24,7 @@ use retcd_storage::data_dir::{DataDir, Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Kind, Reader, Wal};
+use retcd_storage::wal::{self, EntryRef, Reader, RecordType, Wal};
 
 use crate::adopt::sync_dir;
 use crate::buckets::{Kept, is_own, write_changed};
@@ -209,10 +209,10 @@ impl Log {
             Log { metadata: Vec::new(), hard_state: HardState::default(), entries: Vec::new() };
         while let Some(item) = reader.next_item()? {
             match item.kind {
-                Kind::Metadata => log.metadata = item.data.to_vec(),
-                Kind::State => log.hard_state = item.hard_state()?,
-                Kind::Entry => log.add(item.entry(keys)?, dir, applied)?,
-                Kind::Snapshot | Kind::Crc => {}
+                RecordType::Metadata => log.metadata = item.data.to_vec(),
+                RecordType::State => log.hard_state = item.hard_state()?,
+                RecordType::Entry => log.add(item.entry(keys)?, dir, applied)?,
+                RecordType::Snapshot | RecordType::Crc => {}
             }
         }
         Ok(log)

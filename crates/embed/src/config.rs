@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use retcd_config::flags::{Known, Meaning};
-use retcd_config::{Command, Kind, Sources, Value};
+use retcd_config::{Command, Sources, Value, ValueType};
 
 use crate::{AutoCompaction, Error};
 
@@ -163,7 +163,7 @@ impl Config {
     /// Whether a flag is true, or has a text.
     pub(crate) fn is_on(&self, flag: &str) -> bool {
         self.value(flag).is_some_and(|value| {
-            !value.is_empty() && Kind::Bool.parse(value) != Ok(Value::Bool(false))
+            !value.is_empty() && ValueType::Bool.parse(value) != Ok(Value::Bool(false))
         })
     }
 

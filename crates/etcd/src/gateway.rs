@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use retcd_config::{Kind, Value};
+use retcd_config::{Value, ValueType};
 use retcd_go_format::{duration, number};
 use retcd_proxy::tcp_proxy::{self, Error, Settings};
 
@@ -142,7 +142,7 @@ fn read_start<'a>(mut arguments: impl Iterator<Item = &'a String>) -> Result<Com
             "discovery-srv-name" => settings.discovery_srv_name = text()?,
             "trusted-ca-file" => settings.trusted_ca_file = text()?.into(),
             "endpoints" => {
-                let Ok(Value::List(list)) = Kind::List.parse(&text()?) else { continue };
+                let Ok(Value::List(list)) = ValueType::List.parse(&text()?) else { continue };
                 if !std::mem::replace(&mut has_endpoints, true) {
                     settings.endpoints.clear();
                 }

@@ -34,32 +34,33 @@ pub fn are_same(left: &UrlList, right: &UrlList, deadline: Instant) -> io::Resul
         return Ok(false);
     }
     let (left, right) = (resolve_all(&left, deadline)?, resolve_all(&right, deadline)?);
-    let has_equal = |one: &Place, others: &[Place]| others.iter().any(|other| one.is_same(other));
+    let has_equal =
+        |one: &ResolvedUrl, others: &[ResolvedUrl]| others.iter().any(|other| one.is_same(other));
     Ok(left.iter().all(|one| has_equal(one, &right))
         && right.iter().all(|one| has_equal(one, &left)))
 }
 
 /// Where a URL leads.
-struct Place {
+struct ResolvedUrl {
     scheme: Scheme,
     port: Option<u16>,
     /// All of a name's: servers give them in changing order. None for a socket path.
     addresses: BTreeSet<IpAddr>,
 }
 
-impl Place {
+impl ResolvedUrl {
     fn is_same(&self, other: &Self) -> bool {
         let has_common = !self.addresses.is_disjoint(&other.addresses);
         self.scheme == other.scheme && self.port == other.port && has_common
     }
 }
 
-fn resolve_all(urls: &[Url], deadline: Instant) -> io::Result<Vec<Place>> {
+fn resolve_all(urls: &[Url], deadline: Instant) -> io::Result<Vec<ResolvedUrl>> {
     urls.iter().map(|url| resolve(url, deadline)).collect()
 }
 
-fn resolve(url: &Url, deadline: Instant) -> io::Result<Place> {
-    let place = |addresses| Place { scheme: url.scheme(), port: url.port(), addresses };
+fn resolve(url: &Url, deadline: Instant) -> io::Result<ResolvedUrl> {
+    let place = |addresses| ResolvedUrl { scheme: url.scheme(), port: url.port(), addresses };
     let Some(host) = url.host() else { return Ok(place(BTreeSet::new())) };
     loop {
         match (host, 0).to_socket_addrs() {

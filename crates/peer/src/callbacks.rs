@@ -10,9 +10,9 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
 use retcd_api::retcdpb::MemberState;
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
-use retcd_state_machine::cluster::{Member, Place};
+use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
@@ -79,7 +79,7 @@ pub trait PeerRequests: Send + Sync + 'static {
     fn admit(&self, application: &Application) -> Result<(), Denial>;
 
     /// Decides which member a joining member replaces, if this member leads.
-    fn place(&self, request: PlaceRequest) -> Place;
+    fn place(&self, request: VacancyRequest) -> Vacancy;
 
     /// The state of the voters, if this member leads and can tell.
     fn redundancy(&self) -> Option<Redundancy>;

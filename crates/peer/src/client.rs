@@ -17,9 +17,9 @@ use retcd_http_server::http_response::Version;
 use retcd_net::Dialer;
 use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
-use retcd_state_machine::cluster::{Member, Place};
+use retcd_state_machine::cluster::{Member, Vacancy};
 use tokio::time::timeout;
 
 use super::callbacks::LeaseError;
@@ -109,7 +109,7 @@ impl Client<'_> {
     }
 
     /// Asks which member a joining member replaces. `None` if the peer does not support the request.
-    pub async fn place(&self, request: PlaceRequest) -> Result<Option<Place>, Error> {
+    pub async fn place(&self, request: VacancyRequest) -> Result<Option<Vacancy>, Error> {
         self.ask_own(PLACE, &request).await
     }
 

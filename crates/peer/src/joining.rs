@@ -16,7 +16,7 @@ use retcd_http_server::http_response::error;
 use retcd_net::listener::Listener;
 use retcd_ports::connection_limit::AcceptFailures;
 use retcd_ports::listeners::TlsMode;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -27,7 +27,7 @@ use super::wire::headers::{self, CLUSTER_ID};
 pub(crate) const APPLICANT: &str = "/retcd/applicant";
 /// `POST` [`Application`] → `Result<(), `[`Denial`]`>`
 pub(crate) const ADMISSION: &str = "/retcd/admission";
-/// `POST` [`PlaceRequest`](retcd_replica::PlaceRequest) → [`Place`](retcd_state_machine::cluster::Place)
+/// `POST` [`VacancyRequest`](retcd_replica::VacancyRequest) → [`Vacancy`](retcd_state_machine::cluster::Vacancy)
 pub(crate) const PLACE: &str = "/retcd/place";
 
 /// The maximum of concurrent connections while a host waits. Further connections stay in the listen backlog.
@@ -40,7 +40,7 @@ const CALLER_URLS_MAX: usize = 32;
 pub struct Applicant {
     /// Its first peer URL.
     pub url: String,
-    pub kind: Kind,
+    pub kind: MemberKind,
     /// A random ID by which the process recognizes its own responses.
     pub process: String,
     /// The host's evidence that a cluster already exists.
@@ -94,7 +94,7 @@ impl WaitingHost {
 /// Asks whether a host may join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Application {
-    pub kind: Kind,
+    pub kind: MemberKind,
     pub token: Option<String>,
 }
 

@@ -16,7 +16,7 @@ use retcd_http_server::http2::RequestBody;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_http_server::received_message::ReceivedMemory;
 use retcd_telemetry::metrics::{Metrics, RequestKind, is_read_only_txn};
-use retcd_telemetry::rpc::{Kind, Rpc};
+use retcd_telemetry::rpc::{Rpc, RpcType};
 use retcd_telemetry::traces::TracedCall;
 
 /// The clock of a call starts a moment after the one that ends it at its deadline.
@@ -47,7 +47,7 @@ impl<M: Deref<Target = Metrics>> Call<M> {
         traced: Option<Box<TracedCall>>,
     ) -> Self {
         metrics.grpc.method(rpc).start();
-        metrics.count_client_request(rpc.kind() == Kind::Unary, metadata.client_api_version());
+        metrics.count_client_request(rpc.kind() == RpcType::Unary, metadata.client_api_version());
         Self {
             metrics,
             rpc,
@@ -115,7 +115,7 @@ impl<M: Deref<Target = Metrics>> Call<M> {
         let code = error.map_or(Code::Ok, RpcError::code);
         let took = self.took.unwrap_or_else(|| self.started.elapsed());
         self.metrics.grpc.method(self.rpc).finish(code as usize, took);
-        if self.rpc.kind() == Kind::Unary {
+        if self.rpc.kind() == RpcType::Unary {
             let kind = if self.is_read_only_txn {
                 RequestKind::ReadonlyTxn
             } else {

@@ -302,7 +302,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
 
     /// Schedules a write of the buffered commit index. Call this when the member is idle.
     pub fn write_commit_index(&mut self) {
-        self.writer.hurry();
+        self.writer.mark_due();
     }
 
     /// Refuses all waiting requests, because the log's disk is full.

@@ -32,7 +32,7 @@ pub enum Compaction {
     /// This many records were dropped.
     Dropped(usize),
     /// The database's disk is full.
-    NoRoom,
+    DiskFull,
 }
 
 /// Result of [`DatabaseWriter::snapshot`].
@@ -42,7 +42,7 @@ pub enum SnapshotSaved {
     Yes(u64),
     /// The database has not advanced since the last snapshot.
     Unneeded,
-    NoRoom,
+    DiskFull,
 }
 
 /// The only writer of the database, except for the installation of a received database.
@@ -157,7 +157,7 @@ impl DatabaseWriter {
             CompactionStep::Idle => Compaction::Idle,
             CompactionStep::Held => Compaction::Held,
             CompactionStep::NotFlushed if self.flush(environment)? => Compaction::Flushed,
-            CompactionStep::NotFlushed => Compaction::NoRoom,
+            CompactionStep::NotFlushed => Compaction::DiskFull,
             CompactionStep::Work(batch) => {
                 hit("compactAfterAcquiredBatchTxLock");
                 let is_last = sets(&batch, meta::FINISHED_COMPACT_REVISION);
@@ -167,7 +167,7 @@ impl DatabaseWriter {
                 let is_empty = batch.dropped.is_empty() && batch.changes.is_empty();
                 if !is_empty && !environment.commit(&batch)? {
                     self.delayed_compaction = Some(batch);
-                    return Ok(Compaction::NoRoom);
+                    return Ok(Compaction::DiskFull);
                 }
                 hit_if(is_last, "compactAfterSetFinishedCompact");
                 hit_if(!is_last, "compactAfterCommitBatch");
@@ -207,7 +207,7 @@ impl DatabaseWriter {
         let times = match self.snapshots.save(&snapshot) {
             Err(error) if error.is_shortage() => {
                 tracing::warn!(%error, "no room for a snapshot file");
-                return Ok(SnapshotSaved::NoRoom);
+                return Ok(SnapshotSaved::DiskFull);
             }
             saved => saved.map_err(|error| Failure::because("save a snapshot file", error))?,
         };

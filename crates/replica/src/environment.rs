@@ -58,10 +58,10 @@ pub trait Environment {
     fn read_index_answered(&mut self, _state: &ReadState) {}
 
     /// The leadership is being transferred because a log write has stalled.
-    fn leaves_for_stalled_disk(&mut self, _stalled: Duration, _to: u64) {}
+    fn transfers_for_stalled_disk(&mut self, _stalled: Duration, _to: u64) {}
 
     /// The leadership goes to a member with a higher priority.
-    fn leaves_for_priority(&mut self, _to: u64) {}
+    fn transfers_for_priority(&mut self, _to: u64) {}
 }
 
 /// The additional operations that the commit loop needs.

@@ -53,7 +53,7 @@ impl<R: Copy + Ord> Replica<R> {
             return None;
         }
         raft.forget_leader();
-        let (own, supported) = (raft.id(), raft.supported_count());
+        let (own, supported) = (raft.id(), raft.granted_votes());
         let mut voters = raft.conf_state().voters.clone();
         self.react(raft, environment);
         voters.retain(|voter| *voter != id);
@@ -86,7 +86,7 @@ impl<R: Copy + Ord> Replica<R> {
         if raft.leader() != 0 || election.due >= election.end {
             return None;
         }
-        let supported = raft.supported_count();
+        let supported = raft.granted_votes();
         if supported == election.supported {
             raft.campaign();
         }

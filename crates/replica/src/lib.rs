@@ -46,7 +46,7 @@ pub use database::{Compaction, DatabaseWriter, FLUSH_BYTES_MAX, SnapshotSaved};
 pub use environment::{CommitEnvironment, DatabaseEnvironment, Environment, LogWrite, Outcome};
 pub use failover::EarlyElection;
 pub use log_writer::Write;
-pub use presence::{PlaceRequest, Removal};
+pub use presence::{Removal, VacancyRequest};
 pub use renewals::{Confirmation, LeaseState};
 pub use replica::Replica;
 pub use requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};

@@ -70,7 +70,7 @@ pub(crate) struct Batch {
 
 /// How a write has ended.
 pub(crate) enum Ended {
-    NoRoom,
+    DiskFull,
     /// The write succeeded. If it included a received snapshot, that snapshot's database must be installed now.
     Written(Option<walpb::Snapshot>),
 }
@@ -170,7 +170,7 @@ impl LogWriter {
     }
 
     /// Marks the buffered records as due, so that they are written without further entries.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn mark_due(&mut self) {
         if self.has_unwritten() && !self.is_writing() {
             self.buffer = Buffer::Due;
         }
@@ -215,14 +215,14 @@ impl LogWriter {
         let Write { wal, syncs, began, result } = write;
         self.wal = Some(wal);
         let result = result.expect("a write is run before it ends");
-        let has_room = !result.as_ref().is_err_and(wal::Error::is_shortage);
+        let has_free_space = !result.as_ref().is_err_and(wal::Error::is_shortage);
         // Only an unwritten output marks the log as full. Other records can wait for the next entries.
         if self.batch.is_some() {
-            self.is_full = !has_room;
+            self.is_full = !has_free_space;
             environment.set_log_full(self.is_full);
         }
-        if !has_room {
-            return Ok(Ended::NoRoom);
+        if !has_free_space {
+            return Ok(Ended::DiskFull);
         }
         let flushed = result.map_err(|error| Failure::because("write the log", error))?;
         self.buffer = Buffer::Empty;

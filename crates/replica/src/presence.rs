@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use retcd_consensus::{Node, ProgressState, Report, Status};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::{Kind, Member, Place};
+use retcd_state_machine::cluster::{Member, MemberKind, Vacancy};
 use serde::{Deserialize, Serialize};
 
 use crate::redundancy::{Progress, Redundancy, Voter};
@@ -34,14 +34,14 @@ const QUEUED_MAX: usize = 16;
 
 /// A joining member's question to the leader: which member, if any, does it replace?
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlaceRequest {
+pub struct VacancyRequest {
     pub newcomer: u64,
     /// The member that the leader has already chosen for replacement.
     pub chosen: Option<u64>,
     /// For a host that waits for a learner slot: the kind of member that it will be. `None` if it replaces its own former
     /// member.
     #[serde(default)]
-    pub wanted: Option<Kind>,
+    pub wanted: Option<MemberKind>,
 }
 
 /// A leader's decision to remove a member that is gone.
@@ -67,7 +67,7 @@ pub(crate) struct Presence {
     /// The time of the last transfer to a preferred member, and the number of consecutive transfers.
     handed_over: Option<(Duration, u32)>,
     /// Hosts that wait for a learner slot: when each has last asked, and for what.
-    queued: BTreeMap<u64, (Duration, Option<Kind>)>,
+    queued: BTreeMap<u64, (Duration, Option<MemberKind>)>,
 }
 
 struct Peer {
@@ -116,7 +116,7 @@ impl Presence {
     }
 
     pub(crate) fn is_arbiter(&self, id: u64) -> bool {
-        self.member(id).is_some_and(|member| member.kind == Kind::Arbiter)
+        self.member(id).is_some_and(|member| member.kind == MemberKind::Arbiter)
     }
 
     fn member(&self, id: u64) -> Option<&Member> {
@@ -196,7 +196,7 @@ impl Presence {
         };
         let voter = |(member, peer): &(&Member, &Peer)| {
             // An arbiter may not have published its kind yet.
-            let is_arbiter = member.kind == Kind::Arbiter || peer.report.log_start.is_some();
+            let is_arbiter = member.kind == MemberKind::Arbiter || peer.report.log_start.is_some();
             let progress = match arbiter_for(peer.position) {
                 _ if is_caught_up(peer) => Progress::CaughtUp,
                 _ if now < peer.known_since + 2 * self.election_timeout => return None,
@@ -242,12 +242,12 @@ impl Presence {
         now.saturating_sub(known_since) > 3 * self.election_timeout
     }
 
-    /// See [`Replica::place_for`]. Returns the member to remove now, too.
+    /// See [`Replica::vacancy_for`]. Returns the member to remove now, too.
     fn place(
         &mut self,
-        PlaceRequest { newcomer, chosen, wanted }: PlaceRequest,
+        VacancyRequest { newcomer, chosen, wanted }: VacancyRequest,
         after: Duration,
-    ) -> (Place, Option<u64>) {
+    ) -> (Vacancy, Option<u64>) {
         let now = self.observed;
         self.queued.remove(&newcomer);
         if self.member(newcomer).is_none() && self.queued.len() < QUEUED_MAX {
@@ -258,7 +258,7 @@ impl Presence {
         let Some(newcomer) = self.member(newcomer) else {
             let mut learners = absent.filter(|(member, _)| member.is_promotable());
             let gone = learners.find(|(_, absence)| is_gone(*absence));
-            return (Place::Undecided, gone.map(|(learner, _)| learner.id));
+            return (Vacancy::Undecided, gone.map(|(learner, _)| learner.id));
         };
         let missed: Vec<_> = absent.filter(|(member, _)| !member.is_learner).collect();
         let voters = self.members.iter().filter(|member| !member.is_learner).count();
@@ -270,12 +270,12 @@ impl Presence {
             && (self.queued.values().any(|(_, wanted)| *wanted != Some(newcomer.kind))
                 || self.queued.len() >= fitting.clone().count());
         match fitting.max_by_key(|(_, absence)| *absence) {
-            None if self.would_have_missed(newcomer.id, now) => (Place::Additional, None),
+            None if self.would_have_missed(newcomer.id, now) => (Vacancy::Additional, None),
             Some((member, absence)) if is_gone(*absence) && 2 * missed.len() < voters => {
-                (Place::Of(member.id), chosen)
+                (Vacancy::Of(member.id), chosen)
             }
-            Some(_) if is_in_the_way => (Place::Additional, None),
-            Some(_) | None => (Place::Undecided, None),
+            Some(_) if is_in_the_way => (Vacancy::Additional, None),
+            Some(_) | None => (Vacancy::Undecided, None),
         }
     }
 }
@@ -285,17 +285,17 @@ impl<R: Copy + Ord> Replica<R> {
     /// long a member must be absent to be replaced; `None` disables replacement.
     ///
     /// For a host that is not a member yet and waits for a learner slot, an absent learner is removed.
-    pub fn place_for(
+    pub fn vacancy_for(
         &self,
-        request: PlaceRequest,
+        request: VacancyRequest,
         replace_after: Option<Duration>,
         now: Duration,
-    ) -> (Place, Option<Removal>) {
+    ) -> (Vacancy, Option<Removal>) {
         let mut presence = self.presence.lock();
         let Some(term) = self.leading_term().filter(|term| presence.is_current(*term, now)) else {
-            return (Place::Undecided, None);
+            return (Vacancy::Undecided, None);
         };
-        let Some(after) = replace_after else { return (Place::Additional, None) };
+        let Some(after) = replace_after else { return (Vacancy::Additional, None) };
         let (place, gone) = presence.place(request, after);
         (place, gone.map(|member| Removal { member, term, changes: presence.changes }))
     }

@@ -13,7 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use retcd_api::raftpb::{ConfState, Message, MessageType};
 use retcd_consensus::{Node, PeerProgress, ProgressState, Status};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::{NoStoreLock, Reader};
 
 use crate::environment::Environment;
@@ -113,11 +113,11 @@ impl<R: Copy + Ord> Replica<R> {
         !self.is_arbiter || is_on(Mutant::ArbiterRenewsLeases)
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> MemberKind {
         match (self.is_arbiter, self.is_observer.load(Ordering::Relaxed)) {
-            (true, _) => Kind::Arbiter,
-            (false, true) => Kind::Observer,
-            (false, false) => Kind::Full,
+            (true, _) => MemberKind::Arbiter,
+            (false, true) => MemberKind::Observer,
+            (false, false) => MemberKind::Full,
         }
     }
 
@@ -168,12 +168,12 @@ impl<R: Copy + Ord> Replica<R> {
     pub fn step(
         &self,
         message: Message,
-        has_room: impl FnOnce() -> bool,
+        accepts_entries: impl FnOnce() -> bool,
     ) -> Result<(), retcd_consensus::Error> {
         let has_entries = !message.entries.is_empty()
             && (matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp)
                 || retcd_consensus::is_relayed(&message));
-        if has_entries && !has_room() { Ok(()) } else { self.raft().step(message) }
+        if has_entries && !accepts_entries() { Ok(()) } else { self.raft().step(message) }
     }
 
     /// Sends messages and answers reads that need not wait for the commit loop, and wakes it for the rest of the output.
@@ -207,7 +207,7 @@ impl<R: Copy + Ord> Replica<R> {
         if is_leader {
             self.transfer_if_disk_stalls(environment);
             if let Some(to) = preferred.flatten() {
-                environment.leaves_for_priority(to);
+                environment.transfers_for_priority(to);
                 self.transfer_leader(to, environment);
             }
         }
@@ -286,7 +286,7 @@ impl<R: Copy + Ord> Replica<R> {
         let mut status = self.status();
         status.progress.retain(|peer| peer.matched >= probe);
         if let Some(to) = self.transferee(&status, environment) {
-            environment.leaves_for_stalled_disk(stalled, to);
+            environment.transfers_for_stalled_disk(stalled, to);
             self.transfer_leader(to, environment);
         }
     }
@@ -355,12 +355,12 @@ impl<R: Copy + Ord> Replica<R> {
     /// Takes the members from the applied state. Raft and ticks use this copy.
     pub(crate) fn load_members(&self) {
         let members = self.reader.members();
-        let of_kind = |kind: Kind| {
+        let of_kind = |kind: MemberKind| {
             let some = members.iter().filter(|member| member.kind == kind);
             some.map(|member: &Member| member.id).collect()
         };
         let mut raft = self.raft();
-        raft.set_kinds(of_kind(Kind::Observer), of_kind(Kind::Arbiter));
+        raft.set_kinds(of_kind(MemberKind::Observer), of_kind(MemberKind::Arbiter));
         self.is_observer.store(raft.is_observer(), Ordering::Relaxed);
         self.presence.lock().set_members(members);
     }

@@ -134,6 +134,6 @@ pub fn start_raft(
         initial.conf_state = conf_state;
     }
     let mut node = Node::new(config, initial)?;
-    node.keep_first_entry_back();
+    node.compact_first_entry();
     Ok(node)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
-use retcd_backup::{Error, Keys, Logged, Place, Tail};
+use retcd_backup::{BackupLocation, Error, Keys, Logged, Tail};
 use retcd_config::{self as config, Config};
 use retcd_peer::Chunks;
 use retcd_ports::runtime;
@@ -57,7 +57,7 @@ impl Backup {
         background: Handle,
     ) -> Result<Self, Error> {
         let keys = backup.key_file.as_deref().map(Keys::read).transpose()?;
-        let place = Place::new(&backup.location, &config.data_dir)?;
+        let place = BackupLocation::new(&backup.location, &config.data_dir)?;
         let settings = Settings {
             cluster_id: node.cluster_id(),
             member_id: node.member_id(),

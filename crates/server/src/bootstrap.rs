@@ -31,7 +31,7 @@ use retcd_ports::listeners::{ClientListener, TlsMode};
 use retcd_replica::start;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::{self, Kind, Member};
+use retcd_state_machine::cluster::{self, Member, MemberKind};
 use retcd_storage::data_dir::{DataDir, Layout, has_member_files, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
@@ -525,7 +525,7 @@ async fn find_running_cluster(
 
 fn find_own_member(
     config: &Config,
-    kind: Kind,
+    kind: MemberKind,
     running: Membership,
 ) -> Result<(Ids, Vec<Member>), Error> {
     let Membership { cluster_id, members } = running;
@@ -561,11 +561,11 @@ fn find_own_member(
 }
 
 /// An observer needs no flag, and any voter may be started as an arbiter.
-fn check_kind(added: Kind, wanted: Kind) -> Result<(), Error> {
+fn check_kind(added: MemberKind, wanted: MemberKind) -> Result<(), Error> {
     match (added, wanted) {
-        (Kind::Full | Kind::Arbiter, Kind::Observer)
-        | (Kind::Observer, Kind::Arbiter)
-        | (Kind::Arbiter, Kind::Full) => {
+        (MemberKind::Full | MemberKind::Arbiter, MemberKind::Observer)
+        | (MemberKind::Observer, MemberKind::Arbiter)
+        | (MemberKind::Arbiter, MemberKind::Full) => {
             Err(Error::OtherKind { added: added.name(), wanted: wanted.name() })
         }
         _ => Ok(()),

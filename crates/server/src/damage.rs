@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_for_a_note_there_is_none() {
+    fn without_space_for_a_note_there_is_none() {
         let dir = tempfile::tempdir().unwrap();
         assert!(!Reporter::new(&dir.path().join("missing")).leave_note("a page"));
     }

@@ -19,7 +19,7 @@ use retcd_peer::{BoxFuture, DatabaseFiles, Download, Lead, snapshot_index};
 use retcd_replica::with_snapshot;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::backend::{Format, Pinned, PinnedFile};
 use retcd_storage::encryption::KeyId;
@@ -227,7 +227,8 @@ impl Lead for Leader {
     fn followers(&self) -> Vec<u64> {
         let mut peers = self.node.replica().status().progress;
         peers.retain(|peer| {
-            let holds_keys = self.reader.member(peer.id).is_some_and(|it| it.kind != Kind::Arbiter);
+            let holds_keys =
+                self.reader.member(peer.id).is_some_and(|it| it.kind != MemberKind::Arbiter);
             peer.id != self.node.member_id() && peer.state == ProgressState::Replicate && holds_keys
         });
         peers.sort_by_key(|peer| Reverse(peer.matched));

@@ -13,7 +13,7 @@ pub mod control;
 mod damage;
 mod database_files;
 mod discovery;
-mod disk_room;
+mod disk_space;
 mod encryption;
 mod etcd_members;
 pub mod host;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use retcd_config::Config;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
@@ -14,7 +14,7 @@ const SEGMENTS_MAX: u64 = 150;
 
 pub(crate) struct MemberProfile {
     /// The kind that the flags ask for. The cluster may have added an observer that has no such flag.
-    pub(crate) kind: Kind,
+    pub(crate) kind: MemberKind,
     /// Without keys, a member neither serves data nor compares it with other members.
     pub(crate) holds_keys: bool,
     pub(crate) layout: Layout,
@@ -39,7 +39,7 @@ impl MemberProfile {
             true if is_used(&member) => Err(OtherKind::Member(dir.clone())),
             false if is_used(&arbiter) => Err(OtherKind::Arbiter(dir.clone())),
             true => Ok(MemberProfile {
-                kind: Kind::Arbiter,
+                kind: MemberKind::Arbiter,
                 holds_keys: false,
                 layout: arbiter,
                 segment_bytes: segment_bytes.clamp(SEGMENT_BYTES_MIN, wal::SEGMENT_BYTES),
@@ -48,7 +48,11 @@ impl MemberProfile {
                 client_urls: Vec::new(),
             }),
             false => Ok(MemberProfile {
-                kind: if config.joining.is_observer { Kind::Observer } else { Kind::Full },
+                kind: if config.joining.is_observer {
+                    MemberKind::Observer
+                } else {
+                    MemberKind::Full
+                },
                 holds_keys: true,
                 layout: member,
                 segment_bytes: wal::SEGMENT_BYTES,

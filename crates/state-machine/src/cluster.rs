@@ -26,8 +26,8 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_learner: bool,
-    #[serde(default, skip_serializing_if = "Kind::is_full")]
-    pub kind: Kind,
+    #[serde(default, skip_serializing_if = "MemberKind::is_full")]
+    pub kind: MemberKind,
     /// Empty until the member has started and published itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
@@ -43,7 +43,7 @@ pub struct Member {
 /// What a member is for. etcd has only full members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum MemberKind {
     /// Has all data and votes, or is a learner until it is promoted.
     #[default]
     Full,
@@ -53,27 +53,27 @@ pub enum Kind {
     Arbiter,
 }
 
-impl Kind {
+impl MemberKind {
     pub fn is_full(&self) -> bool {
-        *self == Kind::Full
+        *self == MemberKind::Full
     }
 
     pub fn name(self) -> &'static str {
         match self {
-            Kind::Full => "full",
-            Kind::Observer => "observer",
-            Kind::Arbiter => "arbiter",
+            MemberKind::Full => "full",
+            MemberKind::Observer => "observer",
+            MemberKind::Arbiter => "arbiter",
         }
     }
 }
 
-/// The place among the voters that the leader gives a newcomer.
+/// The leader's decision on which voter a joining member replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Place {
-    /// No voter is missed, or none is ever replaced: the cluster grows.
+pub enum Vacancy {
+    /// No voter is absent, or none is ever replaced: the cluster grows.
     Additional,
-    /// That of this member, which has been gone for long enough.
+    /// This voter has been absent for long enough to be replaced.
     Of(u64),
     /// Ask again.
     Undecided,
@@ -138,12 +138,12 @@ impl Member {
 
     /// Whether it has run in the cluster. The first members have their names before that.
     pub fn is_published(&self) -> bool {
-        !self.client_urls.is_empty() || self.kind == Kind::Arbiter && self.is_started()
+        !self.client_urls.is_empty() || self.kind == MemberKind::Arbiter && self.is_started()
     }
 
     /// Whether it is a learner that may become a voter. Only these count for the limit of learners.
     pub fn is_promotable(&self) -> bool {
-        self.is_learner && self.kind != Kind::Observer
+        self.is_learner && self.kind != MemberKind::Observer
     }
 }
 
@@ -410,7 +410,7 @@ impl Cluster {
                     let member = self.members.entry(id).or_default();
                     member.is_learner = false;
                     if addition.is_forced {
-                        member.kind = Kind::Full;
+                        member.kind = MemberKind::Full;
                     }
                 } else {
                     self.members.insert(id, Member { id, ..addition.member });
@@ -430,7 +430,7 @@ impl Cluster {
         member.name = attributes.name;
         member.client_urls = attributes.client_urls;
         if request.is_arbiter && member.kind.is_full() {
-            member.kind = Kind::Arbiter;
+            member.kind = MemberKind::Arbiter;
         }
         let mut changes = self.levels.publish(request.member_id, request.rules_level);
         if let Some(place) = &request.backup {

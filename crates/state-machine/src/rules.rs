@@ -28,7 +28,7 @@ use crate::schema::{Bucket, meta, parse_number};
 
 /// The highest level that this release knows.
 pub const NEWEST_LEVEL: u32 = 3;
-/// The first level with [kinds](crate::cluster::Kind) of members. It is checked before such a member is proposed, and not when
+/// The first level with [kinds](crate::cluster::MemberKind) of members. It is checked before such a member is proposed, and not when
 /// the entry is applied: a member that has never run has no level, and must not keep the next one out.
 pub(crate) const KINDS_LEVEL: u32 = 2;
 pub(crate) const LIMITS_LEVEL: u32 = 3;

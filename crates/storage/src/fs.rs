@@ -120,7 +120,7 @@ pub(crate) fn lacks_descriptors(error: &io::Error) -> bool {
 }
 
 /// The error for a full disk.
-pub(crate) fn no_room() -> io::Error {
+pub(crate) fn disk_full() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOSPC)
 }
 

@@ -4,19 +4,19 @@ use retcd_api::error::{Code, RpcError};
 
 /// Whether a method takes one message or a stream, in each direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum RpcType {
     Unary,
     ServerStream,
     BidiStream,
 }
 
-impl Kind {
+impl RpcType {
     /// The value of the label `grpc_type`.
     pub fn label(self) -> &'static str {
         match self {
-            Kind::Unary => "unary",
-            Kind::ServerStream => "server_stream",
-            Kind::BidiStream => "bidi_stream",
+            RpcType::Unary => "unary",
+            RpcType::ServerStream => "server_stream",
+            RpcType::BidiStream => "bidi_stream",
         }
     }
 }
@@ -67,8 +67,8 @@ macro_rules! rpcs {
                 match self { $(Rpc::$name => $method,)* }
             }
 
-            pub fn kind(self) -> Kind {
-                match self { $(Rpc::$name => Kind::$kind,)* }
+            pub fn kind(self) -> RpcType {
+                match self { $(Rpc::$name => RpcType::$kind,)* }
             }
 
             #[inline]

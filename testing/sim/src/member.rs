@@ -20,11 +20,11 @@ use retcd_api::walpb;
 use retcd_consensus::{Config, InitialState, Output, ReadState};
 use retcd_replica::{
     Apply, Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
-    EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, PlaceRequest, Progress, Proposal, Replica,
-    Requests, Waiter, Write, commit_loop, leases, start, with_snapshot,
+    EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests,
+    VacancyRequest, Waiter, Write, commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
-use retcd_state_machine::cluster::{Kind, Place};
+use retcd_state_machine::cluster::{MemberKind, Vacancy};
 use retcd_state_machine::watch::{self, Hub};
 use retcd_state_machine::{
     Applied, Config as StateConfig, LongEntry, Reader, Response, StateMachine, lease,
@@ -52,7 +52,7 @@ const EXPORT_STEPS: u64 = 300;
 /// What members may differ in.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Flags {
-    pub(crate) kind: Kind,
+    pub(crate) kind: MemberKind,
     pub(crate) priority: u32,
     /// Old segments of an arbiter's log that stay; 0 for all.
     pub(crate) segments_kept: usize,
@@ -60,7 +60,7 @@ pub(crate) struct Flags {
 
 impl Flags {
     pub(crate) fn is_arbiter(self) -> bool {
-        self.kind == Kind::Arbiter
+        self.kind == MemberKind::Arbiter
     }
 }
 
@@ -405,19 +405,19 @@ impl Process {
     }
 
     /// Asks this member for the place of a newcomer. Returns the member that it has decided to remove, too.
-    pub(crate) fn place_for(
+    pub(crate) fn vacancy_for(
         &mut self,
-        request: PlaceRequest,
+        request: VacancyRequest,
         after: Option<Duration>,
         now: u64,
-    ) -> (Place, Option<u64>) {
-        let (place, removal) = self.replica.place_for(request, after, self.clock(now));
+    ) -> (Vacancy, Option<u64>) {
+        let (place, removal) = self.replica.vacancy_for(request, after, self.clock(now));
         self.local.requests.commands.extend(removal.map(Command::RemoveAbsent));
         (place, removal.map(|removal| removal.member))
     }
 
     /// An arbiter that leads reads entries from its disk for a member that lags.
-    pub(crate) fn give_entries(&mut self, disk: &mut Disk, environment: &mut Environment) {
+    pub(crate) fn send_missing_entries(&mut self, disk: &mut Disk, environment: &mut Environment) {
         let Some(missing) = self.replica.raft().missing_entries() else { return };
         let Some(excerpt) = disk.excerpt(missing) else { return };
         environment.newcomers.entries_of_arbiters += excerpt.entries.len();
@@ -694,7 +694,7 @@ impl retcd_replica::Environment for Around<'_> {
         (member != self.local.id).then(|| clock(one_way.start + one_way.end))
     }
 
-    fn leaves_for_priority(&mut self, to: u64) {
+    fn transfers_for_priority(&mut self, to: u64) {
         self.environment.newcomers.transfers += 1;
         let led = self.environment.now - self.local.led.1;
         if led < 4 * ELECTION_STEPS {

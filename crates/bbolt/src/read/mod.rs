@@ -12,7 +12,7 @@ use crate::format::{
     BUCKET_BYTES, BucketHeader, ELEMENT_BUCKET, ELEMENT_VALUE, FLAG_META, HEADER_BYTES, META_BYTES,
     META_PAGES, Meta, NO_FREELIST, PageHeader, PageSize,
 };
-use page::{Kind, Page};
+use page::{Page, PageType};
 use walk::{Root, Walk};
 
 /// Bytes at offsets: a [`File`], or memory.

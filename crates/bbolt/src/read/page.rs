@@ -16,7 +16,7 @@ use crate::format::{
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PageType {
     Branch,
     Leaf,
 }
@@ -87,7 +87,7 @@ impl<'a, R: ReadAt> Source<'a, R> {
         let offset = self.page_size.offset_of(holder);
         let fault = |damage| Fault::Page { page: holder, offset, damage };
         let table = Table::of_header(PageHeader::decode(&bytes), bytes.len()).map_err(fault)?;
-        if table.kind != Kind::Leaf {
+        if table.kind != PageType::Leaf {
             return Err(fault(Damage::InlineKind));
         }
         table.check(&bytes, bytes.len()).map_err(fault)?;
@@ -100,7 +100,7 @@ impl<'a, R: ReadAt> Source<'a, R> {
 /// The table of elements, as described by the page header.
 #[derive(Debug, Clone, Copy)]
 struct Table {
-    kind: Kind,
+    kind: PageType,
     count: usize,
 }
 
@@ -108,8 +108,8 @@ impl Table {
     /// `run_bytes`: the page with its overflow.
     fn of_header(header: PageHeader, run_bytes: usize) -> Result<Self, Damage> {
         let kind = match header.flags {
-            FLAG_BRANCH => Kind::Branch,
-            FLAG_LEAF => Kind::Leaf,
+            FLAG_BRANCH => PageType::Branch,
+            FLAG_LEAF => PageType::Leaf,
             flags => return Err(Damage::Kind { flags }),
         };
         let table = Table { kind, count: usize::from(header.count) };
@@ -129,11 +129,11 @@ impl Table {
         for element in 0..self.count {
             let at = HEADER_BYTES + element * ELEMENT_BYTES;
             let (pos, key_len, value_len) = match self.kind {
-                Kind::Branch => {
+                PageType::Branch => {
                     let BranchElement { pos, key_len, .. } = BranchElement::decode(&bytes[at..]);
                     (pos, key_len, 0)
                 }
-                Kind::Leaf => {
+                PageType::Leaf => {
                     let LeafElement { pos, key_len, value_len, .. } =
                         LeafElement::decode(&bytes[at..]);
                     (pos, key_len, value_len)
@@ -159,7 +159,7 @@ impl Table {
 pub(super) struct Page {
     id: u64,
     offset: u64,
-    kind: Kind,
+    kind: PageType,
     count: usize,
     bytes: Vec<u8>,
 }
@@ -169,7 +169,7 @@ impl Page {
         self.id
     }
 
-    pub(super) fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> PageType {
         self.kind
     }
 
@@ -184,11 +184,11 @@ impl Page {
     pub(super) fn key(&self, element: usize) -> &[u8] {
         let at = self.at(element);
         let (pos, len) = match self.kind {
-            Kind::Branch => {
+            PageType::Branch => {
                 let element = BranchElement::decode(&self.bytes[at..]);
                 (element.pos, element.key_len)
             }
-            Kind::Leaf => {
+            PageType::Leaf => {
                 let element = LeafElement::decode(&self.bytes[at..]);
                 (element.pos, element.key_len)
             }

@@ -6,7 +6,7 @@
 //! A page has only one parent, so an iteration that has read more pages than the file has is in a cycle.
 
 use super::page::Source;
-use super::{Damage, Fault, Kind, Page, ReadAt};
+use super::{Damage, Fault, Page, PageType, ReadAt};
 
 /// A branch has at least two children, so no file with fewer than 2^64 pages is deeper.
 const DEPTH_MAX: usize = 64;
@@ -59,11 +59,11 @@ impl<'a, R: ReadAt> Walk<'a, R> {
             let page = &frame.page;
             let before = lower_bound(page, from);
             match page.kind() {
-                Kind::Leaf => {
+                PageType::Leaf => {
                     frame.next = before;
                     break;
                 }
-                Kind::Branch => {
+                PageType::Branch => {
                     // The child before the first key above `from` may hold it; the very first child takes what is below
                     // all.
                     let is_there = before < page.count() && page.key(before) == from;
@@ -103,8 +103,8 @@ impl<'a, R: ReadAt> Walk<'a, R> {
                 continue;
             }
             match frame.page.kind() {
-                Kind::Leaf => return Ok(true),
-                Kind::Branch => {
+                PageType::Leaf => return Ok(true),
+                PageType::Branch => {
                     let child = frame.page.child(frame.next);
                     frame.next += 1;
                     self.descend(child)?;
@@ -137,7 +137,7 @@ impl<'a, R: ReadAt> Walk<'a, R> {
             return Err(page.fault(Damage::TooMany));
         }
         self.pages_left -= 1;
-        let may_be_empty = self.stack.is_empty() && page.kind() == Kind::Leaf;
+        let may_be_empty = self.stack.is_empty() && page.kind() == PageType::Leaf;
         if page.count() == 0 && !may_be_empty {
             return Err(page.fault(Damage::Empty));
         }

@@ -35,7 +35,7 @@ pub(crate) struct Relay {
     max_message_bytes: u64,
     max_inflight: usize,
     /// The number of ticks after which a source or observer counts as unreachable or lagging.
-    patience: usize,
+    timeout_ticks: usize,
     outbox: Vec<raftpb::Message>,
     /// Used by an observer.
     subscription: Subscription,
@@ -51,7 +51,7 @@ impl Relay {
         Relay {
             max_message_bytes: config.max_message_bytes,
             max_inflight: config.max_inflight,
-            patience: config.election_ticks / 2,
+            timeout_ticks: config.election_ticks / 2,
             outbox: Vec::new(),
             subscription: Subscription::default(),
             subscribers: BTreeMap::new(),

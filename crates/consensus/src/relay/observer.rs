@@ -32,8 +32,8 @@ impl Node {
     /// The follower from which this observer gets the log.
     pub fn source(&self) -> Option<u64> {
         let Subscription { source, silence, unreached, .. } = self.relay.subscription;
-        let lags = unreached.is_some_and(|(_, ticks)| ticks > self.relay.patience);
-        let answers = silence.is_some_and(|ticks| ticks <= self.relay.patience);
+        let lags = unreached.is_some_and(|(_, ticks)| ticks > self.relay.timeout_ticks);
+        let answers = silence.is_some_and(|ticks| ticks <= self.relay.timeout_ticks);
         (answers && !lags || is_on(Mutant::KeepRefusingSource)).then_some(source)
     }
 
@@ -73,7 +73,7 @@ impl Node {
         let Subscription { source, age, is_refused, unreached, .. } = self.relay.subscription;
         let followers: Vec<u64> =
             self.other_full_voters().filter(|id| *id != self.leader()).collect();
-        let may_serve = self.source().is_some() || !is_refused && age <= self.relay.patience;
+        let may_serve = self.source().is_some() || !is_refused && age <= self.relay.timeout_ticks;
         let position = followers.iter().position(|id| *id == source);
         if position.is_some() && may_serve {
             return;

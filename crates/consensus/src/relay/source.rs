@@ -33,10 +33,10 @@ impl Node {
     }
 
     pub(super) fn forget_silent_subscribers(&mut self) {
-        let patience = self.relay.patience;
+        let timeout_ticks = self.relay.timeout_ticks;
         self.relay.subscribers.retain(|_, subscriber| {
             subscriber.silent_ticks += 1;
-            subscriber.silent_ticks <= patience
+            subscriber.silent_ticks <= timeout_ticks
         });
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use retcd_config::Kind;
+use retcd_config::ValueType;
 use retcd_config::flags::{FLAGS, Flag};
 
 use crate::config::OF_THE_PROCESS;
@@ -33,15 +33,15 @@ fn kind(flag: &Flag) -> &'static str {
         ("metrics", _) => "choice Metrics",
         ("tls-min-version" | "tls-max-version", _) => "choice TlsVersion",
         ("access-log" | "discovery-cacert" | "discovery-cert" | "discovery-key", _) => "path",
-        (name, Kind::Text) if name.ends_with("-file") || name.ends_with("-dir") => "path",
-        (_, Kind::Text) => "text",
-        (_, Kind::Bool) => "bool",
-        (_, Kind::Int) => "i64",
-        (_, Kind::Uint) => "u64",
-        (_, Kind::Uint32) => "u32",
-        (_, Kind::Duration) => "duration",
-        (_, Kind::List | Kind::Urls) => "list",
-        (name, Kind::OneOf(_) | Kind::OneOfQuoted(_) | Kind::Gates) => {
+        (name, ValueType::Text) if name.ends_with("-file") || name.ends_with("-dir") => "path",
+        (_, ValueType::Text) => "text",
+        (_, ValueType::Bool) => "bool",
+        (_, ValueType::Int) => "i64",
+        (_, ValueType::Uint) => "u64",
+        (_, ValueType::Uint32) => "u32",
+        (_, ValueType::Duration) => "duration",
+        (_, ValueType::List | ValueType::Urls) => "list",
+        (name, ValueType::OneOf(_) | ValueType::OneOfQuoted(_) | ValueType::Gates) => {
             panic!("--{name} needs a type")
         }
     }
@@ -50,7 +50,7 @@ fn kind(flag: &Flag) -> &'static str {
 fn documentation(flag: &Flag) -> String {
     let help = flag.help().replace('<', "\\<").replace('[', "\\[").replace('*', "\\*");
     // The URLs of the program's defaults are not opened here.
-    let has_default = !flag.default.is_empty() && flag.kind != Kind::Urls;
+    let has_default = !flag.default.is_empty() && flag.kind != ValueType::Urls;
     let default =
         if has_default { format!(" Default: `{}`.", flag.default) } else { String::new() };
     format!("`--{}`: {help}.{default}", flag.name)

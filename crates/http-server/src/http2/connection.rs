@@ -224,7 +224,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    pub(super) fn has_room_for_stream(&self) -> bool {
+    pub(super) fn may_open_stream(&self) -> bool {
         self.streams.len() < self.streams_max
     }
 
@@ -249,7 +249,7 @@ impl<S: Service> Connection<S> {
                 if let Poll::Ready(response) = call.as_mut().poll(&mut Context::from_waker(waker)) {
                     self.respond(slot, response);
                 }
-                self.announce_room(slot);
+                self.update_window(slot);
             }
             Stage::Responding(_) => self.enqueue(slot),
         }

@@ -66,8 +66,8 @@ impl<S: Service> Connection<S> {
             return Err(Fault::Connection(ErrorCode::FlowControl, reason));
         }
         if self.receive_window < CONNECTION_WINDOW / 2 {
-            let room = CONNECTION_WINDOW - self.receive_window;
-            frame::push_window_update(self.output.tail(), 0, room as u32);
+            let increment = CONNECTION_WINDOW - self.receive_window;
+            frame::push_window_update(self.output.tail(), 0, increment as u32);
             self.receive_window = CONNECTION_WINDOW;
         }
         let data = frame::without_padding(head, body).ok_or(protocol("more padding than data"))?;
@@ -99,7 +99,7 @@ impl<S: Service> Connection<S> {
                 incoming.end();
                 self.respond_early(slot);
             } else {
-                self.announce_room(slot);
+                self.update_window(slot);
             }
             return Ok(());
         }
@@ -126,9 +126,9 @@ impl<S: Service> Connection<S> {
             Ok(()) if stream.is_received => message.finish(),
             Ok(()) => {
                 if stream.receive_window < STREAM_WINDOW / 2 {
-                    let room = STREAM_WINDOW - stream.receive_window;
+                    let increment = STREAM_WINDOW - stream.receive_window;
                     stream.receive_window = STREAM_WINDOW;
-                    frame::push_window_update(self.output.tail(), stream.id, room as u32);
+                    frame::push_window_update(self.output.tail(), stream.id, increment as u32);
                 }
                 return;
             }
@@ -145,7 +145,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Tells the client about the room that its call has made by reading.
-    pub(super) fn announce_room(&mut self, slot: Slot) {
+    pub(super) fn update_window(&mut self, slot: Slot) {
         let Some(stream) = self.streams.get(slot) else { return };
         let Some(incoming) = &stream.incoming else { return };
         if !stream.is_received
@@ -245,7 +245,7 @@ impl<S: Service> Connection<S> {
             return Ok(());
         }
         self.last_stream = id;
-        if !self.has_room_for_stream() {
+        if !self.may_open_stream() {
             return Err(Fault::Stream(id, ErrorCode::RefusedStream));
         }
         let mut stream = new_stream(id, head, self.initial_send_window);

@@ -140,7 +140,7 @@ impl<S: Service> Connection<S> {
             let mut context = Context::from_waker(waker);
             let next = Pin::new(&mut responding.body).poll_frame(&mut context);
             match next {
-                Poll::Pending => return self.announce_room(slot),
+                Poll::Pending => return self.update_window(slot),
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => responding.data = data,
                     Err(frame) => {
@@ -171,7 +171,7 @@ impl<S: Service> Connection<S> {
         if responding.data.is_empty() || stream.send_window > 0 {
             self.enqueue(slot);
         }
-        self.announce_room(slot);
+        self.update_window(slot);
     }
 
     /// Sends the response that has waited for the end of its request.

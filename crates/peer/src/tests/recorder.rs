@@ -10,7 +10,7 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_api::retcdpb::MemberState;
-use retcd_state_machine::cluster::{Member as ClusterMember, Place};
+use retcd_state_machine::cluster::{Member as ClusterMember, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
@@ -178,8 +178,8 @@ impl PeerRequests for Recorder {
         Err(Denial::NeedsToken)
     }
 
-    fn place(&self, _: retcd_replica::PlaceRequest) -> Place {
-        Place::Undecided
+    fn place(&self, _: retcd_replica::VacancyRequest) -> Vacancy {
+        Vacancy::Undecided
     }
 
     fn redundancy(&self) -> Option<retcd_replica::redundancy::Redundancy> {

@@ -96,12 +96,12 @@ async fn unhealthy_reason(query: &Query<'_>, source: &impl HealthSource) -> Opti
 
 /// The two endpoints with separate checks.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Kind {
+pub(super) enum Probe {
     Livez,
     Readyz,
 }
 
-impl Kind {
+impl Probe {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Livez => "livez",
@@ -154,8 +154,8 @@ impl Check {
 }
 
 /// The checks of `/livez`, `/readyz` or a path below them, which names one check.
-pub(super) fn checks_of(path: &str) -> Option<(Kind, &'static [Check])> {
-    [Kind::Livez, Kind::Readyz].into_iter().find_map(|kind| {
+pub(super) fn checks_of(path: &str) -> Option<(Probe, &'static [Check])> {
+    [Probe::Livez, Probe::Readyz].into_iter().find_map(|kind| {
         let rest = path.strip_prefix('/')?.strip_prefix(kind.name())?;
         if rest.is_empty() {
             return Some((kind, kind.checks()));
@@ -168,7 +168,7 @@ pub(super) fn checks_of(path: &str) -> Option<(Kind, &'static [Check])> {
 
 /// Runs checks one after the other and responds with their report.
 pub(super) async fn probe(
-    kind: Kind,
+    kind: Probe,
     checks: &[Check],
     is_root: bool,
     query: &Query<'_>,
@@ -200,7 +200,7 @@ pub(super) async fn probe(
     response
 }
 
-fn count(kind: Kind, check: Check, ok: bool, metrics: &Metrics) {
+fn count(kind: Probe, check: Check, ok: bool, metrics: &Metrics) {
     let (kind, check) = (kind.name(), check.name());
     metrics.server_healthcheck.with([kind, check]).set_bool(ok);
     let status = if ok { "success" } else { "error" };

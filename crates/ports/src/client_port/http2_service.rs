@@ -11,7 +11,7 @@ use retcd_http_server::grpc::{Body, MessageReader, Metadata};
 use retcd_http_server::http_response;
 use retcd_http_server::http2::{Call, Fields, Input, Reading, RequestBody, Response, Service};
 use retcd_http_server::received_message::{OnlyMessage, ReceivedMessage};
-use retcd_telemetry::rpc::{self, Kind, Rpc};
+use retcd_telemetry::rpc::{self, Rpc, RpcType};
 
 use super::backend::{Backend, UpgradeSlot};
 use super::grpc_calls;
@@ -89,7 +89,7 @@ impl<B: Backend> Service for ClientService<B> {
 
     fn reading(&self, head: &Head) -> Reading {
         match head {
-            Head::Grpc(head) if head.rpc.kind() != Kind::BidiStream => Reading::Message,
+            Head::Grpc(head) if head.rpc.kind() != RpcType::BidiStream => Reading::Message,
             _ => Reading::Stream,
         }
     }
@@ -111,7 +111,7 @@ impl<B: Backend> Service for ClientService<B> {
     fn call(&self, head: &Head, input: Input) -> Call {
         let context = self.0.clone();
         match (head.clone(), input) {
-            (Head::Grpc(head), Input::Message(message)) if head.rpc.kind() == Kind::Unary => {
+            (Head::Grpc(head), Input::Message(message)) if head.rpc.kind() == RpcType::Unary => {
                 Box::pin(grpc_calls::unary(context, head, message))
             }
             (Head::Grpc(head), input) => {

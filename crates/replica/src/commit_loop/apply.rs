@@ -217,7 +217,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let conf_state = raft.apply_conf_change(change);
         // At once, not in the next turn: Raft takes the next change only when this one counts as applied.
         raft.applied(index);
-        raft.keep_first_entry_back();
+        raft.compact_first_entry();
         drop(raft);
         let conf_state =
             conf_state.map_err(|error| Failure::because("apply a membership change", error))?;

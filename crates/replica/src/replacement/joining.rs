@@ -14,26 +14,26 @@
 
 use retcd_api::raftpb::ConfChange;
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::{Kind, Member, Place};
+use retcd_state_machine::cluster::{Member, MemberKind, Vacancy};
 
-use crate::PlaceRequest;
+use crate::VacancyRequest;
 
-use super::{Plan, Reason, Refusal, Stage, Step, Task, has, has_room, removal, save};
+use super::{Plan, Reason, Refusal, Stage, Step, Task, has, may_add_learner, removal, save};
 
 impl Plan {
     /// A plan to join as `own`, which the cluster does not know yet. Its peer URLs are sorted. An empty name is not checked.
     pub fn to_join(cluster: u64, own: &Member) -> Self {
-        let none = Member { id: 0, is_learner: own.kind == Kind::Observer, ..own.clone() };
+        let none = Member { id: 0, is_learner: own.kind == MemberKind::Observer, ..own.clone() };
         let name = Some(own.name.clone()).filter(|name| !name.is_empty());
         let plan = Plan::new(cluster, &none, own.id, Vec::new());
         Plan { is_newcomer: true, name, removes_old: true, ..plan }
     }
 
     /// The request of a host that waits for a learner slot. `members` is the member list of any member.
-    pub fn slot_request(&self, members: &[Member]) -> PlaceRequest {
+    pub fn slot_request(&self, members: &[Member]) -> VacancyRequest {
         let is_returning = !self.is_newcomer || members.iter().any(|it| self.is_former(it));
         let wanted = (!is_returning).then_some(self.kind);
-        PlaceRequest { newcomer: self.new, chosen: None, wanted }
+        VacancyRequest { newcomer: self.new, chosen: None, wanted }
     }
 
     pub fn is_newcomer(&self) -> bool {
@@ -52,9 +52,9 @@ impl Plan {
             return save(self.at(Stage::Added));
         }
         let was_observer =
-            |member: &Member| self.is_former(member) && member.kind == Kind::Observer;
+            |member: &Member| self.is_former(member) && member.kind == MemberKind::Observer;
         if self.kind.is_full() && answers.iter().flatten().any(was_observer) {
-            return save(Plan { kind: Kind::Observer, is_voter: false, ..self.clone() });
+            return save(Plan { kind: MemberKind::Observer, is_voter: false, ..self.clone() });
         }
         let mut known = answers.iter().filter(|members| !members.is_empty());
         let count = known.clone().count();
@@ -83,7 +83,7 @@ impl Plan {
         if let Some(surplus) = former.iter().find(is_surplus) {
             return Step::Propose(removal(surplus.id));
         }
-        if !has_room(self.kind, members, learners_max) {
+        if !may_add_learner(self.kind, members, learners_max) {
             return Step::Wait(Reason::OtherLearner);
         }
         Step::Propose(self.addition(members))
@@ -107,7 +107,9 @@ impl Plan {
         match former {
             // The host was added as an observer just before this attempt, so it must not become a voter.
             Some(former)
-                if former.kind == Kind::Observer && new.is_promotable() && self.kind.is_full() =>
+                if former.kind == MemberKind::Observer
+                    && new.is_promotable()
+                    && self.kind.is_full() =>
             {
                 Task::Propose(removal(new.id))
             }
@@ -126,11 +128,11 @@ impl Plan {
     }
 
     /// The task that follows from the leader's answer.
-    pub fn placed(&self, place: Place) -> Task {
+    pub fn placed(&self, place: Vacancy) -> Task {
         match place {
-            Place::Additional => Task::Propose(self.promotion()),
-            Place::Of(old) if self.old == 0 => self.in_place_of(old),
-            Place::Of(_) | Place::Undecided => Task::Wait,
+            Vacancy::Additional => Task::Propose(self.promotion()),
+            Vacancy::Of(old) if self.old == 0 => self.in_place_of(old),
+            Vacancy::Of(_) | Vacancy::Undecided => Task::Wait,
         }
     }
 
@@ -198,7 +200,7 @@ mod tests {
     #[test]
     fn an_observer_that_is_wiped_again_and_again_leaves_two_members_at_most() {
         let observer =
-            |id| Member { is_learner: true, kind: Kind::Observer, ..member(id, "", "b") };
+            |id| Member { is_learner: true, kind: MemberKind::Observer, ..member(id, "", "b") };
         let members = vec![member(1, "a", "a"), observer(2), observer(3)];
         let step = Plan::to_join(1, &observer(9)).before_start(Files::Missing, &[members], 1);
         assert_eq!(step, Step::Propose(removal(2)));

@@ -33,7 +33,7 @@ mod joining;
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_mutants::{Mutant, is_on};
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use serde::{Deserialize, Serialize};
 
 pub use joining::stray_learner;
@@ -59,7 +59,7 @@ pub struct Plan {
     /// Whether the new member is to become a voter.
     pub is_voter: bool,
     #[serde(default)]
-    pub kind: Kind,
+    pub kind: MemberKind,
     /// The host had no files when the plan was made.
     #[serde(default)]
     is_newcomer: bool,
@@ -125,7 +125,7 @@ pub enum Step {
 pub enum Task {
     Save(Box<Plan>),
     Propose(ConfChange),
-    /// Ask the leader for a [place](crate::Replica::place_for), and go on with [`Plan::placed`]. Holds the member that the
+    /// Ask the leader for a [place](crate::Replica::vacancy_for), and go on with [`Plan::placed`]. Holds the member that the
     /// leader has already chosen for replacement.
     AskLeader(Option<u64>),
     Wait,
@@ -308,7 +308,7 @@ impl Plan {
             return Step::Refuse(Refusal::NoMajority, None);
         }
         let others = members.iter().filter(|member| member.id != self.old);
-        if !has_room(self.kind, others, learners_max) && !is_on(Mutant::LeaveBeforeJoining) {
+        if !may_add_learner(self.kind, others, learners_max) && !is_on(Mutant::LeaveBeforeJoining) {
             return Step::Wait(Reason::OtherLearner);
         }
         // A learner leaves first: the limit may not allow two learners, and its removal does not affect the quorum.
@@ -422,7 +422,7 @@ impl Plan {
         if removed.contains(&self.new) {
             return Task::End;
         }
-        if !has_room(self.kind, members, learners_max) {
+        if !may_add_learner(self.kind, members, learners_max) {
             return Task::Wait;
         }
         Task::Propose(self.addition(members))
@@ -430,13 +430,13 @@ impl Plan {
 }
 
 /// Whether the limit of learners allows another member of this kind.
-pub fn has_room<'a>(
-    kind: Kind,
+pub fn may_add_learner<'a>(
+    kind: MemberKind,
     members: impl IntoIterator<Item = &'a Member>,
     learners_max: usize,
 ) -> bool {
     let learners = members.into_iter().filter(|member| member.is_promotable());
-    kind == Kind::Observer || learners.count() < learners_max
+    kind == MemberKind::Observer || learners.count() < learners_max
 }
 
 fn save(plan: Plan) -> Step {

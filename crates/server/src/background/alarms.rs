@@ -5,14 +5,14 @@
 
 use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 
 use crate::node::{NodeHandle, Request};
 
 /// The alarms of removed members that this member may disarm. Only full voters may.
 pub(super) fn of_removed_members(node: &NodeHandle, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
-    let may_end = !node.is_learner() && node.kind() == Kind::Full;
+    let may_end = !node.is_learner() && node.kind() == MemberKind::Full;
     alarms.retain(|alarm| may_end && reader.removed_members().contains(&alarm.member_id));
     alarms
 }

@@ -33,7 +33,7 @@ pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Dur
 }
 
 /// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
-pub(super) async fn give_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
+pub(super) async fn send_missing_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     let mut warned = None;
     let mut reader = None;
     loop {

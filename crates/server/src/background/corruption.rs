@@ -22,7 +22,7 @@ use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::mvcc::HashKv;
 
 use crate::damage;
@@ -442,7 +442,7 @@ async fn fetch_hashes(
 ) -> Vec<PeerHash> {
     let mut requests = tokio::task::JoinSet::new();
     for member in reader.members() {
-        let has_keys = member.kind != Kind::Arbiter;
+        let has_keys = member.kind != MemberKind::Arbiter;
         if member.id == node.member_id() || member.peer_urls.is_empty() || !has_keys {
             continue;
         }

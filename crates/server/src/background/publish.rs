@@ -12,7 +12,7 @@ use retcd_api::membershippb;
 use retcd_config::Config;
 use retcd_config::logging;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::versions::set_own_version;
@@ -56,7 +56,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
 
 /// `--observer` does not change an existing member, and the host of an observer stays one without it.
 fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
-    let mismatch = match (node.kind() == Kind::Observer, config.joining.is_observer) {
+    let mismatch = match (node.kind() == MemberKind::Observer, config.joining.is_observer) {
         (true, false) if !config.joining.urls.is_empty() => {
             "this member is an observer and has no vote, although --observer is not set"
         }

@@ -30,7 +30,7 @@ fn percent(quota: u64, part: u64) -> u64 {
 }
 
 /// Runs until it is dropped. `patience` is how long the data must fit the quota before the alarm is disarmed; `None` for never.
-pub(super) async fn keep_room(
+pub(super) async fn reclaim(
     node: NodeHandle,
     reader: Reader,
     quota: Option<u64>,
@@ -38,7 +38,7 @@ pub(super) async fn keep_room(
 ) {
     let quota = quota.unwrap_or(u64::MAX);
     let mut shrunk: Option<Instant> = None;
-    let mut roomy: Option<Instant> = None;
+    let mut below_quota_since: Option<Instant> = None;
     let mut is_warned = false;
     loop {
         tokio::time::sleep(PERIOD).await;
@@ -56,10 +56,12 @@ pub(super) async fn keep_room(
         let mut alarms = alarms::of_removed_members(&node, &reader);
         alarms.extend(reader.alarms().into_iter().filter(|it| it.member_id == node.member_id()));
         alarms.retain(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
-        let has_room = !alarms.is_empty() && size.in_use_bytes <= percent(quota, 80);
-        roomy = if has_room { roomy.or_else(|| Some(Instant::now())) } else { None };
-        let ends_alarm =
-            roomy.zip(patience).is_some_and(|(since, patience)| since.elapsed() >= patience);
+        let has_free_space = !alarms.is_empty() && size.in_use_bytes <= percent(quota, 80);
+        below_quota_since =
+            if has_free_space { below_quota_since.or_else(|| Some(Instant::now())) } else { None };
+        let ends_alarm = below_quota_since
+            .zip(patience)
+            .is_some_and(|(since, patience)| since.elapsed() >= patience);
         let is_due = |pause| shrunk.is_none_or(|shrunk| shrunk.elapsed() >= pause);
         // A compaction that runs is about to free more.
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
@@ -67,7 +69,7 @@ pub(super) async fn keep_room(
             if alarms.iter().all(|alarm| alarms::disarm(&node, alarm)) {
                 tracing::info!("the database has room again, the alarm NOSPACE ends");
             }
-            roomy = None;
+            below_quota_since = None;
         } else if ends_alarm && is_due(ALARM_SHRINK_PAUSE)
             || is_wasteful(size) && !is_compacting && is_due(SHRINK_PAUSE)
         {

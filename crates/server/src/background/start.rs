@@ -50,11 +50,11 @@ pub(crate) fn start(
     } else {
         let (dir, period) = (node.profile().layout.wal_dir(), config.heartbeat_interval);
         tasks.until_stop(arbiter::report_log_start(node.clone(), dir.clone(), period));
-        tasks.until_stop(arbiter::give_entries(node.clone(), dir, keys.clone()));
+        tasks.until_stop(arbiter::send_missing_entries(node.clone(), dir, keys.clone()));
     }
     tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
     let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
-    tasks.until_stop(space::keep_room(node.clone(), reader.clone(), quota, patience));
+    tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, patience));
     tasks.until_stop(alarms::end_corrupt_alarms(node.clone(), reader.clone()));
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         let period = config.compact_hash_check_time;

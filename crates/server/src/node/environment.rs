@@ -105,11 +105,11 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
         );
     }
 
-    fn leaves_for_priority(&mut self, to: u64) {
+    fn transfers_for_priority(&mut self, to: u64) {
         tracing::info!(to = %format!("{to:x}"), "a member has a higher priority, transferring leadership");
     }
 
-    fn leaves_for_stalled_disk(&mut self, stalled: Duration, to: u64) {
+    fn transfers_for_stalled_disk(&mut self, stalled: Duration, to: u64) {
         tracing::warn!(
             stalled_ms = stalled.as_millis(),
             to = %format!("{to:x}"),
@@ -161,7 +161,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn set_log_full(&mut self, is_full: bool) {
-        if !self.shared().storage.room().set_log_full(is_full) {
+        if !self.shared().storage.disk_space().set_log_full(is_full) {
             return;
         }
         if is_full {
@@ -189,11 +189,11 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
 
     /// Records the batch size, and how long the first request has waited.
     fn proposed(&mut self, proposals: &[Proposal<ReplyTo>]) {
-        let Shared { metrics, limits, .. } = self.shared();
+        let Shared { metrics, settings, .. } = self.shared();
         #[expect(clippy::cast_precision_loss, reason = "a queue has a bound")]
         metrics.commit_batch_requests.observe(proposals.len() as f64);
         if let Some(waiter) = proposals.iter().find_map(|proposal| proposal.waiter) {
-            let pushed = waiter.deadline.saturating_sub(limits.request_timeout);
+            let pushed = waiter.deadline.saturating_sub(settings.request_timeout);
             let took = self.now().saturating_sub(pushed);
             metrics.hop_took(Hop::Queue, took);
             metrics.timeline.record(Hop::Queue, took, proposals.iter().map(|proposal| proposal.id));
@@ -212,13 +212,13 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn slice_applied(&mut self, took: Duration, pending_bytes: usize) {
-        let Shared { metrics, limits, .. } = self.shared();
-        limits.memory.set(Use::Unwritten, pending_bytes);
-        if took > limits.apply_warning {
+        let Shared { metrics, settings, .. } = self.shared();
+        settings.memory.set(Use::Unwritten, pending_bytes);
+        if took > settings.apply_warning {
             metrics.server_slow_apply_total.increment();
             tracing::warn!(
                 took = %logging::took(took),
-                expected_duration = %logging::took(limits.apply_warning),
+                expected_duration = %logging::took(settings.apply_warning),
                 "apply request took too long"
             );
         }

@@ -3,26 +3,26 @@
 use retcd_http_server::memory_budget::Use;
 
 use super::handle::NodeHandle;
-use crate::disk_room::DiskRoom;
+use crate::disk_space::DiskSpace;
 
 impl NodeHandle {
-    pub(crate) fn disk_room(&self) -> &DiskRoom {
-        self.shared.storage.room()
+    pub(crate) fn disk_space(&self) -> &DiskSpace {
+        self.shared.storage.disk_space()
     }
 
     /// Whether this member can write more entries, or at least keep them in memory.
-    pub(super) fn has_room_for_entries(&self) -> bool {
-        !self.disk_room().is_log_full() && !self.memory().is_used_up_by(Use::Unwritten)
+    pub(super) fn accepts_entries(&self) -> bool {
+        !self.disk_space().is_log_full() && !self.memory().is_used_up_by(Use::Unwritten)
     }
 
     /// A leader with a full disk refuses the writes that reach it, while other members may have free space.
     pub(super) fn transfer_if_disk_is_full(&self) {
-        if self.is_sole_voter() || !self.disk_room().may_hand_over() {
+        if self.is_sole_voter() || !self.disk_space().may_hand_over() {
             return;
         }
         if let Some(to) = self.transferee(&self.replica().status()) {
             tracing::warn!(to = %format!("{to:x}"), "the disk is full, transferring leadership");
-            self.disk_room().handed_over();
+            self.disk_space().handed_over();
             self.transfer_leader(to);
         }
     }

@@ -38,7 +38,7 @@ use crate::member_profile::MemberProfile;
 use crate::storage_thread::{Exporter, StorageHandle};
 
 /// The node's part of the configuration.
-pub(crate) struct Limits {
+pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
@@ -56,7 +56,7 @@ pub(crate) struct Limits {
 /// What all threads of the node share.
 pub(crate) struct Shared {
     pub(super) ids: Ids,
-    pub(super) limits: Limits,
+    pub(super) settings: NodeSettings,
     pub(super) reader: Reader,
     scheduler: Scheduler<Proposals>,
     pub(super) mailboxes: Mailboxes,
@@ -75,7 +75,7 @@ pub(crate) struct Shared {
     /// When the last leader was lost, likewise.
     pub(super) leaderless_since: AtomicU64,
     /// When the last heartbeats were sent, in milliseconds of the node's clock; 0 while this member does not lead.
-    pub(super) heartbeats_left: AtomicU64,
+    pub(super) heartbeats_sent_at: AtomicU64,
     /// The first entry of a term was applied.
     pub(super) term_began: Notify,
     /// A database of another member has replaced the state.
@@ -126,7 +126,7 @@ impl NodeHandle {
     )]
     pub(crate) fn new(
         ids: Ids,
-        limits: Limits,
+        settings: NodeSettings,
         reader: Reader,
         raft: retcd_consensus::Node,
         mailboxes: Mailboxes,
@@ -138,12 +138,12 @@ impl NodeHandle {
         backup: Option<Arc<Tail>>,
     ) -> Self {
         let watch_counters = mailboxes.iter().map(|_| Mutex::default()).collect();
-        let replica = Replica::new(raft, reader.clone(), limits.election_timeout);
-        let scheduler = Scheduler::new(commit_policy(), limits.heartbeat_interval / 2);
+        let replica = Replica::new(raft, reader.clone(), settings.election_timeout);
+        let scheduler = Scheduler::new(commit_policy(), settings.heartbeat_interval / 2);
         scheduler.set_sole_voter(replica.is_sole_voter());
         let shared = Shared {
             ids,
-            limits,
+            settings,
             reader,
             scheduler,
             mailboxes,
@@ -159,7 +159,7 @@ impl NodeHandle {
             started_since_boot: crate::coarse_clock::since_boot(),
             leader_since: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(0),
-            heartbeats_left: AtomicU64::new(0),
+            heartbeats_sent_at: AtomicU64::new(0),
             term_began: Notify::new(),
             database_installed: Notify::new(),
             publications_changed: Notify::new(),
@@ -191,7 +191,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn profile(&self) -> &MemberProfile {
-        &self.shared.limits.profile
+        &self.shared.settings.profile
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica<ReplyTo>> {
@@ -207,7 +207,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
-        &self.shared.limits.memory
+        &self.shared.settings.memory
     }
 
     pub(crate) fn mailboxes(&self) -> &Mailboxes {
@@ -215,11 +215,11 @@ impl NodeHandle {
     }
 
     pub(crate) fn election_timeout(&self) -> Duration {
-        self.shared.limits.election_timeout
+        self.shared.settings.election_timeout
     }
 
     pub(crate) fn peer_timeout(&self) -> Duration {
-        self.shared.limits.peer_timeout
+        self.shared.settings.peer_timeout
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -273,7 +273,7 @@ impl NodeHandle {
     }
 
     /// A cheaper [`now`](Self::now), accurate to a few milliseconds.
-    pub(crate) fn about_now(&self) -> Duration {
+    pub(crate) fn coarse_now(&self) -> Duration {
         crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
     }
 
@@ -334,7 +334,7 @@ impl NodeHandle {
         id: u64,
         (data, counted_bytes): (Bytes, usize),
     ) -> Result<Pending, RpcError> {
-        if counted_bytes > self.shared.limits.request_bytes_max {
+        if counted_bytes > self.shared.settings.request_bytes_max {
             return Err(RpcError::RequestTooLarge);
         }
         let (pending, waiter) = self.new_waiter();
@@ -413,11 +413,11 @@ impl NodeHandle {
 
     /// Whether the request is accepted while others are refused because too many wait.
     fn is_urgent(&self, request: Request) -> bool {
-        self.shared.limits.revokes_under_overload && matches!(request, Request::LeaseRevoke)
+        self.shared.settings.revokes_under_overload && matches!(request, Request::LeaseRevoke)
     }
 
     fn new_waiter(&self) -> (Pending, Waiter<ReplyTo>) {
-        let deadline = self.now() + self.shared.limits.request_timeout;
+        let deadline = self.now() + self.shared.settings.request_timeout;
         let (pending, reply_to) = Pending::new(RUNTIME.get(), millis(deadline), WaitsFor::Apply);
         (pending, Waiter { reply_to, deadline })
     }
@@ -438,7 +438,7 @@ impl NodeHandle {
     pub(crate) fn expire_waiting(&self) {
         mailbox::expire(millis(self.now()), |waits_for| match waits_for {
             WaitsFor::Read => RpcError::Timeout,
-            WaitsFor::Apply => self.timeout_error(self.shared.limits.request_timeout),
+            WaitsFor::Apply => self.timeout_error(self.shared.settings.request_timeout),
         });
         self.forget_given_up();
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use retcd_peer::client::Client;
 use retcd_replica::redundancy::Redundancy;
-use retcd_replica::{Command, PlaceRequest};
-use retcd_state_machine::cluster::Place;
+use retcd_replica::{Command, VacancyRequest};
+use retcd_state_machine::cluster::Vacancy;
 
 use super::handle::NodeHandle;
 
@@ -48,14 +48,14 @@ impl NodeHandle {
                     }
                 }
             }
-            tokio::time::sleep(self.shared.limits.heartbeat_interval).await;
+            tokio::time::sleep(self.shared.settings.heartbeat_interval).await;
         }
         Err(Unknown::NoAnswer)
     }
 
-    /// See [`Replica::place_for`](retcd_replica::Replica::place_for).
-    pub(crate) fn place_for(&self, request: PlaceRequest, after: Option<Duration>) -> Place {
-        let (place, removal) = self.shared.replica.place_for(request, after, self.now());
+    /// See [`Replica::vacancy_for`](retcd_replica::Replica::vacancy_for).
+    pub(crate) fn vacancy_for(&self, request: VacancyRequest, after: Option<Duration>) -> Vacancy {
+        let (place, removal) = self.shared.replica.vacancy_for(request, after, self.now());
         if let Some(removal) = removal {
             tracing::warn!(
                 member_id = %format!("{:x}", removal.member),

@@ -41,5 +41,5 @@ mod renewals;
 mod request;
 mod short_timer;
 
-pub(crate) use handle::{Limits, NodeHandle, enter_runtime};
+pub(crate) use handle::{NodeHandle, NodeSettings, enter_runtime};
 pub(crate) use request::Request;

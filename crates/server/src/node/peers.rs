@@ -23,7 +23,7 @@ use retcd_consensus::{MissingEntries, Role, Status};
 use retcd_net::Url;
 use retcd_peer::{Inbox, Network};
 use retcd_replica::EarlyElection;
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_storage::wal::Excerpt;
 use tokio_util::sync::CancellationToken;
 
@@ -42,8 +42,8 @@ pub(crate) struct NodeInbox {
 
 impl Inbox for NodeInbox {
     fn step(&self, message: Message) {
-        let has_room = || self.node.has_room_for_entries();
-        if let Err(error) = self.node.shared.replica.step(message, has_room) {
+        let accepts_entries = || self.node.accepts_entries();
+        if let Err(error) = self.node.shared.replica.step(message, accepts_entries) {
             tracing::debug!(%error, "dropped a Raft message");
         }
     }
@@ -202,7 +202,7 @@ impl NodeHandle {
         self.shared.replica.is_learner()
     }
 
-    pub(crate) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> MemberKind {
         self.shared.replica.kind()
     }
 
@@ -214,7 +214,7 @@ impl NodeHandle {
     pub(crate) fn is_learner_without_leader(&self) -> bool {
         // An observer forgets a silent leader by itself.
         let is_silent =
-            || self.kind() != Kind::Observer && self.shared.replica.raft().is_leader_silent();
+            || self.kind() != MemberKind::Observer && self.shared.replica.raft().is_leader_silent();
         self.is_learner() && (self.leader().is_none() || is_silent())
     }
 
@@ -275,8 +275,8 @@ impl NodeHandle {
     /// Counts heartbeats that are sent late: more than two intervals after the previous ones, as in etcd.
     fn note_heartbeats(&self, is_leader: bool) {
         let now = if is_leader { millis(self.now()).max(1) } else { 0 };
-        let before = self.shared.heartbeats_left.swap(now, Ordering::Relaxed);
-        let interval = self.shared.limits.heartbeat_interval;
+        let before = self.shared.heartbeats_sent_at.swap(now, Ordering::Relaxed);
+        let interval = self.shared.settings.heartbeat_interval;
         let expected = 2 * interval;
         let passed = Duration::from_millis(now.saturating_sub(before));
         if before == 0 || passed <= expected {
@@ -320,7 +320,7 @@ impl NodeHandle {
             return false;
         }
         let since = Duration::from_millis(self.shared.leaderless_since.load(Ordering::Relaxed));
-        self.now().saturating_sub(since) >= 3 * self.shared.limits.election_timeout
+        self.now().saturating_sub(since) >= 3 * self.shared.settings.election_timeout
     }
 
     /// Waits while an election may be under way.
@@ -330,7 +330,7 @@ impl NodeHandle {
     pub(crate) async fn next_leader(&self) -> Result<(), RpcError> {
         while self.leader().is_none() {
             let since = Duration::from_millis(self.shared.leaderless_since.load(Ordering::Relaxed));
-            let is_over = self.now().saturating_sub(since) >= self.shared.limits.election_timeout;
+            let is_over = self.now().saturating_sub(since) >= self.shared.settings.election_timeout;
             if is_over || !self.has_quorum() {
                 return Err(RpcError::NoLeader);
             }
@@ -344,7 +344,7 @@ impl NodeHandle {
         let started = self.now().saturating_sub(waited);
         let came = self.shared.leader_since.load(Ordering::Relaxed);
         let lost =
-            Duration::from_millis(came).saturating_sub(2 * self.shared.limits.election_timeout);
+            Duration::from_millis(came).saturating_sub(2 * self.shared.settings.election_timeout);
         if came != 0 && started > lost && started < Duration::from_millis(came) {
             return RpcError::TimeoutDueToLeaderFail;
         }
@@ -437,7 +437,7 @@ impl NodeHandle {
             tracing::warn!("no other member is fit to lead, stopping as the leader");
             return;
         };
-        let timeout = 2 * self.shared.limits.election_timeout;
+        let timeout = 2 * self.shared.settings.election_timeout;
         if !self.transfer_leader_and_wait(to, timeout).await {
             tracing::warn!("leadership transfer failed, stopping as the leader");
         }

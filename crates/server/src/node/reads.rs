@@ -22,7 +22,7 @@ impl NodeHandle {
     }
 
     pub(super) fn new_read(&self) -> (Pending, ReplyTo) {
-        let deadline = millis(self.now() + self.shared.limits.request_timeout);
+        let deadline = millis(self.now() + self.shared.settings.request_timeout);
         Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)
     }
 

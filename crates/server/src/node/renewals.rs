@@ -65,6 +65,6 @@ impl NodeHandle {
 
     /// How often a call that waits for other members checks the leader and the connections.
     pub(crate) fn poll_interval(&self) -> Duration {
-        self.shared.limits.heartbeat_interval / 2
+        self.shared.settings.heartbeat_interval / 2
     }
 }

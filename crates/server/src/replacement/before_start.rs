@@ -12,7 +12,7 @@ use retcd_net::Url;
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::{DataDir, Layout};
 use retcd_storage::fs::RealFs;
@@ -20,7 +20,7 @@ use retcd_storage::wal;
 
 use super::search::{Search, waiting_host};
 use super::{
-    Error, History, PAUSE, Prepared, ask_place, forget, joined, load, new_id, save, urls_of,
+    Error, History, PAUSE, Prepared, ask_vacancy, forget, joined, load, new_id, save, urls_of,
 };
 use crate::bootstrap::StartContext;
 use crate::reminder::Reminder;
@@ -177,7 +177,7 @@ impl Replacement<'_> {
                     // One of the members is the leader, which may remove an absent learner.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
                     if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
-                        ask_place(self.context.dialer, urls, request, self.config.peer_timeout())
+                        ask_vacancy(self.context.dialer, urls, request, self.config.peer_timeout())
                             .await;
                     }
                     self.wait(Some(Reason::OtherLearner)).await;
@@ -250,7 +250,7 @@ impl Replacement<'_> {
                 own.peer_urls.sort();
                 // An arbiter may not have published itself.
                 if !self.context.profile.holds_keys {
-                    own.kind = Kind::Arbiter;
+                    own.kind = MemberKind::Arbiter;
                 }
                 return Ok(Plan::new(cluster, &own, new_id(&own.peer_urls), Vec::from_iter(urls)));
             }
@@ -356,7 +356,7 @@ impl Replacement<'_> {
 fn own_id(layout: &Layout) -> Option<u64> {
     let mut log = wal::Reader::open(&RealFs, &layout.wal_dir()).ok()?;
     while let Some(item) = log.next_item().ok()? {
-        if item.kind == wal::Kind::Metadata {
+        if item.kind == wal::RecordType::Metadata {
             return Some(pb::Metadata::decode(item.data).ok()?.node_id);
         }
     }

@@ -20,9 +20,9 @@ use std::time::Duration;
 use retcd_net::{Dialer, Url};
 use retcd_peer::Ids;
 use retcd_peer::client::Client;
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
-use retcd_state_machine::cluster::{Member, Place, member_id};
+use retcd_state_machine::cluster::{Member, Vacancy, member_id};
 use retcd_storage::data_dir::{self, Layout};
 
 pub(crate) use before_start::prepare;
@@ -101,13 +101,18 @@ fn new_id(peer_urls: &[String]) -> u64 {
 }
 
 /// Asks the member at these URLs which member a joining member replaces. An etcd member never chooses one.
-async fn ask_place(dialer: &Dialer, urls: &[Url], request: PlaceRequest, limit: Duration) -> Place {
+async fn ask_vacancy(
+    dialer: &Dialer,
+    urls: &[Url],
+    request: VacancyRequest,
+    limit: Duration,
+) -> Vacancy {
     for url in urls {
         if let Ok(place) = (Client { dialer, url, limit }).place(request).await {
-            return place.unwrap_or(Place::Additional);
+            return place.unwrap_or(Vacancy::Additional);
         }
     }
-    Place::Undecided
+    Vacancy::Undecided
 }
 
 fn urls_of(member: &Member) -> Vec<Url> {

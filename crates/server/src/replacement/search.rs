@@ -10,7 +10,7 @@ use retcd_peer::client::{Client, Membership};
 use retcd_peer::joining::{Applicant, Application, Denial, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use tokio::task::JoinSet;
 
 use super::leftovers::{leftover_file, note_cluster};
@@ -37,7 +37,7 @@ pub(crate) fn as_founder(config: &Config) -> Config {
 /// Describes this host to the peers that call it before its member has started.
 pub(super) fn waiting_host(
     config: &Config,
-    kind: Kind,
+    kind: MemberKind,
     sign_of_cluster: Option<String>,
 ) -> WaitingHost {
     let url = config.initial_advertise_peer_urls.to_strings().into_iter().min().unwrap_or_default();

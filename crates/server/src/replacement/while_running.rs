@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{self, Reason, Refusal, Task};
-use retcd_state_machine::cluster::Place;
+use retcd_state_machine::cluster::Vacancy;
 use retcd_storage::data_dir::Layout;
 
-use super::{History, PAUSE, ask_place, forget, load, save};
+use super::{History, PAUSE, ask_vacancy, forget, load, save};
 use crate::node::leader_requests::Unknown;
 use crate::services::Services;
 
@@ -49,8 +49,8 @@ async fn check_withdrawal(services: &Services) -> Result<(), String> {
     }
     let members = reader.members();
     let others = members.iter().filter(|member| member.id != node.member_id());
-    if !replacement::has_room(node.kind(), others, config.learners_max()) {
-        ask_leader(services, PlaceRequest { newcomer: 0, chosen: None, wanted: None }).await;
+    if !replacement::may_add_learner(node.kind(), others, config.learners_max()) {
+        ask_leader(services, VacancyRequest { newcomer: 0, chosen: None, wanted: None }).await;
         return Err(Reason::OtherLearner.to_string());
     }
     match node.redundancy().await {
@@ -62,12 +62,12 @@ async fn check_withdrawal(services: &Services) -> Result<(), String> {
     if node.others_have_majority() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
 }
 
-async fn ask_leader(services: &Services, request: PlaceRequest) -> Place {
+async fn ask_leader(services: &Services, request: VacancyRequest) -> Vacancy {
     let Services { node, config, .. } = services;
     if node.is_leader() {
-        return node.place_for(request, config.joining.replace_after);
+        return node.vacancy_for(request, config.joining.replace_after);
     }
-    ask_place(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
+    ask_vacancy(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
 }
 
 /// Finishes a plan, and then keeps this member the only one of its host. Runs until it is dropped.
@@ -113,7 +113,7 @@ async fn finish(services: &Services) {
             let mut task = plan.while_running(own, &members, &removed, config.learners_max());
             let mut is_overdue = false;
             if let Task::AskLeader(chosen) = task {
-                let request = PlaceRequest { newcomer: own, chosen, wanted: None };
+                let request = VacancyRequest { newcomer: own, chosen, wanted: None };
                 task = plan.placed(ask_leader(services, request).await);
                 is_overdue = node.now()
                     > *patience.get_or_insert_with(|| node.now() + 4 * config.election_timeout);

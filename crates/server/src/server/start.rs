@@ -19,14 +19,14 @@ use crate::access_log::AccessLog;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, StartContext};
 use crate::damage;
-use crate::disk_room::DiskRoom;
+use crate::disk_space::DiskSpace;
 use crate::encryption::Encryption;
 use crate::host::Host;
 use crate::lifeline::Lifeline;
 use crate::member_profile::MemberProfile;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
-use crate::node::{Limits, NodeHandle};
+use crate::node::{NodeHandle, NodeSettings};
 use crate::services::Services;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::waiting_ports::WaitingPorts;
@@ -87,12 +87,12 @@ impl Member {
         let client_threads = u16::try_from(config.client_threads()).unwrap_or(u16::MAX - 1);
         let mailboxes = (0..=client_threads).map(|_| Mailbox::default()).collect();
         let memory = Arc::new(MemoryBudget::new(config.request_memory_bytes()));
-        let room = DiskRoom::new(wal.shortage());
-        let (storage, storage_requests) = storage_thread::channel(room, memory.clone());
+        let disk_space = DiskSpace::new(wal.shortage());
+        let (storage, storage_requests) = storage_thread::channel(disk_space, memory.clone());
         let metrics = Arc::new(Metrics::new(config.extensive_metrics, &config.feature_gates));
         let tracer = config.tracing.clone();
         let tracer = tracer.map(|settings| Arc::new(Tracer::new(settings, metrics.clone())));
-        let limits = Limits {
+        let settings = NodeSettings {
             profile: profile.clone(),
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
@@ -119,7 +119,7 @@ impl Member {
         let tail = config.backup.is_some().then(|| Arc::new(Tail::new(applied, reader.revision())));
         let node = NodeHandle::new(
             ids,
-            limits,
+            settings,
             reader.clone(),
             raft,
             mailboxes,

@@ -161,9 +161,9 @@ impl Sources for Services {
         metrics.queue_depth.with(["peer_messages"]).set_count(peers.messages as u64);
         metrics.queue_bytes.with(["peer_messages"]).set_count(peers.bytes as u64);
         metrics.queue_bytes.with(["backend"]).set_count(self.reader.pending_bytes() as u64);
-        let room = self.node.disk_room();
-        metrics.disk_shortage.with(["log"]).set_bool(room.is_log_short());
-        metrics.disk_shortage.with(["database"]).set_bool(room.is_database_short());
+        let disk_space = self.node.disk_space();
+        metrics.disk_shortage.with(["log"]).set_bool(disk_space.is_log_short());
+        metrics.disk_shortage.with(["database"]).set_bool(disk_space.is_database_short());
         for by in Use::ALL {
             let bytes = self.node.memory().held(by) as u64;
             metrics.request_memory_bytes.with([by.name()]).set_count(bytes);

@@ -16,7 +16,7 @@ use retcd_net::Url;
 use retcd_peer::client;
 use retcd_replica::redundancy::Shortfall;
 use retcd_state_machine::Rejection;
-use retcd_state_machine::cluster::{Kind, Member, member_id};
+use retcd_state_machine::cluster::{Member, MemberKind, member_id};
 
 use super::{Answer, HeaderKind, Services, admission, decode, guard};
 use crate::node::leader_requests::Unknown;
@@ -49,7 +49,7 @@ pub(super) async fn member_add(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
     guard::require_present_administrator(services, metadata).await?;
-    add(services, &request.peer_ur_ls, request.is_learner, Kind::Full).await
+    add(services, &request.peer_ur_ls, request.is_learner, MemberKind::Full).await
 }
 
 pub(super) async fn add_observer(
@@ -63,21 +63,21 @@ pub(super) async fn add_observer(
     admission::check_kinds_are_known(services).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
     })?;
-    add(services, &request.peer_ur_ls, true, Kind::Observer).await
+    add(services, &request.peer_ur_ls, true, MemberKind::Observer).await
 }
 
 async fn add(
     services: &Services,
     peer_urls: &[String],
     is_learner: bool,
-    kind: Kind,
+    kind: MemberKind,
 ) -> Result<Answer, RpcError> {
     let peer_urls = checked_urls(peer_urls)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let id = member_id(&peer_urls, &now.to_string());
     let member = Member { id, peer_urls, is_learner, kind, ..Member::default() };
     // An observer is never needed for a quorum.
-    let is_observer = kind == Kind::Observer;
+    let is_observer = kind == MemberKind::Observer;
     let kind = if is_learner {
         ConfChangeType::ConfChangeAddLearnerNode
     } else {
@@ -124,7 +124,8 @@ pub(super) async fn member_promote(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberPromoteRequest = decode(message)?;
     guard::require_present_administrator(services, metadata).await?;
-    if services.reader.member(request.id).is_some_and(|member| member.kind == Kind::Observer) {
+    if services.reader.member(request.id).is_some_and(|member| member.kind == MemberKind::Observer)
+    {
         return Err(RpcError::from(&Rejection::MemberIsObserver(request.id)));
     }
     let members = if services.node.is_leader() {
@@ -272,7 +273,7 @@ async fn check_redundancy(services: &Services, id: u64) -> Result<(), RpcError> 
     let shortfall = match services.node.redundancy().await {
         Ok(redundancy) => redundancy.check_removal(id).err(),
         // Without an arbiter, each quorum has all data.
-        Err(Unknown::NoAnswer) if voters.iter().any(|voter| voter.kind == Kind::Arbiter) => {
+        Err(Unknown::NoAnswer) if voters.iter().any(|voter| voter.kind == MemberKind::Arbiter) => {
             return Err(RpcError::NoLeader);
         }
         Err(Unknown::NoAnswer | Unknown::Unsupported) => None,

@@ -108,7 +108,7 @@ pub(super) async fn check_quota(services: &Services, charge: u64) -> Result<(), 
     if charge == 0 {
         return Ok(());
     }
-    services.node.disk_room().check()?;
+    services.node.disk_space().check()?;
     if services.reader.fits_quota(charge) || !services.node.enforces_quota() {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use retcd_peer::client;
 use retcd_replica::redundancy::Progress;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
-use retcd_state_machine::cluster::{Kind, Member};
+use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::metering::{ResponseMeters, admit_read};
@@ -126,7 +126,7 @@ pub(super) async fn kinds(services: &Services, metadata: &Metadata) -> Result<An
     guard::require_authenticated(services, metadata).await?;
     let members = services.reader.members();
     let ids = |kind| members.iter().filter(|it| it.kind == kind).map(|it| it.id).collect();
-    let (observers, arbiters) = (ids(Kind::Observer), ids(Kind::Arbiter));
+    let (observers, arbiters) = (ids(MemberKind::Observer), ids(MemberKind::Arbiter));
     Ok(answer(services, &pb::KindsResponse { header: None, observers, arbiters }))
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Ans
         .all()
         .iter()
         .filter(is_shown)
-        .map(|limit| limit.report(services.node.about_now()))
+        .map(|limit| limit.report(services.node.coarse_now()))
         .collect();
     Ok(answer(services, &pb::LimitsResponse { header: None, limits }))
 }
@@ -153,7 +153,7 @@ pub(super) fn sample(services: &Services, metrics: &Metrics) {
             Subject::User(user) => ("user", user.into()),
             Subject::Prefix(prefix) => ("prefix", String::from_utf8_lossy(prefix)),
         };
-        let report = limit.report(services.node.about_now());
+        let report = limit.report(services.node.coarse_now());
         metrics.limit_refused_total.with([scope, &name]).copy_from(report.refused.cast_unsigned());
         let mut allowed = report.limit.and_then(|limit| limit.allowed).unwrap_or_default();
         let mut used = report.used.unwrap_or_default();

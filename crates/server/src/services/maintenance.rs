@@ -39,7 +39,7 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     }
     errors.extend(conditions::current(services).iter().map(|text| format!("etcdserver: {text}")));
     errors.extend(services.reader.alarms().iter().map(alarm_text));
-    errors.extend(services.node.disk_room().shortage().map(str::to_owned));
+    errors.extend(services.node.disk_space().shortage().map(str::to_owned));
     errors.extend(services.replacements.complaint());
     if has_other_kinds(services) {
         let unknown = admission::check_kinds_are_known(services).err();

@@ -103,9 +103,9 @@ fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceede
     let permitted = Demand { action: demand.action.filter(|_| is_permitted), ..*demand };
     let limits = permitted.limits(&table);
     LimitTable::admit(&permitted.limits_of_returned(&table), Call::ReadInWrite, || {
-        services.node.about_now()
+        services.node.coarse_now()
     })?;
-    LimitTable::admit(&limits, demand.call, || services.node.about_now())?;
+    LimitTable::admit(&limits, demand.call, || services.node.coarse_now())?;
     let (puts, bytes) = match (demand.action, demand.call) {
         (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
         (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
@@ -220,7 +220,7 @@ impl ResponseMeters {
     pub(super) fn add(&self, services: &Services, bytes: u64) {
         let call = if self.is_of_write { Call::ReadInWrite } else { Call::Read };
         for limit in &self.limits {
-            limit.add_response(call, bytes, services.node.about_now());
+            limit.add_response(call, bytes, services.node.coarse_now());
         }
     }
 
@@ -249,7 +249,7 @@ impl Throttle {
                 ready!(sleep.as_mut().poll(context));
                 self.0 = None;
             }
-            let (table, now) = (services.reader.limits(), services.node.about_now());
+            let (table, now) = (services.reader.limits(), services.node.coarse_now());
             let limits = table.of_call(author, [key]);
             let delay =
                 limits.iter().map(|limit| limit.response_delay(now)).max().unwrap_or_default();

@@ -38,7 +38,7 @@ use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::Kind;
+use retcd_state_machine::cluster::MemberKind;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::answer::{Answer, decode};
@@ -120,7 +120,7 @@ impl Services {
 
     /// Whether this member is a learner that waits for its promotion, and so no observer.
     fn is_promotable(&self) -> bool {
-        self.node.is_learner() && self.node.kind() != Kind::Observer
+        self.node.is_learner() && self.node.kind() != MemberKind::Observer
     }
 
     /// The encoded header of a response, as field 1 of its message. Empty when the response has none.

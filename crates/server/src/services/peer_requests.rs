@@ -9,10 +9,10 @@ use retcd_api::retcdpb::MemberState;
 use retcd_http_server::grpc::Credentials;
 use retcd_peer::joining::{Application, Denial};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::auth::Action;
-use retcd_state_machine::cluster::{Member, Place};
+use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
@@ -58,8 +58,8 @@ impl PeerRequests for PeerService {
         admission::admit(&self.services, application)
     }
 
-    fn place(&self, request: PlaceRequest) -> Place {
-        self.services.node.place_for(request, self.services.config.joining.replace_after)
+    fn place(&self, request: VacancyRequest) -> Vacancy {
+        self.services.node.vacancy_for(request, self.services.config.joining.replace_after)
     }
 
     fn redundancy(&self) -> Option<Redundancy> {

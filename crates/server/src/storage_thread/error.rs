@@ -33,7 +33,7 @@ pub(crate) enum Error {
     Old { found: u64, announced: u64 },
 
     #[error("the received database needs {needed} bytes on this member's disk, {free} are free")]
-    NoRoom { needed: u64, free: u64 },
+    DiskFull { needed: u64, free: u64 },
 
     #[error("a snapshot message names no index")]
     NoIndex,
@@ -60,7 +60,7 @@ impl Error {
             Error::Backend(error) | Error::Conversion(retcd_conversion::Error::Backend(error)) => {
                 error.is_shortage()
             }
-            Error::NoRoom { .. } => true,
+            Error::DiskFull { .. } => true,
             Error::Failure(_)
             | Error::Write(_)
             | Error::Conversion(_)

@@ -14,7 +14,7 @@ use retcd_storage::backend::{LmdbBackend, Pinned, PinnedFile};
 use tokio::sync::{oneshot, watch};
 
 use super::exports::Exports;
-use crate::disk_room::DiskRoom;
+use crate::disk_space::DiskSpace;
 
 /// Requests that may wait for the storage thread. A client that finds the queue full is refused.
 const REQUESTS_MAX: usize = 64;
@@ -56,7 +56,7 @@ pub(crate) struct StorageHandle {
     /// The last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
     exports: Exports,
-    room: Arc<DiskRoom>,
+    disk_space: Arc<DiskSpace>,
     memory: Arc<MemoryBudget>,
 }
 
@@ -116,8 +116,8 @@ impl StorageHandle {
     }
 
     /// Whether the log and the database file can grow.
-    pub(crate) fn room(&self) -> &DiskRoom {
-        &self.room
+    pub(crate) fn disk_space(&self) -> &DiskSpace {
+        &self.disk_space
     }
 
     pub(super) fn memory(&self) -> &Arc<MemoryBudget> {
@@ -194,16 +194,16 @@ pub(crate) struct StorageRequests {
     pub(super) snapshot_due: Arc<AtomicU64>,
     pub(super) logged_index: Arc<AtomicU64>,
     pub(super) compacted: watch::Sender<i64>,
-    pub(super) room: Arc<DiskRoom>,
+    pub(super) disk_space: Arc<DiskSpace>,
     pub(super) memory: Arc<MemoryBudget>,
 }
 
 /// The handle and the thread's end of it.
 pub(crate) fn channel(
-    room: DiskRoom,
+    disk_space: DiskSpace,
     memory: Arc<MemoryBudget>,
 ) -> (StorageHandle, StorageRequests) {
-    let room = Arc::new(room);
+    let disk_space = Arc::new(disk_space);
     let (sender, requests) = sync_channel(REQUESTS_MAX);
     let (compacted_sender, compacted) = watch::channel(-1);
     let is_flush_requested = Arc::new(AtomicBool::new(false));
@@ -219,7 +219,7 @@ pub(crate) fn channel(
         logged_index: logged_index.clone(),
         compacted,
         exports: Exports::default(),
-        room: room.clone(),
+        disk_space: disk_space.clone(),
         memory: memory.clone(),
     };
     let compacted = compacted_sender;
@@ -232,7 +232,7 @@ pub(crate) fn channel(
             snapshot_due,
             logged_index,
             compacted,
-            room,
+            disk_space,
             memory,
         },
     )

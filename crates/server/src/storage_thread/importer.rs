@@ -114,7 +114,7 @@ impl Importer {
             return Err(Error::NoIndex);
         }
         self.received.remove_parts(true)?;
-        self.received.check_room(bytes)?;
+        self.received.check_free_space(bytes)?;
         let pieces =
             std::iter::from_fn(|| chunks.blocking_next().map_err(Error::BreaksOff).transpose());
         let mut pieces =
@@ -123,7 +123,7 @@ impl Importer {
             self.received.load_records(pieces, index)?
         } else {
             // Space for the received file and for its converted copy.
-            self.received.check_room(bytes.saturating_mul(2))?;
+            self.received.check_free_space(bytes.saturating_mul(2))?;
             // Never synced, and removed when this returns: only the converted database is kept.
             let temporary = self.received.temporary("snap.db");
             let file = save(&temporary, pieces, &self.received.options.keys)?;

@@ -77,9 +77,9 @@ impl Received {
     }
 
     /// Checks that the disk has `needed` free bytes.
-    pub(super) fn check_room(&self, needed: u64) -> Result<(), Error> {
+    pub(super) fn check_free_space(&self, needed: u64) -> Result<(), Error> {
         let free = RealFs.free_bytes(&self.dir).map_err(Error::io("inspect", &self.dir))?;
-        if free < needed { Err(Error::NoRoom { needed, free }) } else { Ok(()) }
+        if free < needed { Err(Error::DiskFull { needed, free }) } else { Ok(()) }
     }
 
     /// Opens or creates the partial download of database `id`, whose full size is `bytes`. Other partial downloads are removed.
@@ -91,7 +91,7 @@ impl Received {
         let file = opened.map_err(Error::io("create", &path))?;
         let name = Temporary { path, dir: self.dir.clone(), is_kept: false };
         let len = file.metadata().map_err(Error::io("inspect", name.path()))?.len();
-        self.check_room(bytes.saturating_sub(len))?;
+        self.check_free_space(bytes.saturating_sub(len))?;
         Ok(Part { name, file, len })
     }
 

@@ -25,7 +25,7 @@ use super::exporter::snapshot_of;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
 use super::rekeying::{Need, Rekeying};
-use crate::disk_room::DiskRoom;
+use crate::disk_space::DiskSpace;
 use crate::encryption::Encryption;
 use crate::member_profile;
 
@@ -142,7 +142,7 @@ impl StorageLoop {
             note_snapshot: Box::new(note_snapshot),
             logged_index: requests.logged_index.clone(),
             is_abandoned: requests.is_abandoned.clone(),
-            room: requests.room.clone(),
+            disk_space: requests.disk_space.clone(),
             backend,
             metrics,
         };
@@ -175,7 +175,7 @@ impl StorageLoop {
     /// A failure of the disk or damaged data: the member must end.
     pub(crate) fn run(mut self) -> Result<(), Failure> {
         self.requests.compacted.send_replace(self.reader.finished_compaction_revision());
-        self.note_room();
+        self.report_free_space();
         self.announce_snapshot();
         loop {
             let request = self.requests.requests.recv_timeout(self.until_next_task());
@@ -186,7 +186,8 @@ impl StorageLoop {
                 Ok(Request::Flush) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(Request::Hash(reply)) => {
                     let is_written = self.flush()?;
-                    let _ = reply.send(if is_written { Ok(self.reader.hash()) } else { no_room() });
+                    let _ =
+                        reply.send(if is_written { Ok(self.reader.hash()) } else { disk_full() });
                 }
                 Ok(Request::HashKv(revision, reply)) => {
                     self.flush()?;
@@ -309,14 +310,14 @@ impl StorageLoop {
         self.last_flush = Instant::now();
         let is_written = self.writer.flush(&mut self.database)?;
         self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
-        self.note_room();
+        self.report_free_space();
         Ok(is_written)
     }
 
     /// Reports a shortage of space, so that writes are refused before the reserve is used up.
-    fn note_room(&self) {
-        let is_short = self.writer.is_delayed() || !self.database.backend.has_room();
-        if !self.requests.room.set_database_short(is_short) {
+    fn report_free_space(&self) {
+        let is_short = self.writer.is_delayed() || !self.database.backend.has_free_space();
+        if !self.requests.disk_space.set_database_short(is_short) {
             return;
         }
         if is_short {
@@ -352,8 +353,8 @@ impl StorageLoop {
                     self.reader.break_holds();
                 }
             }
-            Compaction::NoRoom => {
-                self.note_room();
+            Compaction::DiskFull => {
+                self.report_free_space();
                 return Ok(SHORTAGE_PAUSE);
             }
             Compaction::Dropped(count) => {
@@ -433,7 +434,7 @@ impl StorageLoop {
 
     /// Saves a Raft snapshot, so that old segments of the log can be removed.
     fn snapshot(&mut self) -> Result<(), Failure> {
-        if self.writer.snapshot(&mut self.database)? == SnapshotSaved::NoRoom {
+        if self.writer.snapshot(&mut self.database)? == SnapshotSaved::DiskFull {
             self.snapshot_due = Instant::now() + SHORTAGE_PAUSE;
         }
         Ok(())
@@ -444,7 +445,7 @@ impl StorageLoop {
     /// While the disk is too full for the log's next segment, all unneeded files are removed, and a snapshot is saved to
     /// release more.
     fn purge(&mut self) -> Result<(), Failure> {
-        let is_short = self.requests.room.is_log_short();
+        let is_short = self.requests.disk_space.is_log_short();
         let interval = match (is_short, self.settings.log_bytes.is_some()) {
             (true, _) => SHORTAGE_PURGE_INTERVAL,
             (false, true) => EAGER_PURGE_INTERVAL,
@@ -530,7 +531,7 @@ struct Database {
     note_snapshot: Box<dyn Fn(walpb::Snapshot) + Send>,
     logged_index: Arc<AtomicU64>,
     is_abandoned: Arc<AtomicBool>,
-    room: Arc<DiskRoom>,
+    disk_space: Arc<DiskSpace>,
     backend: Arc<LmdbBackend>,
     metrics: Arc<Metrics>,
 }
@@ -545,7 +546,7 @@ impl DatabaseEnvironment for Database {
     /// Blocks until a slow log has caught up. Returns false if its disk is full or the member has failed.
     fn is_logged(&mut self, index: u64) -> bool {
         while self.logged_index.load(Ordering::Acquire) < index {
-            if self.room.is_log_full() || self.is_abandoned() {
+            if self.disk_space.is_log_full() || self.is_abandoned() {
                 return false;
             }
             std::thread::sleep(LOG_POLL);
@@ -597,7 +598,7 @@ impl DatabaseEnvironment for Database {
 }
 
 /// The answer to a request that needs everything in the database file.
-fn no_room<T>() -> Result<T, RpcError> {
+fn disk_full<T>() -> Result<T, RpcError> {
     let text = "etcdserver: no room in the database file for the newest changes";
     Err(RpcError::other(Code::ResourceExhausted, text))
 }

@@ -35,7 +35,7 @@ use tempfile::TempDir;
 use super::error::Error;
 use super::*;
 use crate::damage;
-use crate::disk_room::DiskRoom;
+use crate::disk_space::DiskSpace;
 
 /// All entries of a database, by bucket.
 type Content = BTreeMap<&'static str, Vec<(Vec<u8>, Vec<u8>)>>;
@@ -440,7 +440,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
     small_disk(64, |dir| {
         let mut member = Fixture::start(&full_batch(1000));
         member.flush();
-        member.storage.room().check().unwrap();
+        member.storage.disk_space().check().unwrap();
         let filler = fill(dir);
         // The reserve lasts for what was accepted before, and then changes wait in memory.
         let value = "v".repeat(1 << 20);
@@ -449,7 +449,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
         }
         let read = member.run(member.storage.hash()).unwrap_err();
         assert_eq!(read.code(), Code::ResourceExhausted, "{read}");
-        assert!(member.storage.room().check().is_err());
+        assert!(member.storage.disk_space().check().is_err());
         assert!(member.storage.memory().held(Use::Unwritten) > 1 << 20);
         let refused = member.run(member.storage.defragment()).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
@@ -460,7 +460,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
 
         std::fs::remove_file(filler).unwrap();
         member.run(member.storage.hash()).unwrap().unwrap();
-        member.storage.room().check().unwrap();
+        member.storage.disk_space().check().unwrap();
         assert_eq!(member.storage.memory().held(Use::Unwritten), 0);
         assert_eq!(member.content()["key"].len(), 1030);
         let layout = member.layout.clone();
@@ -472,7 +472,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
 }
 
 #[test]
-fn a_compaction_on_a_full_disk_makes_room() {
+fn a_compaction_on_a_full_disk_makes_space() {
     small_disk(96, |dir| {
         let mut member = Fixture::start(&full_batch(2));
         let value = "v".repeat(1 << 20);
@@ -485,25 +485,25 @@ fn a_compaction_on_a_full_disk_makes_room() {
             member.put("key", &value);
         }
         member.flush();
-        assert!(member.storage.room().check().is_err());
+        assert!(member.storage.disk_space().check().is_err());
         member.compact();
         member.storage.flush_soon();
         let revision = member.machine.reader().revision();
         member.run(member.storage.compacted(revision)).unwrap();
         member.flush();
-        member.storage.room().check().unwrap();
+        member.storage.disk_space().check().unwrap();
     });
 }
 
 #[test]
-fn a_database_without_room_is_refused_and_leaves_no_file() {
+fn a_database_without_space_is_refused_and_leaves_no_file() {
     small_disk(16, |_| {
         let member_dir = MemberDir::new();
         let file = bbolt_file(&full_batch(20_000));
         let bytes = Some(file.len() as u64);
         let announced = IncomingSnapshot { bytes, ..incoming(5, feed_some(&file)) };
         let error = member_dir.importer().receive_blocking(announced).unwrap_err();
-        assert!(matches!(error, Error::NoRoom { .. }), "{error}");
+        assert!(matches!(error, Error::DiskFull { .. }), "{error}");
         let error = member_dir.importer().receive_blocking(incoming(5, feed_some(&file)));
         let error = error.unwrap_err();
         assert!(error.is_shortage(), "{error}");
@@ -589,7 +589,7 @@ impl Fixture {
         backend.commit(batch).unwrap();
         let machine = StateMachine::open(backend.clone(), retcd_state_machine::Config::default());
         let machine = machine.unwrap();
-        let (storage, requests) = channel(DiskRoom::default(), memory());
+        let (storage, requests) = channel(DiskSpace::default(), memory());
         let metrics = metrics();
         let inputs = Inputs {
             member_id: 0,

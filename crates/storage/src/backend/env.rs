@@ -28,7 +28,7 @@ use super::reserve::Reserve;
 use super::sums::{self, Checked, Content, KeySum, Start};
 use super::{Error, Options, files, key};
 use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
-use crate::fs::{is_shortage, no_room};
+use crate::fs::{disk_full, is_shortage};
 use crate::sys;
 
 /// Calls that may read at the same time; each takes a slot of 64 bytes in the lock file. More wait.
@@ -367,7 +367,7 @@ impl Env {
             heed::Error::Io(source)
                 if source.raw_os_error() == Some(libc::EIO) && self.reserve.is_exhausted() =>
             {
-                heed::Error::Io(no_room())
+                heed::Error::Io(disk_full())
             }
             error => error,
         }

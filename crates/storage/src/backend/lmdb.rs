@@ -266,7 +266,7 @@ impl LmdbBackend {
     }
 
     /// Whether the file can grow, or has free pages: a reserve is kept for what was accepted before. Tries to fill it up.
-    pub fn has_room(&self) -> bool {
+    pub fn has_free_space(&self) -> bool {
         let size = *self.size.lock();
         self.env().reserve.fill(size)
     }
@@ -302,7 +302,7 @@ impl LmdbBackend {
             let path = self.path_of_copy()?;
             fail("defragOpenFileError", &path)?;
             hit("defragBeforeCopy");
-            let (mut options, format) = (with_room(&self.path, &self.options), env.format());
+            let (mut options, format) = (with_larger_map(&self.path, &self.options), env.format());
             if !self.can_expand(&env)? {
                 options.expands_up_to = None;
             }
@@ -369,7 +369,7 @@ impl LmdbBackend {
         let needed = self.size.lock().in_use_bytes;
         let free = sys::free_bytes(&path).map_err(|source| io_error("inspect", &path, source))?;
         if free < needed {
-            return Err(Error::NoRoom { operation, path, needed, free });
+            return Err(Error::DiskFull { operation, path, needed, free });
         }
         Ok(copy_path(&path, operation))
     }
@@ -553,13 +553,13 @@ fn open_with(
 ) -> Result<(Env, Size), Error> {
     let needs = check::check(path, false)?;
     require_keys(path, &options.keys, &needs.key_ids)?;
-    let env = open(path, &with_room(path, options), needs.format)?;
+    let env = open(path, &with_larger_map(path, options), needs.format)?;
     let size = env.size().map_err(|source| database_error("measure", path, source))?;
     Ok((env, size))
 }
 
-/// The options with a map in which the file has room to grow.
-fn with_room(path: &Path, options: &Options) -> Options {
+/// The options with a map in which the file has space to grow.
+fn with_larger_map(path: &Path, options: &Options) -> Options {
     let file_bytes = path.metadata().map_or(0, |metadata| metadata.len());
     let doubled = usize::try_from((2 * file_bytes).next_multiple_of(MAP_UNIT)).unwrap_or(0);
     Options { map_bytes: doubled.max(options.map_bytes), ..options.clone() }

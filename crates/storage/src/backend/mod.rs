@@ -1,7 +1,7 @@
 //! LMDB backend: the state machine's data on disk, one LMDB database per bucket.
 //!
 //! ```text
-//! member/snap/db          the file; only defragment makes it smaller. Some room behind its end is allocated, too
+//! member/snap/db          the file; only defragment makes it smaller. Some space behind its end is allocated, too
 //! member/snap/db-lock     LMDB's list of readers and writer; not used after the process has ended
 //! member/snap/db.tmp.*    an incomplete copy; removed at the next start
 //! ```
@@ -103,7 +103,7 @@ pub enum Error {
     Database { operation: &'static str, path: PathBuf, source: heed::Error },
 
     #[error("backend: there is no room to {operation} {}: it needs {needed} bytes, {free} are free", path.display())]
-    NoRoom { operation: &'static str, path: PathBuf, needed: u64, free: u64 },
+    DiskFull { operation: &'static str, path: PathBuf, needed: u64, free: u64 },
 
     #[error("backend: {} is closed by an earlier failure", path.display())]
     Closed { path: PathBuf },
@@ -148,7 +148,7 @@ impl Error {
     pub fn is_shortage(&self) -> bool {
         use heed::MdbError::{MapFull, ReadersFull, TxnFull};
         match self {
-            Error::NoRoom { .. } => true,
+            Error::DiskFull { .. } => true,
             Error::Io { operation, source, .. } => *operation != "sync" && is_shortage(source),
             Error::Database { operation, source: heed::Error::Io(source), .. } => {
                 *operation != "sync" && is_shortage(source)

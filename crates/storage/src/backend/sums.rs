@@ -77,8 +77,10 @@ pub(super) fn with_place<T>(
     let mut short = [0; 32];
     let mut len = 0;
     for part in parts {
-        let Some(room) = short.get_mut(len..len + part.len()) else { return with(&parts.concat()) };
-        room.copy_from_slice(part);
+        let Some(target) = short.get_mut(len..len + part.len()) else {
+            return with(&parts.concat());
+        };
+        target.copy_from_slice(part);
         len += part.len();
     }
     with(&short[..len])

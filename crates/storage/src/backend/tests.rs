@@ -509,7 +509,7 @@ fn a_full_map_refuses_only_what_does_not_fit_and_grows_at_the_next_start() {
     for _ in 0..2 {
         let error = backend.write(&larger).unwrap_err();
         assert!(error.is_shortage(), "{error}");
-        assert!(!backend.has_room());
+        assert!(!backend.has_free_space());
     }
     assert_eq!(all(&backend, Bucket::Key, b"").len(), 698, "nothing of the failed batch");
     backend.commit(&Batch { dropped: (2..600).map(key).collect(), ..Batch::default() }).unwrap();

@@ -8,7 +8,7 @@ use retcd_api::raftpb::Entry;
 
 use super::error::Error;
 use super::reader::Reader;
-use super::record::{EntryRef, Kind, decode_entry};
+use super::record::{EntryRef, RecordType, decode_entry};
 use super::segment::{self, SegmentName};
 use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
 use crate::fs::Fs;
@@ -90,7 +90,7 @@ pub fn check_encrypted_after(fs: &dyn Fs, dir: &Path, index: u64) -> Result<(), 
     for (name, _) in segments.filter(|(_, key)| matches!(key, Ok(Some(KeyId::NONE)))) {
         let mut reader = Reader::of(fs, dir, &[name])?;
         while let Some(item) = reader.next_item()? {
-            if item.kind == Kind::Entry
+            if item.kind == RecordType::Entry
                 && decode_entry(&item.data)
                     .is_some_and(|it| it.index > index && !it.data.is_empty())
             {

@@ -10,7 +10,7 @@ use retcd_api::raftpb::Entry;
 
 use super::error::Error;
 use super::reader::Reader;
-use super::record::Kind;
+use super::record::RecordType;
 use super::segment;
 use crate::encryption::Keys;
 use crate::fs::Fs;
@@ -78,25 +78,25 @@ impl ExcerptReader {
         let mut snapshot = None;
         while let Some(item) = reader.next_item()? {
             match item.kind {
-                Kind::Entry => {
+                RecordType::Entry => {
                     snapshot = None;
                     let entry = item.entry(&self.keys)?;
                     chain.add(entry.index, entry.term);
                 }
-                Kind::Snapshot => {
+                RecordType::Snapshot => {
                     let record = item.snapshot()?;
                     if chain.terms.is_empty() {
                         chain.begin(record.index, record.term);
                     }
                     snapshot = Some(record);
                 }
-                Kind::State => {
+                RecordType::State => {
                     let commit = item.hard_state()?.commit;
                     if let Some(record) = snapshot.take_if(|record| record.index <= commit) {
                         chain.add_snapshot(record.index, record.term);
                     }
                 }
-                Kind::Crc | Kind::Metadata => {}
+                RecordType::Crc | RecordType::Metadata => {}
             }
         }
         Ok(chain)
@@ -125,7 +125,7 @@ impl ExcerptReader {
         while excerpt.last_index() < until.0 && bytes < self.bytes_max {
             // The segment was purged since the scan.
             let Some(item) = reader.next_item()? else { return Ok(None) };
-            if item.kind != Kind::Entry {
+            if item.kind != RecordType::Entry {
                 continue;
             }
             let (entry, next) = (item.entry(&self.keys)?, excerpt.last_index() + 1);

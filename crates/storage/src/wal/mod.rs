@@ -50,7 +50,7 @@ pub use error::{Error, Operation};
 pub use excerpt::{Excerpt, ExcerptReader};
 pub use preparation::Shortage;
 pub use reader::{Item, Reader, Replayed, Tail, read, valid_snapshots};
-pub use record::{EntryRef, Kind};
+pub use record::{EntryRef, RecordType};
 pub use salvage::{Fragment, Salvaged, salvage};
 pub use segment::{
     SEGMENT_BYTES, SegmentName, exists, list as list_segments, newest_segment, purge,

@@ -50,7 +50,7 @@ impl Shortage {
 enum State {
     Working,
     /// The disk is full, and the thread keeps retrying.
-    NoRoom,
+    DiskFull,
     Ready(Box<dyn File>),
     Failed(Error),
     Taken,
@@ -112,8 +112,8 @@ impl Preparation {
         match std::mem::replace(&mut *state, State::Taken) {
             State::Ready(file) => Ok(Some(file)),
             State::Failed(error) => Err(error),
-            State::Working | State::NoRoom | State::Taken => {
-                *state = State::NoRoom;
+            State::Working | State::DiskFull | State::Taken => {
+                *state = State::DiskFull;
                 Ok(None)
             }
         }
@@ -141,11 +141,11 @@ fn run(fs: &dyn Fs, path: &Path, size_bytes: u64, shared: &Shared, shortage: &Sh
         let mut state = shared.state.lock();
         *state = match result {
             Ok(Some(file)) => State::Ready(file),
-            Ok(None) => State::NoRoom,
+            Ok(None) => State::DiskFull,
             Err(error) => State::Failed(error),
         };
         shared.changed.notify_all();
-        if !matches!(*state, State::NoRoom) {
+        if !matches!(*state, State::DiskFull) {
             return;
         }
         if !shared.is_cancelled.load(Ordering::Relaxed) {
@@ -173,9 +173,9 @@ pub(super) fn prepare(
         Err(error) if error.is_shortage() => {
             // The partial file wastes space. The next try replaces a file that stays.
             let _ = fs.remove(path);
-            let is_room =
+            let is_disk_full =
                 !matches!(&error, Error::Io { source, .. } if fs::lacks_descriptors(source));
-            shortage.set(Some(&error).filter(|_| is_room));
+            shortage.set(Some(&error).filter(|_| is_disk_full));
             Ok(None)
         }
         Err(error) => Err(error),
@@ -197,7 +197,7 @@ pub(super) fn create(
     let failed = |offset| move |error| Error::io(Operation::Write, path, offset, error);
     // Check the free space first: a failed attempt would briefly fill the disk for other writers.
     let free = path.parent().map_or(Ok(u64::MAX), |dir| fs.free_bytes(dir)).map_err(failed(0))?;
-    let size_bytes = fitting(size_bytes, free).ok_or_else(|| failed(0)(fs::no_room()))?;
+    let size_bytes = fitting(size_bytes, free).ok_or_else(|| failed(0)(fs::disk_full()))?;
     let file = segment::open_locked(fs, path, Access::Replace)?;
     let mut offset = 0;
     while offset < size_bytes && !is_cancelled.load(Ordering::Relaxed) {

@@ -17,7 +17,7 @@ use retcd_mutants::{Mutant, is_on};
 use super::encrypted;
 use super::error::{Error, Operation};
 use super::record::{
-    self, FrameLength, HEAD_BYTES_MAX, Kind, LENGTH_BYTES, decode_entry, decode_length_field,
+    self, FrameLength, HEAD_BYTES_MAX, LENGTH_BYTES, RecordType, decode_entry, decode_length_field,
     decode_record, decode_state,
 };
 use super::segment::{self, SegmentName};
@@ -91,9 +91,9 @@ pub fn valid_snapshots(
     let mut commit = 0;
     while let Some(item) = reader.next_item()? {
         match item.kind {
-            Kind::Snapshot => snapshots.push(item.snapshot()?),
-            Kind::State => commit = item.hard_state()?.commit,
-            Kind::Metadata | Kind::Entry | Kind::Crc => {}
+            RecordType::Snapshot => snapshots.push(item.snapshot()?),
+            RecordType::State => commit = item.hard_state()?.commit,
+            RecordType::Metadata | RecordType::Entry | RecordType::Crc => {}
         }
     }
     snapshots.retain(|snapshot| snapshot.index <= commit.max(applied));
@@ -120,10 +120,10 @@ pub(super) struct Segment {
 /// A record whose checksum is correct, and its position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Item {
-    pub kind: Kind,
+    pub kind: RecordType,
     /// CRC-32C of all data up to and with this record.
     pub crc: u32,
-    /// Empty for [`Kind::Crc`].
+    /// Empty for [`RecordType::Crc`].
     pub data: Bytes,
     pub file: PathBuf,
     /// The offset of the frame, in bytes from the start of the file.
@@ -285,7 +285,7 @@ impl Reader {
         }
         let frame = match self.record(length)? {
             Ok(item) => {
-                if item.kind == Kind::Entry
+                if item.kind == RecordType::Entry
                     && decode_entry(&item.data)
                         .is_some_and(|entry| !encrypted::has_segment_key(&entry, &mut self.key))
                 {
@@ -351,7 +351,7 @@ impl Reader {
 
     fn check(&mut self, record: &record::Record) -> Result<(), String> {
         match (self.records, record.kind) {
-            (0, Kind::Crc) | (1, Kind::Metadata) | (HEADER_RECORDS.., _) => {}
+            (0, RecordType::Crc) | (1, RecordType::Metadata) | (HEADER_RECORDS.., _) => {}
             (position, kind) => {
                 return Err(format!("record {position} of a segment is of kind {kind:?}"));
             }
@@ -363,7 +363,7 @@ impl Reader {
         if record.crc != expected && !is_start && !is_on(Mutant::TakeTornRecord) {
             return Err(format!("crc {:08x} does not match {expected:08x}", record.crc));
         }
-        if record.kind == Kind::Metadata {
+        if record.kind == RecordType::Metadata {
             let known = self.metadata.get_or_insert_with(|| data.to_vec().into());
             if known != data {
                 return Err("the metadata differs from that of an earlier segment".to_owned());
@@ -543,10 +543,10 @@ impl<'a> Fold<'a> {
 
     fn add(&mut self, item: &Item, keys: &Keys) -> Result<(), Error> {
         match item.kind {
-            Kind::Crc | Kind::Metadata => Ok(()),
-            Kind::Entry => self.add_entry(item, item.entry(keys)?),
-            Kind::State => self.add_state(item),
-            Kind::Snapshot => self.add_snapshot(item),
+            RecordType::Crc | RecordType::Metadata => Ok(()),
+            RecordType::Entry => self.add_entry(item, item.entry(keys)?),
+            RecordType::State => self.add_state(item),
+            RecordType::Snapshot => self.add_snapshot(item),
         }
     }
 

@@ -23,7 +23,7 @@ const PADDED: u64 = 0x80;
 
 /// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum RecordType {
     Metadata,
     Entry,
     State,
@@ -31,21 +31,27 @@ pub enum Kind {
     Snapshot,
 }
 
-impl Kind {
+impl RecordType {
     fn number(self) -> u8 {
         match self {
-            Kind::Metadata => 1,
-            Kind::Entry => 2,
-            Kind::State => 3,
-            Kind::Crc => 4,
-            Kind::Snapshot => 5,
+            RecordType::Metadata => 1,
+            RecordType::Entry => 2,
+            RecordType::State => 3,
+            RecordType::Crc => 4,
+            RecordType::Snapshot => 5,
         }
     }
 
     fn from_number(number: u64) -> Option<Self> {
-        [Kind::Metadata, Kind::Entry, Kind::State, Kind::Crc, Kind::Snapshot]
-            .into_iter()
-            .find(|kind| u64::from(kind.number()) == number)
+        [
+            RecordType::Metadata,
+            RecordType::Entry,
+            RecordType::State,
+            RecordType::Crc,
+            RecordType::Snapshot,
+        ]
+        .into_iter()
+        .find(|kind| u64::from(kind.number()) == number)
     }
 }
 
@@ -89,11 +95,11 @@ impl Encoder {
 
     /// The crc record at the start of a segment, which has only the running value.
     pub(super) fn crc(&self, out: &mut Vec<u8>) {
-        frame(out, Kind::Crc, self.crc, None);
+        frame(out, RecordType::Crc, self.crc, None);
     }
 
     pub(super) fn metadata(&mut self, out: &mut Vec<u8>, metadata: &[u8]) {
-        self.record(out, Kind::Metadata, metadata, &[]);
+        self.record(out, RecordType::Metadata, metadata, &[]);
     }
 
     pub(super) fn entry(&mut self, out: &mut Vec<u8>, entry: &EntryRef<'_>) {
@@ -104,7 +110,7 @@ impl Encoder {
         if !entry.data.is_empty() {
             head.length(4, entry.data.len());
         }
-        self.record(out, Kind::Entry, head.as_bytes(), entry.data);
+        self.record(out, RecordType::Entry, head.as_bytes(), entry.data);
     }
 
     pub(super) fn state(&mut self, out: &mut Vec<u8>, state: &HardState) {
@@ -112,7 +118,7 @@ impl Encoder {
         head.field(1, state.term);
         head.field(2, state.vote);
         head.field(3, state.commit);
-        self.record(out, Kind::State, head.as_bytes(), &[]);
+        self.record(out, RecordType::State, head.as_bytes(), &[]);
     }
 
     pub(super) fn snapshot(&mut self, out: &mut Vec<u8>, snapshot: &walpb::Snapshot) {
@@ -123,10 +129,10 @@ impl Encoder {
         if snapshot.conf_state.is_some() {
             head.length(3, conf_state.len());
         }
-        self.record(out, Kind::Snapshot, head.as_bytes(), &conf_state);
+        self.record(out, RecordType::Snapshot, head.as_bytes(), &conf_state);
     }
 
-    fn record(&mut self, out: &mut Vec<u8>, kind: Kind, head: &[u8], payload: &[u8]) {
+    fn record(&mut self, out: &mut Vec<u8>, kind: RecordType, head: &[u8], payload: &[u8]) {
         self.crc = crc32c::crc32c_append(self.crc, head);
         self.crc = crc32c::crc32c_append(self.crc, payload);
         frame(out, kind, self.crc, Some((head, payload)));
@@ -142,7 +148,7 @@ fn entry_type_number(entry_type: EntryType) -> u64 {
 }
 
 /// Writes one frame: length field, record, padding.
-fn frame(out: &mut Vec<u8>, kind: Kind, crc: u32, data: Option<(&[u8], &[u8])>) {
+fn frame(out: &mut Vec<u8>, kind: RecordType, crc: u32, data: Option<(&[u8], &[u8])>) {
     let mut head = Head::default();
     head.field(1, u64::from(kind.number()));
     head.field(2, u64::from(crc));
@@ -195,7 +201,7 @@ impl FrameLength {
 /// A record that was read but not yet checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Record {
-    pub(super) kind: Kind,
+    pub(super) kind: RecordType,
     pub(super) crc: u32,
     /// `None` for a crc record, and only there.
     pub(super) data: Option<Bytes>,
@@ -204,11 +210,13 @@ pub(super) struct Record {
 /// Reads a record; its data stays a part of `bytes`.
 pub(super) fn decode_record(bytes: &Bytes) -> Option<Record> {
     let mut fields = Fields { bytes };
-    let kind = Kind::from_number(fields.number(1)?)?;
+    let kind = RecordType::from_number(fields.number(1)?)?;
     let crc = u32::try_from(fields.optional_number(2)?).ok()?;
     let data = match kind {
-        Kind::Crc => None,
-        Kind::Metadata | Kind::Entry | Kind::State | Kind::Snapshot => Some(fields.rest(3)?),
+        RecordType::Crc => None,
+        RecordType::Metadata | RecordType::Entry | RecordType::State | RecordType::Snapshot => {
+            Some(fields.rest(3)?)
+        }
     };
     let data = data.map(|data| bytes.slice_ref(data));
     (data.is_some() || fields.bytes.is_empty()).then_some(Record { kind, crc, data })
@@ -339,7 +347,7 @@ impl<'a> Fields<'a> {
 
     /// All of a record up to its data, whose length is returned.
     fn head(&mut self) -> Option<u64> {
-        Kind::from_number(self.number(1)?)?;
+        RecordType::from_number(self.number(1)?)?;
         self.optional_number(2)?;
         if self.bytes.is_empty() { Some(0) } else { self.length(3) }
     }
@@ -443,7 +451,7 @@ mod tests {
         let metadata = decode_record(&Bytes::copy_from_slice(&out[24..24 + 11])).unwrap();
         assert_eq!(
             metadata,
-            Record { kind: Kind::Metadata, crc, data: Some(Bytes::from_static(b"m")) }
+            Record { kind: RecordType::Metadata, crc, data: Some(Bytes::from_static(b"m")) }
         );
         assert!(out.len().is_multiple_of(8));
         assert!(

@@ -11,7 +11,9 @@ use retcd_api::raftpb::{Entry, HardState};
 use retcd_api::walpb;
 
 use super::error::{Error, Operation};
-use super::record::{Kind, Record, decode_entry, decode_length_field, decode_record, decode_state};
+use super::record::{
+    Record, RecordType, decode_entry, decode_length_field, decode_record, decode_state,
+};
 use super::segment;
 use super::{Reader, encrypted};
 use crate::encryption::{KeyId, Keys};
@@ -83,10 +85,10 @@ fn first_damage(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<(), Error> {
     let mut reader = Reader::open(fs, dir)?;
     while let Some(item) = reader.next_item()? {
         match item.kind {
-            Kind::Entry => drop(item.entry(keys)?),
-            Kind::State => drop(item.hard_state()?),
-            Kind::Snapshot => drop(item.snapshot()?),
-            Kind::Metadata | Kind::Crc => {}
+            RecordType::Entry => drop(item.entry(keys)?),
+            RecordType::State => drop(item.hard_state()?),
+            RecordType::Snapshot => drop(item.snapshot()?),
+            RecordType::Metadata | RecordType::Crc => {}
         }
     }
     Ok(())
@@ -147,13 +149,14 @@ impl Salvage {
             };
             let data = record.data.as_deref().unwrap_or_default();
             let is_whole = match crc {
-                None => record.kind == Kind::Crc,
+                None => record.kind == RecordType::Crc,
                 Some(crc) => crc32c::crc32c_append(crc, data) == record.crc,
             };
             // The sum goes on from what is written, whether it fits or not. It does not cover the kind: elsewhere, metadata is another
             // record with a flipped bit.
             crc = Some(record.crc);
-            let is_misplaced = record.kind == Kind::Metadata && before != Some(Kind::Crc);
+            let is_misplaced =
+                record.kind == RecordType::Metadata && before != Some(RecordType::Crc);
             before = Some(record.kind);
             if !is_whole || is_misplaced || self.record(record).is_none() {
                 self.end_fragment();
@@ -169,15 +172,15 @@ impl Salvage {
     fn record(&mut self, record: Record) -> Option<()> {
         let data = record.data.unwrap_or_default();
         match record.kind {
-            Kind::Crc => {}
-            Kind::Metadata => self.salvaged.metadata = data,
-            Kind::State => self.salvaged.hard_state = decode_state(&data)?,
-            Kind::Entry => {
+            RecordType::Crc => {}
+            RecordType::Metadata => self.salvaged.metadata = data,
+            RecordType::State => self.salvaged.hard_state = decode_state(&data)?,
+            RecordType::Entry => {
                 let stored = decode_entry(&data)
                     .filter(|entry| encrypted::has_segment_key(entry, &mut self.segment_key))?;
                 self.entry(encrypted::decrypt(&self.keys, stored).ok()?);
             }
-            Kind::Snapshot => {
+            RecordType::Snapshot => {
                 let snapshot = walpb::Snapshot::decode(data).ok()?;
                 let is_known =
                     self.entries.last().is_some_and(|entry| entry.index >= snapshot.index);

@@ -14,7 +14,7 @@ use retcd_api::walpb;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Kind, Options, Reader, SegmentName, Wal};
+use retcd_storage::wal::{self, EntryRef, Options, Reader, RecordType, SegmentName, Wal};
 use retcd_testkit::{Port, older_etcd, real_etcd};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -147,21 +147,21 @@ fn rewrite(from: &Path, to: &Path) {
     while let Some(item) = reader.next_item().unwrap() {
         assert!(SegmentName::parse(item.file.file_name().unwrap().to_str().unwrap()).is_some());
         match item.kind {
-            Kind::Crc => assert_eq!((item.crc, item.offset), (0, 0)),
-            Kind::Metadata => {
+            RecordType::Crc => assert_eq!((item.crc, item.offset), (0, 0)),
+            RecordType::Metadata => {
                 let options = Options::default();
                 wal = Some(Wal::create(Arc::new(RealFs), to, &item.data, options).unwrap());
             }
-            Kind::Snapshot if !is_behind_header => is_behind_header = true,
-            Kind::Snapshot => {
+            RecordType::Snapshot if !is_behind_header => is_behind_header = true,
+            RecordType::Snapshot => {
                 wal.as_mut().unwrap().save_snapshot(&item.snapshot().unwrap()).unwrap();
             }
-            Kind::Entry => {
+            RecordType::Entry => {
                 let entry = item.entry(&Keys::default()).unwrap();
                 let entries = std::iter::once(EntryRef::from(&entry));
                 wal.as_mut().unwrap().append(None, entries).unwrap();
             }
-            Kind::State => {
+            RecordType::State => {
                 let state = item.hard_state().unwrap();
                 wal.as_mut().unwrap().append(Some(&state), std::iter::empty()).unwrap();
             }

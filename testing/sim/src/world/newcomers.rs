@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType, Message, MessageType};
 use retcd_consensus::InitialState;
-use retcd_replica::PlaceRequest;
+use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{self, Files, Reason, Step, Task};
-use retcd_state_machine::cluster::{self, Kind, Place};
+use retcd_state_machine::cluster::{self, MemberKind, Vacancy};
 
 use super::World;
 use super::barrier::FIRST_CALL;
@@ -94,7 +94,7 @@ impl Machines {
         let mut machines = Machines::default();
         for member in members.values_mut().filter(|_| plan.has_newcomers) {
             if member.id == plan.members && plan.seed % 5 != 4 {
-                member.flags.kind = Kind::Arbiter;
+                member.flags.kind = MemberKind::Arbiter;
                 member.flags.segments_kept = usize::from(has_short_log(plan));
             } else if member.id == 2 && plan.seed.is_multiple_of(2) {
                 member.flags.priority = 1;
@@ -165,12 +165,12 @@ impl World {
             later.filter(|(_, machine)| machine.flags.kind == kind).count()
         };
         let (observers, newcomers) =
-            (count(Kind::Observer), count(Kind::Full) + count(Kind::Arbiter));
+            (count(MemberKind::Observer), count(MemberKind::Full) + count(MemberKind::Arbiter));
         let keys: Vec<u64> = self.machines.all.keys().copied().collect();
         let key = keys[self.environment.rng.index(keys.len())];
         match self.environment.rng.below(3000) {
             0..12 if observers < 2 && self.environment.acts() => {
-                self.machines.add(Flags { kind: Kind::Observer, ..Flags::default() });
+                self.machines.add(Flags { kind: MemberKind::Observer, ..Flags::default() });
             }
             12 if newcomers < NEWCOMERS_MAX && self.environment.acts() => {
                 self.machines.add(Flags::default());
@@ -179,7 +179,7 @@ impl World {
             13..28 if self.may_lose(key) && self.environment.acts() => drop(self.lose_disk(key)),
             28..38 if replaces_absent(plan) && newcomers < NEWCOMERS_MAX && self.may_lose(key) => {
                 let flags = self.machines.all[&key].flags;
-                if flags.kind != Kind::Observer && self.environment.acts() {
+                if flags.kind != MemberKind::Observer && self.environment.acts() {
                     self.lose_disk(key);
                     self.machines.all.entry(key).and_modify(|machine| machine.is_lost = true);
                     self.machines.add(flags);
@@ -199,7 +199,7 @@ impl World {
 
     pub(super) fn may_lose(&self, key: u64) -> bool {
         let machine = &self.machines.all[&key];
-        if machine.is_lost || machine.flags.kind == Kind::Observer {
+        if machine.is_lost || machine.flags.kind == MemberKind::Observer {
             return !machine.is_lost;
         }
         let Some(newest) = self.environment.checkers.agreement.newest_configuration() else {
@@ -210,7 +210,8 @@ impl World {
             state.is_some_and(|state| state.conf_state.voters == newest.voters)
         };
         let mut others = self.machines.all.iter().filter(|(other, _)| **other != key);
-        let is_alone = others.all(|(_, it)| !it.is_joining() || it.flags.kind == Kind::Observer);
+        let is_alone =
+            others.all(|(_, it)| !it.is_joining() || it.flags.kind == MemberKind::Observer);
         let is_voter = machine.member.is_some_and(|id| newest.voters.contains(&id));
         // While it returns it has nothing that the others lack.
         let is_returning = key < FIRST_KEY && machine.is_joining() && !is_voter;
@@ -289,7 +290,7 @@ impl World {
             Step::Propose(change) => self.send_change(plan.new, &change, &answers),
             Step::Wait(Reason::NoAnswer) => machine.plan = None,
             Step::Wait(Reason::OtherLearner) => {
-                self.ask_place(key, answers[0].0, plan.slot_request(&lists[0]));
+                self.ask_vacancy(key, answers[0].0, plan.slot_request(&lists[0]));
             }
             Step::Wait(Reason::NoMajority) => {}
             Step::Start | Step::Forget | Step::Renew | Step::SetAside | Step::Refuse(..) => {
@@ -332,8 +333,8 @@ impl World {
         let mut task =
             plan.while_running(id, &members, &process.reader.removed_members(), LEARNERS_MAX);
         if let Task::AskLeader(chosen) = task {
-            let request = PlaceRequest { newcomer: id, chosen, wanted: None };
-            task = plan.placed(self.ask_place(key, leader.unwrap_or_default(), request));
+            let request = VacancyRequest { newcomer: id, chosen, wanted: None };
+            task = plan.placed(self.ask_vacancy(key, leader.unwrap_or_default(), request));
         }
         self.environment.trace(format_args!("machine {key} runs {id}: {task:?}"));
         let Some(machine) = self.machines.all.get_mut(&key) else { return };
@@ -367,14 +368,14 @@ impl World {
     }
 
     /// Asks a member for a place, and checks the removal that it may decide.
-    fn ask_place(&mut self, key: u64, leader: u64, request: PlaceRequest) -> Place {
+    fn ask_vacancy(&mut self, key: u64, leader: u64, request: VacancyRequest) -> Vacancy {
         let (now, plan) = (self.environment.now, self.environment.plan);
         let member = self.members.get_mut(&leader).filter(|it| it.paused_until(now).is_none());
         let Some(process) = member.and_then(|member| member.process.as_mut()) else {
-            return Place::Undecided;
+            return Vacancy::Undecided;
         };
         let after = replaces_absent(plan).then(|| clock(REPLACE_AFTER));
-        let (place, gone) = process.place_for(request, after, now);
+        let (place, gone) = process.vacancy_for(request, after, now);
         let Some(gone) = gone else { return place };
         self.environment.trace(format_args!("{leader} removes {gone} for {}", request.newcomer));
         let violations = &mut self.environment.checkers.violations;
@@ -441,7 +442,7 @@ impl World {
                 continue;
             }
             let listed = members.iter().find(|member| member.id == id);
-            let is_observer = machine.flags.kind == Kind::Observer;
+            let is_observer = machine.flags.kind == MemberKind::Observer;
             if machine.is_joining() || listed.is_none_or(|member| member.is_learner != is_observer)
             {
                 return Some(format!("machine {key} has not joined: {members:?}"));

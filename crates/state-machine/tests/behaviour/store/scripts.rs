@@ -640,7 +640,7 @@ impl goldenscript::Runner for Runner {
             }
             Command::MemberAddObserver { id, url } => {
                 let mut observer = member(*id, url, true);
-                observer.kind = retcd_state_machine::cluster::Kind::Observer;
+                observer.kind = retcd_state_machine::cluster::MemberKind::Observer;
                 let context = observer.to_addition_context(false);
                 return self.change_members(ConfChangeType::ConfChangeAddLearnerNode, *id, context);
             }

@@ -64,7 +64,7 @@ fn a_saved_snapshot_survives_a_crash_and_an_incomplete_one_is_ignored() {
 }
 
 #[test]
-fn a_snapshot_without_room_leaves_no_file() {
+fn a_snapshot_without_space_leaves_no_file() {
     let (fs, snapshots) = empty();
     snapshots.save(&snapshot(1, 10)).unwrap();
     fs.set_free_bytes(Some(5));

@@ -279,7 +279,7 @@ fn after_a_failure_the_log_refuses_all_use() {
 }
 
 #[test]
-fn a_write_without_room_leaves_no_trace_and_is_repeated() {
+fn a_write_without_space_leaves_no_trace_and_is_repeated() {
     for seed in 0..50 {
         let fs = SimFs::new(seed);
         let mut wal = create(&fs, 1024);
@@ -308,7 +308,7 @@ fn a_write_without_room_leaves_no_trace_and_is_repeated() {
 }
 
 #[test]
-fn a_log_without_room_for_the_next_segment_goes_on_in_the_last_one() {
+fn a_log_without_space_for_the_next_segment_goes_on_in_the_last_one() {
     let fs = SimFs::new(1);
     let mut wal = create(&fs, 1024);
     fs.set_free_bytes(Some(120));
@@ -334,7 +334,7 @@ fn a_log_without_room_for_the_next_segment_goes_on_in_the_last_one() {
 }
 
 #[test]
-fn on_a_small_disk_segments_are_smaller_and_old_ones_make_room() {
+fn on_a_small_disk_segments_are_smaller_and_old_ones_make_space() {
     let fs = SimFs::new(1);
     let mut wal = create(&fs, 4096);
     fs.set_free_bytes(Some(2000));

@@ -20,7 +20,7 @@ use retcd_storage::wal::Shortage;
 
 /// Whether this member's files can grow, as reported by the threads that write them.
 #[derive(Debug, Default)]
-pub(crate) struct DiskRoom {
+pub(crate) struct DiskSpace {
     log: Shortage,
     /// A log write waits for free space.
     is_log_full: AtomicBool,
@@ -29,9 +29,9 @@ pub(crate) struct DiskRoom {
     has_handed_over: AtomicBool,
 }
 
-impl DiskRoom {
+impl DiskSpace {
     pub(crate) fn new(log: Shortage) -> Self {
-        DiskRoom { log, ..DiskRoom::default() }
+        DiskSpace { log, ..DiskSpace::default() }
     }
 
     pub(crate) fn is_log_short(&self) -> bool {
@@ -98,27 +98,27 @@ mod tests {
 
     #[test]
     fn growing_writes_are_refused_while_a_file_is_short() {
-        let room = DiskRoom::default();
-        room.check().unwrap();
-        assert!(room.set_database_short(true) && !room.set_database_short(true));
-        assert_eq!(room.check().unwrap_err().code(), Code::ResourceExhausted);
-        assert!(room.set_database_short(false));
-        room.check().unwrap();
-        room.set_log_full(true);
-        assert!(room.check().unwrap_err().message().contains("log"));
+        let disk_space = DiskSpace::default();
+        disk_space.check().unwrap();
+        assert!(disk_space.set_database_short(true) && !disk_space.set_database_short(true));
+        assert_eq!(disk_space.check().unwrap_err().code(), Code::ResourceExhausted);
+        assert!(disk_space.set_database_short(false));
+        disk_space.check().unwrap();
+        disk_space.set_log_full(true);
+        assert!(disk_space.check().unwrap_err().message().contains("log"));
     }
 
     #[test]
     fn a_leader_hands_over_once_for_each_shortage() {
-        let room = DiskRoom::default();
-        assert!(!room.may_hand_over());
-        room.set_database_short(true);
-        assert!(room.may_hand_over());
-        room.handed_over();
-        assert!(!room.may_hand_over());
-        room.set_database_short(false);
-        assert!(!room.may_hand_over());
-        room.set_database_short(true);
-        assert!(room.may_hand_over());
+        let disk_space = DiskSpace::default();
+        assert!(!disk_space.may_hand_over());
+        disk_space.set_database_short(true);
+        assert!(disk_space.may_hand_over());
+        disk_space.handed_over();
+        assert!(!disk_space.may_hand_over());
+        disk_space.set_database_short(false);
+        assert!(!disk_space.may_hand_over());
+        disk_space.set_database_short(true);
+        assert!(disk_space.may_hand_over());
     }
 }
