@@ -118,6 +118,22 @@ impl Library {
         Ok(&mut self.outbox()[before..])
     }
 
+    /// Whether a response rejects entries that its sender has acknowledged. The library would send them again, or a snapshot:
+    /// version 0.7.0 lacks the fix of tikv/raft-rs#557.
+    pub(crate) fn rejects_matched(&self, response: &Message) -> bool {
+        let hint = || match response.log_term {
+            0 => response.reject_hint,
+            term => self.0.raft.raft_log.find_conflict_by_term(response.reject_hint, term).0,
+        };
+        let is_behind = |progress: &Progress| {
+            progress.state == ProgressState::Probe
+                && (response.index <= progress.matched || hint() < progress.matched)
+        };
+        response.reject
+            && response.term == self.0.raft.term
+            && self.members().get(response.from).is_some_and(is_behind)
+    }
+
     /// The unsent messages. Without `batch_append` the library only appends to them, so they may be changed or taken.
     pub(crate) fn outbox(&mut self) -> &mut Vec<Message> {
         &mut self.0.raft.msgs

@@ -514,6 +514,10 @@ impl Node {
             MessageType::MsgAppendResponse => {
                 self.notices.responded(&message);
                 self.note_commit_of(&message);
+                // Such a rejection is stale, unless the follower's disk has lost the entries.
+                if self.library.rejects_matched(&message) && !self.report_of(from).is_damaged {
+                    return Ok(());
+                }
             }
             MessageType::MsgHeartbeatResponse if message.term == self.term() => {
                 let FollowerState { source, priority, report } = FollowerState::read(&message);

@@ -73,6 +73,12 @@ enum Command {
         #[arg(key)]
         to: Option<u64>,
     },
+    /// Holds back the waiting messages from a member, so that later ones overtake them.
+    Delay(u64),
+    /// Makes the delayed messages wait for delivery again.
+    Release,
+    /// Reports a broken connection to a leader.
+    Unreachable { id: u64, to: u64 },
     /// Disconnects a member: all messages from and to it are lost.
     Isolate(u64),
     /// Ends all isolation.
@@ -93,7 +99,9 @@ enum Command {
     },
     /// Ends a process; entries that were not written are lost.
     Crash(u64),
-    /// Starts it again.
+    /// Removes the entries after an index from the disk of a crashed member.
+    Truncate { id: u64, after: u64 },
+    /// Starts a crashed member.
     Restart(u64),
     /// Prints the status of members.
     Status(Vec<u64>),
@@ -108,6 +116,7 @@ struct Cluster {
     observers: Vec<u64>,
     priorities: BTreeMap<u64, u32>,
     waiting: Vec<Message>,
+    delayed: Vec<Message>,
     isolated: BTreeSet<u64>,
     stalled: BTreeSet<u64>,
     log: String,
@@ -171,6 +180,11 @@ impl goldenscript::Runner for Cluster {
             Command::Drop { from, to } => {
                 self.waiting.retain(|message| !is_between(message, *from, *to));
             }
+            Command::Delay(id) => {
+                self.delayed.extend(self.waiting.extract_if(.., |message| message.from == *id));
+            }
+            Command::Release => self.waiting.append(&mut self.delayed),
+            Command::Unreachable { id, to } => self.node(*id).report_unreachable(*to),
             Command::Isolate(id) => {
                 self.isolated.insert(*id);
                 self.waiting.retain(|message| message.from != *id && message.to != *id);
@@ -189,6 +203,11 @@ impl goldenscript::Runner for Cluster {
             Command::Crash(id) => {
                 self.member(*id).crash();
                 self.waiting.retain(|message| message.from != *id);
+            }
+            Command::Truncate { id, after } => {
+                let disk = &mut self.member(*id).disk;
+                disk.entries.retain(|entry| entry.index <= *after);
+                disk.hard_state.commit = disk.hard_state.commit.min(*after);
             }
             Command::Restart(id) => self.member(*id).restart(),
             Command::Status(ids) => ids.iter().for_each(|id| self.print_status(*id)),
@@ -514,6 +533,7 @@ scripts! {
     election_single_voter
     election_three_voters
     joining_by_snapshot
+    late_rejection
     leader_process_end_detected
     leader_removes_itself
     leader_transfer
