@@ -54,7 +54,7 @@ fn build(name: &str, profile_dir: &Path) {
     let mut command = Command::new(cargo);
     command.args(["test", "--quiet", "--no-run", "--workspace", "--test", test_of(name)]);
     command.current_dir(env!("CARGO_MANIFEST_DIR"));
-    // Cargo sets these for the running test. The build script of `ring` tracks them, so the server would be compiled again.
+    // Cargo sets these for the running test. A build script that tracks them would make the server compile again.
     for (variable, _) in std::env::vars_os() {
         let prefixes = ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"];
         if prefixes.iter().any(|prefix| variable.to_string_lossy().starts_with(prefix)) {
