@@ -88,6 +88,22 @@ fn a_stuck_write_stops_neither_the_background_runtime_nor_turns() {
 }
 
 #[test]
+fn the_end_of_a_late_step_does_not_hide_the_next_one() {
+    check_clusters(false, |model| {
+        model.scheduler.tick(Duration::MAX);
+        model.change(|state| state.write_hangs = true);
+        model.propose();
+        model.wait_until(|state| state.writer.is_some());
+        model.scheduler.tick(Duration::MAX);
+        for count in 2..=3 {
+            model.propose();
+            model.wait_until(|state| state.proposed == count);
+        }
+        model.change(|state| state.write_hangs = false);
+    });
+}
+
+#[test]
 fn a_stuck_apply_does_not_stop_writes() {
     check_clusters(false, |model| {
         model.change(|state| (state.apply_hangs, state.has_long_entries) = (true, true));
