@@ -1,4 +1,4 @@
-//! The client ports of a cluster, by the SRV records of its domain: `--discovery-srv` of the proxies.
+//! DNS SRV discovery of a cluster's client endpoints: `--discovery-srv` of the proxies.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use retcd_net::discovery::{self as dns, ClientRecord};
 
 /// How long connecting to a member may take.
-const DIAL_LIMIT: Duration = Duration::from_secs(10);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of DNS discovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Domain {
     pub trusted_ca_file: PathBuf,
 }
 
-/// Finds the client ports of a domain's cluster. None without a domain.
+/// Looks up the client endpoints of the domain. Returns an empty list if no domain is set.
 pub(crate) async fn find<E>(domain: &Domain) -> Result<Vec<ClientRecord>, E>
 where
     E: From<dns::Error> + From<tls::Error>,
@@ -87,7 +87,7 @@ async fn verify(record: &ClientRecord, connector: &Connector) -> Result<(), Stri
         let stream = TcpStream::connect((host.as_str(), *port)).await?;
         connector.connect(Stream::Tcp(stream), host).await
     };
-    let dialled = timeout(DIAL_LIMIT, dial).await;
+    let dialled = timeout(DIAL_TIMEOUT, dial).await;
     let dialled = dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     dialled.map(drop).map_err(|error| format!("failed to dial ({error})"))
 }

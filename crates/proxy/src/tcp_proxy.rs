@@ -29,10 +29,10 @@ use crate::discovery::{self as clients, Domain};
 use retcd_net::discovery::{self as dns, ClientRecord};
 
 /// How long connecting to a member may take.
-const DIAL_LIMIT: Duration = Duration::from_secs(10);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces a retry delay of zero, as in etcd.
 const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(300);
-/// Kept back for DNS, checks of unreachable endpoints and the log.
+/// File descriptors reserved for DNS, checks of unreachable endpoints and the log.
 const OWN_DESCRIPTORS: usize = 32;
 /// The pause before a member is dialled again, when there was no file descriptor for it.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
@@ -54,7 +54,7 @@ pub struct Settings {
     pub retry_delay: Duration,
 }
 
-/// Why the gateway does not run, in etcd's words.
+/// Why the gateway failed to start. The messages follow etcd's.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -196,7 +196,7 @@ impl Remote {
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
-        let stream = timeout(DIAL_LIMIT, TcpStream::connect(&self.address)).await;
+        let stream = timeout(DIAL_TIMEOUT, TcpStream::connect(&self.address)).await;
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         stream.set_nodelay(true)?;
         Ok(stream)
@@ -279,7 +279,7 @@ impl Proxy {
                     let _ = tokio::io::copy_bidirectional(&mut client, &mut member).await;
                     return;
                 }
-                // The member is not to blame.
+                // A local shortage of file descriptors must not deactivate the endpoint.
                 Err(error) if descriptors::are_exhausted(&error) => {
                     tokio::time::sleep(DESCRIPTOR_PAUSE).await;
                 }
@@ -408,7 +408,7 @@ mod tests {
         socket.write_all(b"?").await.unwrap();
         socket.shutdown().await.unwrap();
         let mut heard = Vec::new();
-        // A connection that leads nowhere may end with a reset.
+        // Without a reachable member the connection may be reset.
         let _ = socket.read_to_end(&mut heard).await;
         heard
     }

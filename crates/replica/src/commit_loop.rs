@@ -65,7 +65,7 @@ pub enum Progress {
     Idle {
         /// The log's buffer holds a commit index that is not written.
         has_unwritten: bool,
-        /// A turn is needed at this time, by the member's clock, if none comes before.
+        /// The deadline for the next turn, on the member's clock.
         due: Option<Duration>,
         /// The number of further proposals that may be queued without waking the loop.
         batch_slots: usize,
@@ -84,8 +84,7 @@ pub struct Settings {
     pub request_timeout: Duration,
     /// `--unsafe-no-fsync`: a crash of the machine may lose what was acknowledged.
     pub is_unsynced: bool,
-    /// A proposal that arrives within this time after the previous group may wait for others, at most until that time has
-    /// passed.
+    /// The group commit window: a proposal may be held for batching until this long after the previous group was proposed.
     pub group_wait: Duration,
     /// How long a commit notice may be delayed for a follower without waiting clients.
     pub notice_wait: Duration,
@@ -97,7 +96,7 @@ pub struct CommitLoop<R> {
     replica: Arc<Replica<R>>,
     /// `None` while an [`Apply`] has it.
     machine: Option<StateMachine>,
-    /// The last entry that is applied, to Raft's configuration as well.
+    /// The index of the last applied entry. Membership changes up to it are also applied to Raft.
     applied_index: u64,
     /// Entries that wait for the next [`Apply`]. They share their data with Raft's log in memory.
     committed: VecDeque<Entry>,
@@ -114,14 +113,14 @@ pub struct CommitLoop<R> {
     concurrency: Concurrency,
     /// When the commit index last changed, and since when a commit notice has been pending.
     committed_at: Duration,
-    uninformed_since: Option<Duration>,
+    notice_since: Option<Duration>,
     /// See [`Progress::Idle`].
     due: Option<Duration>,
     batch_slots: usize,
     waiters: Waiters<R>,
     /// The number of waiters that were moved into the running [`Apply`].
     applying_count: usize,
-    /// How many calls may wait.
+    /// The adaptive limit of waiting requests; see [`Backlog::count_max`].
     waiting_max: usize,
     /// The term of the last applied entry.
     term: u64,
@@ -183,7 +182,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             is_group_open: false,
             concurrency: Concurrency::default(),
             committed_at: Duration::ZERO,
-            uninformed_since: None,
+            notice_since: None,
             due: None,
             batch_slots: 0,
             waiters: HashMap::default(),
@@ -476,17 +475,17 @@ impl<R: Copy + Ord> CommitLoop<R> {
     /// `notice_wait`, or at once if commits are rare.
     fn send_commit_index(&mut self, raft: &mut Node, now: Duration) {
         let wait = self.settings.notice_wait;
-        let mut is_due = self.uninformed_since.is_some_and(|since| now >= since + wait);
+        let mut is_due = self.notice_since.is_some_and(|since| now >= since + wait);
         if raft.commit_index() > self.replica.committed() {
             is_due |= now >= self.committed_at + 2 * wait;
             self.committed_at = now;
         }
         let audience = if is_due { Audience::All } else { Audience::Waiting };
         if raft.send_commit_index(audience) {
-            let due = *self.uninformed_since.get_or_insert(now) + wait;
+            let due = *self.notice_since.get_or_insert(now) + wait;
             self.due = Some(self.due.map_or(due, |other| other.min(due)));
         } else {
-            self.uninformed_since = None;
+            self.notice_since = None;
         }
     }
 
@@ -550,7 +549,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
 
 /// Raft's output.
 impl<R: Copy + Ord> CommitLoop<R> {
-    /// Leaves the committed entries to the next apply, and the rest to the next write.
+    /// Publishes Raft's state changes, and queues the committed entries for the next apply and the rest for the next write.
     fn process_output(
         &mut self,
         output: Output,

@@ -51,9 +51,9 @@ pub struct DatabaseWriter {
     snapshots: Snapshots,
     /// Index of the last Raft snapshot.
     snapshot_index: u64,
-    /// Bytes of the log's entries after it, roughly.
+    /// The approximate size of the log entries after that snapshot.
     log_bytes: u64,
-    /// Taken from memory, and not in the database yet.
+    /// A batch that was taken from memory and is not written yet.
     taken: Option<Flush>,
     /// A compaction batch that waits for free space.
     delayed_compaction: Option<Batch>,
@@ -81,7 +81,7 @@ impl DatabaseWriter {
         self.taken.is_some() || self.delayed_compaction.is_some()
     }
 
-    /// Takes a batch of about `bytes` from memory for the next [`flush`](Self::flush), unless there is one.
+    /// Takes a batch of about `bytes` from memory for the next [`flush`](Self::flush), unless a batch is already pending.
     ///
     /// # Errors
     /// The database cannot be read.
@@ -163,7 +163,7 @@ impl DatabaseWriter {
                 let is_last = sets(&batch, meta::FINISHED_COMPACT_REVISION);
                 hit_if(is_last, "compactBeforeSetFinishedCompact");
                 hit_if(!is_last, "compactBeforeCommitBatch");
-                // Slices without old versions are the most frequent ones: they cost no write.
+                // Most steps find no old versions, and skip the commit.
                 let is_empty = batch.dropped.is_empty() && batch.changes.is_empty();
                 if !is_empty && !environment.commit(&batch)? {
                     self.delayed_compaction = Some(batch);
@@ -177,7 +177,7 @@ impl DatabaseWriter {
         })
     }
 
-    /// Whether a Raft snapshot should be saved, which is at the latest after more than `entries`.
+    /// Whether a Raft snapshot is due: more than `entries` entries, or `SNAPSHOT_BYTES` of them, have followed the last one.
     pub fn is_snapshot_due(&self, entries: u64) -> bool {
         let since = self.reader.applied_index().saturating_sub(self.snapshot_index);
         since > entries || since > 0 && self.log_bytes >= SNAPSHOT_BYTES
@@ -224,7 +224,7 @@ impl DatabaseWriter {
         self.delayed_compaction = None;
     }
 
-    /// The state machine uses a database that was received for the Raft snapshot at `index`.
+    /// Records that the database received for the Raft snapshot at `index` is installed.
     pub fn installed(&mut self, index: u64) {
         self.snapshot_index = index;
         self.log_bytes = 0;

@@ -40,7 +40,7 @@ pub trait Environment {
         self.wake_commit_loop();
     }
 
-    /// The state is fresh enough for these reads, or the index is known for these confirmations.
+    /// Answers reads whose read index is applied, or lease confirmations whose read index is known.
     fn answer_reads(&mut self, reads: Vec<Self::ReplyTo>);
 
     /// The member of `members` that has been connected longest; `None` if none is connected.
@@ -79,7 +79,7 @@ pub trait CommitEnvironment: Environment {
     /// Whether watchers of this member wait for events.
     fn has_watchers(&self) -> bool;
 
-    /// The lowest index of a database that another member is being sent: it will need the entries after it.
+    /// The lowest index of the databases being sent to other members. Their receivers will need the entries after it.
     fn needed_index(&self) -> Option<u64>;
 
     /// The log has all entries up to `index` durably. Later ones may be applied, but must not reach the database yet.
@@ -94,10 +94,10 @@ pub trait CommitEnvironment: Environment {
     /// A disk or database failure: the process must exit. The next start recovers from the files.
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure>;
 
-    /// Whether the log's disk is too full for what has to be written. Called after each write.
+    /// Reports whether the log's disk is full. Called after each attempt to write Raft's output.
     fn set_log_full(&mut self, is_full: bool);
 
-    /// The members have changed, as the state machine knows them.
+    /// The applied membership has changed.
     fn members_changed(&mut self, conf_state: &ConfState);
 
     /// A write was applied that exceeds the quota.

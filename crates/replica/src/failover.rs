@@ -26,12 +26,12 @@ pub struct EarlyElection {
     due: Duration,
     /// From then on Raft's own timeouts start elections.
     end: Duration,
-    /// How long the followers before this one may try first.
+    /// The delay that lets the followers with lower ids campaign first.
     stagger: Duration,
     /// How long the next election may take. It doubles each time.
-    patience: Duration,
+    backoff: Duration,
     /// How often this member had voted for others when it last checked.
-    supported: u64,
+    granted: u64,
 }
 
 impl EarlyElection {
@@ -53,11 +53,11 @@ impl<R: Copy + Ord> Replica<R> {
             return None;
         }
         raft.forget_leader();
-        let (own, supported) = (raft.id(), raft.granted_votes());
+        let (own, granted) = (raft.id(), raft.granted_votes());
         let mut voters = raft.conf_state().voters.clone();
         self.react(raft, environment);
         voters.retain(|voter| *voter != id);
-        let place = voters.iter().take_while(|voter| **voter != own).count();
+        let rank = voters.iter().take_while(|voter| **voter != own).count();
         let round_trip =
             match voters.iter().filter_map(|voter| environment.round_trip(*voter)).max() {
                 _ if is_on(Mutant::FixedElectionPauses) => Duration::ZERO,
@@ -65,14 +65,14 @@ impl<R: Copy + Ord> Replica<R> {
                 // etcd's tuning guide asks for an election timeout of ten round trips.
                 None => self.election_timeout / 10,
             };
-        let stagger = (round_trip + STAGGER_MARGIN) * u32::try_from(place).ok()?;
+        let stagger = (round_trip + STAGGER_MARGIN) * u32::try_from(rank).ok()?;
         let now = environment.now();
         Some(EarlyElection {
             due: now + stagger,
             end: now + self.election_timeout,
             stagger,
-            patience: round_trip * ELECTION_ROUND_TRIPS + SYNC_MARGIN,
-            supported,
+            backoff: round_trip * ELECTION_ROUND_TRIPS + SYNC_MARGIN,
+            granted,
         })
     }
 
@@ -86,12 +86,12 @@ impl<R: Copy + Ord> Replica<R> {
         if raft.leader() != 0 || election.due >= election.end {
             return None;
         }
-        let supported = raft.granted_votes();
-        if supported == election.supported {
+        let granted = raft.granted_votes();
+        if granted == election.granted {
             raft.campaign();
         }
         self.react(raft, environment);
-        let due = environment.now() + election.patience + election.stagger;
-        Some(EarlyElection { due, patience: election.patience * 2, supported, ..election })
+        let due = environment.now() + election.backoff + election.stagger;
+        Some(EarlyElection { due, backoff: election.backoff * 2, granted, ..election })
     }
 }

@@ -6,12 +6,12 @@ use retcd_api::etcdserverpb::{LeaseCheckpointRequest, LeaseRevokeRequest};
 use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::Reader;
 
-/// The maximum per call. With two calls a second, at most a thousand leases are revoked per second.
+/// The most revocations per call. With two calls a second, at most a thousand leases are revoked per second.
 const REVOKES_MAX: usize = 500;
 const CHECKPOINTS_MAX: usize = 1000;
 
 /// Proposes to revoke the leases that have expired by the leader's clock. Each revocation goes through the log, so every member
-/// deletes the keys at the same revision. A refused proposal is repeated: the lessor hands the lease out again after a while.
+/// deletes the keys at the same revision. A refused proposal is retried: the lessor reports the lease as expired again later.
 pub fn revoke_expired(reader: &Reader, now: Duration, mut propose: impl FnMut(LeaseRevokeRequest)) {
     let now = if is_on(Mutant::ExpireEarly) { now + Duration::from_secs(1) } else { now };
     let expired = reader.lessor().take_expired(now, REVOKES_MAX);

@@ -1,5 +1,4 @@
-//! Commit path of a member: everything that decides in which order things happen and when they are durable, without
-//! threads, sockets and timers.
+//! Commit path of a member: all ordering and durability decisions, without threads, sockets or timers.
 //!
 //! ```text
 //!            any thread                    one thread at a time                     another one

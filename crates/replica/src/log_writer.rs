@@ -83,7 +83,7 @@ pub(crate) struct LogWriter {
     is_unsynced: bool,
     queued: Vec<Unwritten>,
     queued_bytes: usize,
-    /// Waits for a sync.
+    /// The buffered outputs that wait for a sync.
     batch: Option<Batch>,
     written: Option<Batch>,
     /// Saved snapshots whose records are not in the log yet.
@@ -135,7 +135,7 @@ impl LogWriter {
         has_work && !self.is_writing() && self.written.is_none()
     }
 
-    /// Whether the log's buffer has something that can wait.
+    /// Whether the log's buffer holds unwritten records.
     pub(crate) fn has_unwritten(&self) -> bool {
         self.buffer != Buffer::Empty
     }
@@ -307,7 +307,7 @@ impl LogWriter {
     /// Saves a snapshot that another member has sent, and its record in the log's buffer. Its database is on disk already.
     /// Returns false when the disk is too full for the file.
     ///
-    /// A crash before the hard state is written leaves all as it was: the log does not confirm the snapshot then.
+    /// A crash before the hard state is written is harmless: no commit index covers the snapshot, so the next start ignores it.
     fn save_received(
         &mut self,
         snapshot: &Snapshot,
@@ -347,7 +347,7 @@ impl LogWriter {
     }
 }
 
-/// Appends without a copy if there is nothing before.
+/// Appends `more` to `all`, without a copy if `all` is empty.
 fn join<T>(all: &mut Vec<T>, mut more: Vec<T>) {
     if all.is_empty() {
         *all = more;

@@ -1,10 +1,10 @@
-//! Sizes of the batches in Raft's log in memory, which is kept for followers that lag, within bounds.
+//! [`MemoryLog`]: tracks the size of Raft's in-memory log, which serves lagging followers, and decides where to compact it.
 
 use std::collections::VecDeque;
 
 use retcd_api::raftpb::Entry;
 
-/// Payloads of applied entries that stay in memory for followers that lag.
+/// The payload bytes above which applied entries are dropped from memory.
 const BYTES_MAX: usize = 16 << 20;
 /// The limit while another member receives the database, because that member needs the following entries next.
 const NEEDED_BYTES_MAX: usize = 256 << 20;
@@ -17,7 +17,7 @@ pub(crate) struct MemoryLog {
 }
 
 impl MemoryLog {
-    /// `entries_max`: applied entries that stay.
+    /// `entries_max` is the number of applied entries to retain.
     pub(crate) fn new(entries_max: u64) -> Self {
         MemoryLog { batches: VecDeque::new(), bytes: 0, entries_max }
     }
@@ -34,7 +34,7 @@ impl MemoryLog {
         self.bytes += bytes;
     }
 
-    /// The bytes of the batches that are not applied to their end.
+    /// The bytes of the batches that are not fully applied.
     pub(crate) fn bytes_after(&self, applied: u64) -> usize {
         let later = self.batches.iter().rev().take_while(|(index, _)| *index > applied);
         later.map(|(_, bytes)| bytes).sum()

@@ -65,8 +65,8 @@ pub(crate) struct Presence {
     /// When the voters have last changed; `None` if that was after the last tick.
     voters_changed: Option<Duration>,
     /// The time of the last transfer to a preferred member, and the number of consecutive transfers.
-    handed_over: Option<(Duration, u32)>,
-    /// Hosts that wait for a learner slot: when each has last asked, and for what.
+    last_transfer: Option<(Duration, u32)>,
+    /// Hosts that wait for a learner slot: the time of each host's last request, and the member kind that it wants.
     queued: BTreeMap<u64, (Duration, Option<MemberKind>)>,
 }
 
@@ -94,7 +94,7 @@ impl Presence {
             observed: Duration::ZERO,
             peers: BTreeMap::new(),
             voters_changed: None,
-            handed_over: None,
+            last_transfer: None,
             queued: BTreeMap::new(),
         }
     }
@@ -148,7 +148,7 @@ impl Presence {
             if progress.recently_active {
                 peer.heard = Some(now);
             }
-            // The leader's own disk may be behind, too.
+            // This includes the leader itself, whose disk may lag too.
             let written = progress.matched;
             if written >= peer.mark.0 {
                 peer.current_at = Some(if written >= commit { now } else { peer.mark.1 });
@@ -178,10 +178,10 @@ impl Presence {
         peer.heard.is_some_and(|heard| now.saturating_sub(heard) <= self.election_timeout)
     }
 
-    /// `None` while a voter that is not caught up has not been observed for long enough to tell.
+    /// `None` until every voter is either caught up or has been observed for two election timeouts.
     fn redundancy(&self) -> Option<Redundancy> {
         let now = self.observed;
-        // A mark takes a round trip to be reached, and so does the next one.
+        // Two timeouts, because `current_at` can be two round trips old: one to reach the last mark, and one for the next.
         let is_caught_up = |peer: &Peer| {
             let is_recent = |at| now.saturating_sub(at) <= 2 * self.election_timeout;
             self.is_present(peer, now) && peer.current_at.is_some_and(is_recent)
@@ -213,7 +213,7 @@ impl Presence {
     pub(crate) fn take_preferred(&mut self, status: &Status, now: Duration) -> Option<u64> {
         let steady = |doublings: u32| self.election_timeout * (STEADY_TIMEOUTS << doublings);
         let is_recent = |(at, _): &(Duration, u32)| now < *at + 2 * steady(DOUBLINGS_MAX);
-        let doublings = self.handed_over.filter(is_recent).map_or(0, |(_, count)| count);
+        let doublings = self.last_transfer.filter(is_recent).map_or(0, |(_, count)| count);
         let is_steady = |id: u64| {
             let since = self.peers.get(&id).and_then(|peer| peer.steady_since);
             since.is_some_and(|since| {
@@ -223,12 +223,12 @@ impl Presence {
         let higher = status.progress.iter().filter(|peer| peer.priority > status.priority);
         let fit = higher.filter(|peer| self.is_full_voter(peer.id) && is_steady(peer.id));
         let to = fit.max_by_key(|peer| peer.priority).filter(|_| status.transfer_to.is_none())?.id;
-        self.handed_over = Some((now, DOUBLINGS_MAX.min(doublings + 1)));
+        self.last_transfer = Some((now, DOUBLINGS_MAX.min(doublings + 1)));
         self.peers.values_mut().for_each(|peer| peer.steady_since = None);
         Some(to)
     }
 
-    /// For how long a member has not answered and the voters have stayed as they are; `None` if it answers.
+    /// How long a member has been absent, counted at most from the last change of the voters; `None` if it responds.
     fn absence(&self, id: u64, now: Duration) -> Option<Duration> {
         let Some(peer) = self.peers.get(&id) else { return Some(Duration::ZERO) };
         let since = peer.heard.unwrap_or(peer.known_since).max(self.voters_changed.unwrap_or(now));
@@ -266,7 +266,7 @@ impl Presence {
             member.kind == newcomer.kind && chosen.is_none_or(|chosen| chosen == member.id)
         });
         // Queued hosts of the same kind lose no time by waiting, as long as there is an absent member for each to replace.
-        let is_in_the_way = !self.queued.is_empty()
+        let blocks_others = !self.queued.is_empty()
             && (self.queued.values().any(|(_, wanted)| *wanted != Some(newcomer.kind))
                 || self.queued.len() >= fitting.clone().count());
         match fitting.max_by_key(|(_, absence)| *absence) {
@@ -274,7 +274,7 @@ impl Presence {
             Some((member, absence)) if is_gone(*absence) && 2 * missed.len() < voters => {
                 (Vacancy::Of(member.id), chosen)
             }
-            Some(_) if is_in_the_way => (Vacancy::Additional, None),
+            Some(_) if blocks_others => (Vacancy::Additional, None),
             Some(_) | None => (Vacancy::Undecided, None),
         }
     }

@@ -28,9 +28,9 @@ use retcd_mutants::{Mutant, is_on};
 use crate::environment::Environment;
 use crate::replica::Replica;
 
-/// No read waits for an index to be applied.
+/// The value of `awaited` while no read waits for apply.
 const NO_INDEX: u64 = u64::MAX;
-/// Open requests. They span eight election timeouts; a response that takes longer is ignored.
+/// The most open read index requests. They span eight election timeouts; a response that takes longer is ignored.
 const REQUESTS_MAX: usize = 16;
 
 /// What a caller waits for.
@@ -52,11 +52,11 @@ pub(crate) struct Rounds<R> {
 }
 
 struct State<R> {
-    /// For the next request.
+    /// The callers that wait for the next request to be sent.
     next: Callers<R>,
-    /// Oldest first.
+    /// The open read index requests, oldest first.
     requests: VecDeque<Request<R>>,
-    /// Reads with their index, oldest first.
+    /// Reads that wait for their read index to be applied, oldest first.
     unapplied: VecDeque<(u64, Vec<R>)>,
 }
 
@@ -180,8 +180,7 @@ impl<R: Copy + Ord> Rounds<R> {
         if !reads.is_empty() {
             state.unapplied.push_back((index, reads));
             self.awaited.store(state.unapplied[0].0, Ordering::Relaxed);
-            // Pairs with the fence in `finish`: either the commit loop sees what is awaited, or the caller sees it
-            // applied.
+            // Pairs with the fence in `finish`: either the commit loop sees `awaited`, or this thread sees the new applied index.
             fence(Ordering::SeqCst);
         }
         Some(confirmations)

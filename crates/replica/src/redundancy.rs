@@ -81,7 +81,7 @@ impl Redundancy {
         caught_up.count() > self.voters.len() / 2
     }
 
-    /// Checks that the others go on if this member stops.
+    /// Checks that the other voters keep a quorum and all data if member `id` stops.
     ///
     /// Damaged members stop by themselves, in the order of their IDs. A damaged member therefore counts as remaining only for a
     /// damaged member with a lower ID.
@@ -95,7 +95,7 @@ impl Redundancy {
         check(&self.voters.iter().copied().filter(stays).collect::<Vec<_>>(), self.voters.len())
     }
 
-    /// Checks that the others go on if this member is removed. That cannot be undone, so it does not rely on an arbiter's log.
+    /// Checks that a quorum and all data remain if member `id` is removed. Removal is permanent, so an arbiter's log does not count.
     ///
     /// # Errors
     /// What the others would lack.

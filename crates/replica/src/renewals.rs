@@ -57,7 +57,7 @@ pub enum LeaseState {
     Undecided,
 }
 
-/// What the committed entries after the applied index mean for renewals. It is filled only when a renewal needs it.
+/// The changes to leases and permissions in committed, unapplied entries. Filled lazily, when a renewal needs it.
 #[derive(Default)]
 pub(crate) struct Unapplied {
     /// The entries after `applied` and up to `scanned` are recorded.
@@ -125,7 +125,7 @@ impl<R: Copy + Ord> Replica<R> {
         Confirmation { index: self.rounds.highest_index(), leading_term }
     }
 
-    /// The confirmation of a cluster's only member, which needs no messages.
+    /// Confirms without a read index, if this member is the sole voter, has no learners and is [linearizable](Self::is_linearizable).
     pub fn confirm_alone(&self) -> Option<Confirmation> {
         self.is_linearizable().then(|| Confirmation { index: 0, leading_term: self.leading_term() })
     }
@@ -189,8 +189,8 @@ impl<R: Copy + Ord> Replica<R> {
         self.with_unapplied(confirmation, keys).flatten()
     }
 
-    /// `None` if this member does not have all entries up to the index. Each entry is either in the argument of `read`, or in
-    /// the state that `read` sees, or in both.
+    /// Calls `read` with the unapplied changes up to the confirmed index; `None` if this member lacks some of those entries. Each
+    /// entry is reflected in the argument of `read`, in the applied state, or in both.
     fn with_unapplied<T>(
         &self,
         Confirmation { index, .. }: Confirmation,

@@ -27,9 +27,9 @@ pub struct Replica<R> {
     is_arbiter: bool,
     pub(crate) election_timeout: Duration,
     pub(crate) reader: Reader,
-    /// Lock order: Raft first, then this.
+    /// Lock order: `raft`, then `presence`.
     pub(crate) presence: Mutex<Presence>,
-    /// Held for microseconds, never while the disk works.
+    /// Held for microseconds, never during disk I/O.
     raft: Mutex<Node>,
     pub(crate) rounds: Rounds<R>,
     /// Locked before Raft and the lessor.
@@ -46,7 +46,7 @@ pub struct Replica<R> {
     is_alone: AtomicBool,
     /// This member is alone, leads, and has applied everything that another member may have seen: see [`reads`](crate::reads).
     is_linearizable: AtomicBool,
-    /// Since when the log has something to write, in milliseconds of the member's clock, plus one; 0: it has nothing.
+    /// Since when the log has unwritten data: milliseconds on the member's clock, plus one. 0 if nothing is unwritten.
     unwritten_since: AtomicU64,
     /// Since when committed entries wait to be applied, encoded like `unwritten_since`.
     unapplied_since: AtomicU64,
@@ -57,7 +57,7 @@ pub struct Replica<R> {
 }
 
 impl<R: Copy + Ord> Replica<R> {
-    /// `reader` is that of the state machine to which `raft` belongs.
+    /// `reader` reads the state machine that applies the entries of `raft`.
     pub fn new(raft: Node, reader: Reader, election_timeout: Duration) -> Self {
         let (id, conf_state) = (raft.id(), raft.conf_state());
         let replica = Replica {

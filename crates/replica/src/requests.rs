@@ -10,7 +10,7 @@ use crate::presence::Removal;
 /// The lowest limit of waiting requests, equal to etcd's limit of unapplied entries. A single slow write thus causes no
 /// refusals.
 const COUNT_MIN: usize = 5_000;
-/// The target for the queueing delay of a write. Few clients wait for less than a second. A longer election timeout raises it,
+/// The target for a write's queueing delay. Few clients have a timeout below a second. A longer election timeout raises the target,
 /// since the round trips of a distant cluster are no sign of overload.
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(500);
 
@@ -56,7 +56,7 @@ pub enum Command<R> {
     SnapshotSaved(walpb::Snapshot),
     /// Propose a membership change; its id is that of the request.
     ChangeMembers { change: raftpb::ConfChange, waiter: Waiter<R> },
-    /// Propose to remove a member that is gone, unless the reasons are out of date.
+    /// Propose to remove an absent member, unless the term or the membership has changed since the decision.
     RemoveAbsent(Removal),
 }
 

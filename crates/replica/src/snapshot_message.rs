@@ -1,4 +1,4 @@
-//! The message with a database for a member that lags.
+//! Raft's snapshot message for a lagging member, matched to the database that is sent with it.
 
 use retcd_api::raftpb::{Message, Snapshot};
 use retcd_mutants::{Mutant, is_on};
@@ -6,7 +6,7 @@ use retcd_mutants::{Mutant, is_on};
 /// Why a database does not match Raft's message. Nothing is sent; a leader tries again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// Raft waits until the member has reached the index of its message.
+    /// The database is too old: Raft would wait for the receiver to reach the index in the message.
     #[error("the database is at index {found}, Raft sends a snapshot of index {wanted}")]
     Behind { found: u64, wanted: u64 },
     #[error("the database is of term {found}, this member has led in term {led}")]
@@ -39,8 +39,8 @@ pub fn with_snapshot(
     if term > message.term {
         return Err(Unfit::NewerTerm { found: term, led: message.term });
     }
-    // The receiver acknowledges the last entry to the sender, whose log must have it. That is certain for the sender's own
-    // entries.
+    // The receiver acknowledges the snapshot's last entry to the sender, whose log must have it. That is certain only for the
+    // sender's own database, or for an entry of the sender's term.
     if term < message.term && source != message.from {
         return Err(Unfit::OlderTerm { found: term, led: message.term });
     }

@@ -26,14 +26,14 @@ pub enum Error {
     Snapshot(#[from] snapshot::Error),
 }
 
-/// Index, term and members of a snapshot, as the log notes them.
+/// The WAL record of a snapshot: its index, term and members.
 pub fn wal_record(snapshot: &raftpb::Snapshot) -> walpb::Snapshot {
     let raftpb::SnapshotMetadata { conf_state, index, term } =
         snapshot.metadata.clone().unwrap_or_default();
     walpb::Snapshot { index, term, conf_state }
 }
 
-/// Opens the log at the newest valid snapshot, which is returned; the default for none.
+/// Opens the log at the newest valid snapshot, and returns that snapshot too (the default value if there is none).
 ///
 /// Almost always that is the newest snapshot file, and the log need not be read from its beginning. If that one is not
 /// valid (a crash came between the file and the record), the whole log is searched for snapshots.
@@ -100,8 +100,8 @@ pub trait Databases {
     fn remove_received(&self) -> Result<(), Self::Error>;
 }
 
-/// Opens the database of a member whose log confirms `snapshot`. A crash may have come between the log's record of that
-/// snapshot and the installation of its database: then that is done now.
+/// Opens the database of a member whose log confirms `snapshot`. If a crash came between logging that snapshot and installing
+/// its database, the installation is completed now.
 ///
 /// # Errors
 /// Those of `databases`.

@@ -3,8 +3,8 @@
 use bytes::{Buf, BytesMut};
 use retcd_http_server::http1::body::{Decoder, Malformed};
 
-/// The first line of a chunk, whose digits are filled in when the data is there.
-const FIRST_LINE: &[u8] = b"00000000\r\n";
+/// Placeholder for the chunk-size line. The digits are filled in after the data is written.
+const SIZE_LINE: &[u8] = b"00000000\r\n";
 const LENGTH_DIGITS: usize = 8;
 
 /// The end of a body.
@@ -14,7 +14,7 @@ pub const END: &[u8] = b"0\r\n\r\n";
 /// chunk would end the body.
 pub fn encode(buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) -> usize {
     let start = buffer.len();
-    buffer.extend_from_slice(FIRST_LINE);
+    buffer.extend_from_slice(SIZE_LINE);
     let data = buffer.len();
     write(buffer);
     let len = buffer.len() - data;
@@ -36,7 +36,7 @@ pub fn encode(buffer: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) -> usize
 #[derive(Debug)]
 pub struct InPlace {
     pub decoder: Decoder,
-    /// The beginning of a line of framing whose end has not arrived.
+    /// An incomplete framing line, carried over to the next read.
     partial_line: Vec<u8>,
 }
 
@@ -45,7 +45,7 @@ impl InPlace {
         InPlace { decoder, partial_line: Vec::new() }
     }
 
-    /// Leaves only data in the bytes from `start` on. Whatever follows the end of the body is dropped.
+    /// Strips the chunk framing from `buffer[start..]`. Bytes after the end of the body are dropped.
     pub fn decode(&mut self, buffer: &mut BytesMut, start: usize) -> Result<(), Malformed> {
         buffer.extend_from_slice(&self.partial_line);
         buffer[start..].rotate_right(self.partial_line.len());

@@ -73,13 +73,13 @@ pub(super) fn decode_message(bytes: &[u8]) -> Result<Message, prost::DecodeError
 /// The size of a length field.
 pub(super) const LEN_BYTES: usize = 8;
 
-/// The number at an offset; `None` while it is incomplete.
+/// The big-endian `u64` at `offset`; `None` while it is incomplete.
 pub(super) fn u64_at(buffer: &[u8], offset: usize) -> Option<u64> {
     let bytes = buffer.get(offset..)?.first_chunk()?;
     Some(u64::from_be_bytes(*bytes))
 }
 
-/// The checked length after `before` bytes; `None` while it is incomplete.
+/// The length field at offset `before`, checked against `max`; `None` while it is incomplete.
 pub(super) fn len_at(buffer: &[u8], before: usize, max: u64) -> Result<Option<usize>, Error> {
     let Some(len) = u64_at(buffer, before) else { return Ok(None) };
     match usize::try_from(len) {
@@ -88,7 +88,7 @@ pub(super) fn len_at(buffer: &[u8], before: usize, max: u64) -> Result<Option<us
     }
 }
 
-/// Takes `before` bytes, a length and that many bytes off the buffer, and decodes the last.
+/// Consumes `before` bytes and a length-prefixed payload, and decodes the payload; `None` while it is incomplete.
 pub(super) fn take_sized<T>(
     buffer: &mut BytesMut,
     before: usize,
@@ -98,7 +98,7 @@ pub(super) fn take_sized<T>(
     let Some(len) = len_at(buffer, before, max)? else { return Ok(None) };
     let start = before + LEN_BYTES;
     let Some(bytes) = buffer.get(start..start + len) else {
-        // The buffer grows with what arrives, not with what a length promises.
+        // Reserve nothing: the length is untrusted, so the buffer grows only as data arrives.
         return Ok(None);
     };
     let decoded = decode(bytes)?;

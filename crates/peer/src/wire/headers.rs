@@ -12,17 +12,17 @@ const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
 const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-version");
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
-/// A retcd extension: the sender knows observers and arbiters.
+/// A retcd extension: the sender supports observers and arbiters.
 pub const KNOWS_KINDS: HeaderName = HeaderName::from_static("x-retcd-kinds");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// A retcd extension: the sender's term.
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// The oldest cluster that a member may be in, here and at etcd 3.x.
+/// The minimum cluster version, as in etcd 3.x.
 const MIN_CLUSTER: &str = "3.0.0";
-/// The version of a member that sends none.
-const BEFORE_VERSIONS: Minor = Minor { major: 2, minor: 0 };
+/// The version that is assumed if a version header is missing.
+const DEFAULT_VERSION: Minor = Minor { major: 2, minor: 0 };
 
 /// This member's ids, and its headers for requests.
 #[derive(Debug, Clone)]
@@ -93,7 +93,7 @@ impl Mismatch {
 /// Checks that a request comes from a member of this cluster with a compatible version.
 ///
 /// # Errors
-/// The first reason against it.
+/// The first mismatch: versions are checked before the cluster id.
 pub fn check(headers: &HeaderMap, cluster: u64) -> Result<(), Mismatch> {
     let local = Minor::parse(ETCD_VERSION);
     let oldest = Minor::parse(MIN_CLUSTER);
@@ -147,7 +147,7 @@ impl Minor {
 }
 
 fn minor_of(headers: &HeaderMap, name: &HeaderName) -> Option<Minor> {
-    headers.get(name).map_or(Some(BEFORE_VERSIONS), |value| Minor::parse(value.to_str().ok()?))
+    headers.get(name).map_or(Some(DEFAULT_VERSION), |value| Minor::parse(value.to_str().ok()?))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Requests that only retcd's members exchange: POSTs with a protocol buffer each way. Other members answer 404.
+//! retcd's extensions of the peer protocol: POSTs with protobuf requests and responses. etcd members answer 404.
 
 use retcd_api::raftpb;
 
@@ -10,7 +10,7 @@ pub const LEASES: &str = "/retcd/leases";
 pub const OFFER: &str = "/retcd/database/offer";
 /// [`Open`] → [`Opened`]
 pub const OPEN: &str = "/retcd/database/open";
-/// [`Read`] → the bytes, as they are
+/// [`Read`] → raw bytes
 pub const READ: &str = "/retcd/database/read";
 /// [`Close`] → nothing
 pub const CLOSE: &str = "/retcd/database/close";
@@ -25,7 +25,7 @@ pub struct Reads {
     pub revisions: Vec<i64>,
 }
 
-/// The reads that a member wants to know of.
+/// The topics whose reads the responding member wants reported.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Topics {
     #[prost(fixed32, repeated, tag = "1")]
@@ -49,10 +49,10 @@ pub struct Ttls {
     pub secs: Vec<i64>,
 }
 
-/// A leader asks a member to fetch a database. It repeats this until that has ended.
+/// A leader asks a member to fetch a database. The leader resends the offer until the fetch has ended.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Offer {
-    /// The same in all repetitions.
+    /// Stays the same when the offer is resent.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Raft's snapshot message, without a database.
@@ -93,7 +93,7 @@ pub enum Stage {
     Running = 0,
     /// The database is durable, and Raft has the message.
     Done = 1,
-    /// No source has delivered one.
+    /// No source has delivered a database.
     Unavailable = 2,
 }
 
@@ -123,7 +123,7 @@ pub struct Opened {
     /// Index, term and members of exactly what the file holds.
     #[prost(message, required, tag = "3")]
     pub snapshot: raftpb::Snapshot,
-    /// For an arbiter, in the place of the file.
+    /// Sent to an arbiter instead of the file.
     #[prost(message, repeated, tag = "4")]
     pub rows: Vec<Row>,
     /// The ID of the file's encryption key. A release without encryption sends none, and ignores the receiver's key.

@@ -18,9 +18,9 @@ use retcd_net::http_connection::{Connection, empty_body};
 
 /// The key that the checks read; it need not exist.
 const CHECKED_KEY: &str = "a";
-const READ_LIMIT: Duration = Duration::from_secs(1);
-const WATCH_LIMIT: Duration = Duration::from_secs(3);
-const SCRAPE_LIMIT: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn answer(proxy: &Proxy, request: &Request<()>) -> Response<Bytes> {
     let is_own = match request.uri().path() {
@@ -47,7 +47,7 @@ pub(super) async fn answer(proxy: &Proxy, request: &Request<()>) -> Response<Byt
 }
 
 async fn read(proxy: &Proxy) -> Result<(), String> {
-    let client = proxy.users.anonymous().client(false, Some(READ_LIMIT));
+    let client = proxy.users.anonymous().client(false, Some(READ_TIMEOUT));
     match client.range(Get::key(CHECKED_KEY)).await {
         // An authorization error also proves that the cluster works.
         Ok(_) | Err(Error::Rpc(RpcError::PermissionDenied | RpcError::UserEmpty)) => Ok(()),
@@ -58,13 +58,13 @@ async fn read(proxy: &Proxy) -> Result<(), String> {
 async fn watch(proxy: &Proxy) -> Result<(), String> {
     let client = proxy.users.anonymous().watching(false, false);
     let mut watch = client.watch(Watch::key(CHECKED_KEY)).await;
-    // A refusal is an answer, too.
-    timeout(WATCH_LIMIT, watch.created()).await.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
+    // A refused watch also proves that the cluster responds.
+    timeout(WATCH_TIMEOUT, watch.created()).await.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
 }
 
-/// The metrics of a member.
+/// Serves the metrics scraped from the first endpoint.
 async fn cluster_metrics(proxy: &Proxy) -> Response<Bytes> {
-    match timeout(SCRAPE_LIMIT, scrape(proxy)).await {
+    match timeout(SCRAPE_TIMEOUT, scrape(proxy)).await {
         Ok(Ok(mut response)) => {
             let content_type = HeaderValue::from_static("text/plain; version=0.0.4");
             response.headers_mut().insert(CONTENT_TYPE, content_type);
@@ -84,7 +84,7 @@ async fn scrape(proxy: &Proxy) -> Result<Response<Bytes>, String> {
     let scheme = if proxy.settings.upstream_tls.is_wanted() { "https" } else { "http" };
     let url = if endpoint.contains("://") { endpoint } else { format!("{scheme}://{endpoint}") };
     let url = Url::parse(&url).map_err(|error| error.to_string())?;
-    let connection = Connection::open(&proxy.dialer, &url, SCRAPE_LIMIT).await;
+    let connection = Connection::open(&proxy.dialer, &url, SCRAPE_TIMEOUT).await;
     let mut connection = connection.map_err(|error| error.to_string())?;
     let request = Request::get("/metrics").body(empty_body()).expect("a path is a URI");
     let answer = connection.call(request).await.map_err(|error| error.to_string())?;

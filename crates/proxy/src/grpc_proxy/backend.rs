@@ -1,4 +1,4 @@
-//! The proxy as the backend of its client ports: which call goes where.
+//! The proxy's [`Backend`]: routes the calls that arrive on its client ports.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ impl Backend for Proxy {
     where
         B: http_body::Body<Data = Bytes> + Unpin + Send + Sync + 'static,
     {
-        // Nothing here has a body, and the rest of a request is not waited for.
+        // No admin endpoint takes a request body, so it is dropped unread.
         let request = request.map(drop);
         admin::answer(self, &request).await.map(Body::Plain)
     }

@@ -1,4 +1,4 @@
-//! The client of the cluster: how it is made, and how it learns of changes.
+//! The upstream client: its configuration, ordering recovery and endpoint sync.
 
 use std::path::Path;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub(super) async fn client(settings: &Settings) -> Result<Client, Error> {
             tls = tls.ca_file(&upstream.ca_file);
         }
         if has(&upstream.cert_file) || has(&upstream.key_file) {
-            // The cluster would take all clients for the user of that name.
+            // The cluster would authenticate the proxy's clients as the user in the certificate's Common Name.
             let name = tls::names(&upstream.cert_file)?.common_name;
             if !name.is_empty() {
                 return Err(Error::CommonName { name, file: upstream.cert_file.clone() });
@@ -71,7 +71,7 @@ pub(super) async fn client(settings: &Settings) -> Result<Client, Error> {
     Ok(client)
 }
 
-/// Learns how new the cluster's data is, so that no read after a restart of this proxy is older than those before.
+/// Learns the current revision with a linearizable read, so that reads stay monotonic across a restart of this proxy.
 pub(super) async fn recover_order(client: &Client) {
     tracing::info!("waiting for linearized read from cluster to recover ordering");
     let read = || retcd_client::Get::key("_").keys_only();
@@ -81,7 +81,7 @@ pub(super) async fn recover_order(client: &Client) {
     }
 }
 
-/// Follows the members of the cluster, if that is wanted.
+/// Refreshes the client's endpoints from the member list every `interval`. Zero disables this.
 pub(super) async fn sync_endpoints(client: Client, interval: Duration, stop: CancellationToken) {
     if interval.is_zero() {
         return;

@@ -1,4 +1,4 @@
-//! Errors of the client library as the proxy's clients get them.
+//! Conversion of client library errors to gRPC errors for the proxy's clients.
 
 use retcd_api::error::{Code, RpcError};
 use retcd_client::Error;

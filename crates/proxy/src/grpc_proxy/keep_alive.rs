@@ -1,4 +1,4 @@
-//! Renewals of leases: those of all clients share a few streams to the cluster.
+//! Lease keep-alive: the renewals of all clients are multiplexed over a few upstream streams.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -20,15 +20,15 @@ use tokio::time::Instant;
 
 use super::errors;
 
-/// Requests of one client that wait for their answers. Further ones are read later, so this many leases are renewed in
-/// one round trip to the leader. They take a few megabytes.
+/// The most renewals in flight per client stream, and so per round trip to the leader. At this limit, which takes a few
+/// megabytes, the proxy stops reading requests.
 const WAITING_MAX: usize = 8192;
-/// How often a renewal is sent whose stream to the cluster breaks off.
+/// The most attempts per renewal if the upstream stream breaks.
 const ATTEMPTS_MAX: usize = 3;
-const REPEAT_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A stream answers in order, so one client's expired lease holds up the others until it is revoked. After this time a renewal is also
-/// sent on a stream of its own. The first answer counts, so a cluster that is further away only gets it twice.
-const STALL: Duration = Duration::from_millis(500);
+/// sent on a dedicated stream. The first answer wins, so with a distant cluster the only cost is a duplicate request.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 /// The pause after a lost leader, before the proxy watches for the next loss.
 const LOST_PAUSE: Duration = Duration::from_millis(100);
 
@@ -37,7 +37,7 @@ pub(super) struct KeepAlive {
     client: Client,
     requests: Requests,
     is_half_closed: bool,
-    /// In the order of the requests, and so of the answers.
+    /// In-flight renewals, in request order. They are answered in the same order.
     waiting: VecDeque<Renewal>,
     /// Ends the stream, if the client needs a leader.
     leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -66,7 +66,7 @@ impl KeepAlive {
         Ok(())
     }
 
-    /// Takes the answers that are there.
+    /// Encodes the answers that are ready, up to the first pending renewal.
     fn answer(&mut self, context: &mut Context<'_>) -> Result<BytesMut, RpcError> {
         let mut output = BytesMut::new();
         while let Some(next) = self.waiting.front_mut()
@@ -87,7 +87,7 @@ fn renew(
     let (sent, sent_at) = (client.lease_renew(id), Instant::now());
     async move {
         let alone = async {
-            tokio::time::sleep_until(sent_at + STALL).await;
+            tokio::time::sleep_until(sent_at + HEDGE_DELAY).await;
             Box::pin(client.lease_renew_alone(id)).await
         };
         tokio::select! {
@@ -108,7 +108,7 @@ async fn on_shared_stream(
         if !matches!(answer, Err(Error::ConnectionLost(_))) {
             break;
         }
-        tokio::time::sleep(REPEAT_PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         answer = client.lease_renew(id).await;
     }
     answer
@@ -138,7 +138,7 @@ impl MessageStream for KeepAlive {
 pub(super) struct LeaderNotice {
     client: Client,
     runtime: Handle,
-    is_asking: AtomicBool,
+    is_started: AtomicBool,
     /// Counts lost leaders.
     losses: Arc<watch::Sender<u64>>,
 }
@@ -146,12 +146,12 @@ pub(super) struct LeaderNotice {
 impl LeaderNotice {
     pub(super) fn new(client: Client, runtime: Handle) -> Self {
         let losses = Arc::new(watch::Sender::new(0));
-        LeaderNotice { client, runtime, is_asking: AtomicBool::new(false), losses }
+        LeaderNotice { client, runtime, is_started: AtomicBool::new(false), losses }
     }
 
     /// Waits until the leader is lost.
     fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        if !self.is_asking.swap(true, Ordering::Relaxed) {
+        if !self.is_started.swap(true, Ordering::Relaxed) {
             let (client, losses) = (self.client.clone(), self.losses.clone());
             self.runtime.spawn(async move {
                 loop {

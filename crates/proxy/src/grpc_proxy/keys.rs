@@ -15,12 +15,12 @@ use super::errors;
 use super::read_cache::ReadCache;
 use super::users::User;
 
-/// A user's calls.
+/// The KV calls of one user.
 pub(super) struct Keys<'a> {
     pub(super) cache: &'a ReadCache,
     pub(super) user: &'a User,
     pub(super) client: &'a Client,
-    /// Whether keys have a namespace, reads an order, or values a cache that needs leasing keys.
+    /// Whether calls go through the typed client API, which a namespace, ordering and leasing require.
     pub(super) is_typed: bool,
 }
 
@@ -38,7 +38,7 @@ impl Keys<'_> {
         if !self.is_typed {
             return forward(self.client, Rpc::Range, message).await;
         }
-        // The cluster checks the permission each time. A cache would not notice that it was taken away.
+        // Bypass the leasing cache, which would not notice a revoked permission. The cluster checks each read.
         if self.user.has_token() {
             return encode(self.client.range(request.clone()).await);
         }
@@ -51,8 +51,8 @@ impl Keys<'_> {
 
     /// Carries out a put, a deletion or a transaction.
     pub(super) async fn write(&self, rpc: Rpc, message: Bytes) -> Result<Bytes, RpcError> {
-        // Also when the outcome stays unknown, or the client gives up.
-        let _written = Written { cache: self.cache, rpc, message: &message };
+        // The guard invalidates the cache even if the outcome is unknown or the client cancels.
+        let _guard = WriteGuard { cache: self.cache, rpc, message: &message };
         if !self.is_typed {
             return forward(self.client, rpc, &message).await;
         }
@@ -98,14 +98,14 @@ impl Keys<'_> {
     }
 }
 
-/// A write that is under way. When this is dropped, reads that it may have changed are forgotten.
-struct Written<'a> {
+/// Guard of an in-flight write. On drop it invalidates the cached reads that the write may affect.
+struct WriteGuard<'a> {
     cache: &'a ReadCache,
     rpc: Rpc,
     message: &'a Bytes,
 }
 
-impl Drop for Written<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         if self.cache.is_empty() {
             return;
@@ -125,7 +125,7 @@ impl Drop for Written<'_> {
     }
 }
 
-impl Written<'_> {
+impl WriteGuard<'_> {
     fn forget_txn(&self, request: &TxnRequest) {
         for RequestOp { request } in request.success.iter().chain(&request.failure) {
             match request {
@@ -140,12 +140,12 @@ impl Written<'_> {
     }
 }
 
-/// Passes a call on.
+/// Forwards a unary call without decoding it.
 pub(super) async fn forward(client: &Client, rpc: Rpc, message: &Bytes) -> Result<Bytes, RpcError> {
     client.call_encoded(rpc.path(), message, is_read(rpc)).await.map_err(errors::rpc)
 }
 
-/// Whether a call changes nothing, so that it may be sent again.
+/// Whether a call is read-only, and so safe to retry.
 fn is_read(rpc: Rpc) -> bool {
     matches!(
         rpc,

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 /// The pause between attempts to register, or to watch the other proxies.
-const REPEAT_PAUSE: Duration = Duration::from_secs(1);
-/// How long the registration may take to end when the proxy stops.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The timeout for deregistering at shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses of this proxy and of those that are registered with the same prefix.
 pub(super) struct Members {
@@ -24,7 +24,7 @@ pub(super) struct Members {
     registered: Arc<Mutex<BTreeMap<String, Endpoint>>>,
 }
 
-/// What a proxy writes beside its address, as text within JSON.
+/// The metadata of a registered proxy, stored as a JSON string inside the endpoint's JSON.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Description {
     #[serde(default)]
@@ -36,7 +36,7 @@ impl Members {
         Members { advertised, registered: Arc::default() }
     }
 
-    /// The proxies. `None` when the cluster is to be asked.
+    /// Lists the proxies as members. `None` if the call must be forwarded to the cluster.
     pub(super) fn list(&self) -> Option<MemberListResponse> {
         if self.advertised.is_empty() {
             return None;
@@ -89,7 +89,7 @@ impl Members {
                     tracing::info!(addr, "lease-ttl" = ttl, "registered session with lease");
                     if stop.run_until_cancelled(session.done()).await.is_none() {
                         // If this fails, the registration ends with its lease.
-                        let _ = tokio::time::timeout(CLOSE_MAX, session.close()).await;
+                        let _ = tokio::time::timeout(CLOSE_TIMEOUT, session.close()).await;
                         return;
                     }
                     tracing::warn!("session expired; possible network partition or server restart");
@@ -97,7 +97,7 @@ impl Members {
                 }
                 Err(error) => tracing::warn!(%error, "failed to create a session"),
             }
-            stop.run_until_cancelled(tokio::time::sleep(REPEAT_PAUSE)).await;
+            stop.run_until_cancelled(tokio::time::sleep(RETRY_PAUSE)).await;
         }
     }
 
@@ -123,7 +123,7 @@ impl Members {
                 }
                 Err(error) => tracing::warn!(%error, "failed to establish endpoint watch"),
             }
-            tokio::time::sleep(REPEAT_PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `etcd grpc-proxy`: a proxy that gathers the watches, leases and reads of many clients into few streams to the cluster.
 //!
-//! It keeps no state that could be lost. Clients connect to it as to a member, over the same `client_port`; to
-//! the cluster it is a program with the [client library](retcd_client):
+//! The proxy is stateless. It serves clients with the same `client_port` as a member, and calls the cluster through the
+//! [client library](retcd_client):
 //!
 //! ```text
 //!   clients ──► client_port ──► backend ──┬─► keys ── read_cache ───┐
@@ -57,12 +57,12 @@ use self::users::Users;
 use self::watch::Watches;
 use retcd_net::discovery as dns;
 
-/// File descriptors for members, DNS, certificates and the log.
+/// File descriptors reserved for upstream connections, DNS, certificates and the log.
 const OWN_DESCRIPTORS: usize = 64;
-/// How long running calls may take to end at a stop.
+/// The grace period for in-flight calls at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why the proxy does not run.
+/// Why the proxy failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -92,7 +92,7 @@ struct Proxy {
     watches: Arc<Watches>,
     members: Members,
     leader: LeaderNotice,
-    /// For the metrics of a member.
+    /// Connects to a member to scrape its metrics.
     dialer: Dialer,
     metrics: Arc<Metrics>,
     memory: Arc<MemoryBudget>,
@@ -218,7 +218,7 @@ impl Proxy {
         }
     }
 
-    /// Keeps this proxy registered, if that is wanted.
+    /// Keeps this proxy registered, if `--resolver-prefix` is set.
     async fn register(self: Arc<Self>, client: Client, stop: CancellationToken) {
         let (prefix, ttl) = (&self.settings.resolver_prefix, self.settings.resolver_ttl);
         if !prefix.is_empty() {
@@ -227,5 +227,5 @@ impl Proxy {
     }
 }
 
-/// The limit of requests that gRPC's Go library has by default, which is what etcd's proxy goes by.
+/// Lower bound of the request size limit: grpc-go's default, which etcd's proxy uses.
 const MESSAGE_BYTES_MIN: usize = 4 << 20;

@@ -1,4 +1,4 @@
-//! The ports of the proxy: for clients, and for metrics alone.
+//! The proxy's listeners: the client port and the optional metrics port.
 
 use std::net::ToSocketAddrs;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use retcd_ports::listeners::{CLIENT_PROTOCOLS, Scope, TlsMode};
 
 use super::{Error, Settings};
 
-/// Binds what the settings name: first the port for clients.
+/// Binds the client port, then the metrics port if one is configured.
 pub(super) fn bind_all(settings: &Settings) -> Result<Vec<(Bound, TlsMode, Scope)>, Error> {
     let tls = own_tls(settings)?;
     let address = &*settings.listen_addr;
@@ -28,7 +28,7 @@ pub(super) fn bind_all(settings: &Settings) -> Result<Vec<(Bound, TlsMode, Scope
     Ok(ports)
 }
 
-/// The settings of connections from clients, with `--auto-tls` those of a self-signed certificate.
+/// The TLS settings of the listeners. With `--auto-tls` and no configured certificate, a self-signed one is used.
 fn own_tls(settings: &Settings) -> Result<tls::Settings, Error> {
     let tls = &settings.tls;
     if tls.is_empty() && settings.auto_tls {
@@ -41,7 +41,7 @@ fn own_tls(settings: &Settings) -> Result<tls::Settings, Error> {
     Ok(tls.clone())
 }
 
-/// Where clients connect. A host name stands for its first address.
+/// The listen URL of the client port. A host name is resolved to its first address.
 fn client_url(address: &str, tls: &tls::Settings) -> Result<Url, Error> {
     let failed = |reason: String| Error::Address(address.to_owned(), reason);
     let scheme = if tls.is_empty() { "http" } else { "https" };

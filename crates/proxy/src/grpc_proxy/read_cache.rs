@@ -1,8 +1,8 @@
 //! Cache of serializable reads, which may be stale by definition.
 //!
-//! An answer is given to everyone who sends the same request with the same token, and reads that come while it is on its
-//! way share it. It is dropped by every write to its keys that passes the proxy or shows in one of its watches, before the
-//! writer gets its answer. Other writes are noticed after [`AGE_MAX`], since no answer gets older.
+//! Entries are keyed by token and request; identical concurrent reads share one upstream call. A write through the proxy
+//! invalidates the entries for its keys before the writer gets its answer. Events on the proxy's watches invalidate entries too.
+//! Other writes become visible when the entry expires, after [`AGE_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ struct Entry {
 }
 
 impl ReadCache {
-    /// Answers a serializable read of a user: with what is kept, or by `read`.
+    /// Answers a user's serializable read from the cache, or calls `read` on a miss.
     pub(super) async fn get<Reading>(
         &self,
         user: u64,
@@ -132,7 +132,7 @@ impl ReadCache {
         (id, answer)
     }
 
-    /// Counts an answer that has arrived, or drops its entry if there is none, or too large a one.
+    /// Accounts for the size of an answer. Removes the entry if the read failed or the answer is too large.
     fn keep(&self, id: u64, answer: Option<&Bytes>) {
         let mut state = self.state.lock();
         match answer.map(Bytes::len).filter(|bytes| *bytes <= ANSWER_BYTES_MAX) {
@@ -173,7 +173,7 @@ impl ReadCache {
         });
     }
 
-    /// Drops everything: users or their permissions have changed.
+    /// Drops all entries, after an auth change or a lease revocation.
     pub(super) fn clear(&self) {
         self.drop_where(|state| state.entries.keys().copied().collect());
     }
@@ -208,7 +208,7 @@ impl State {
     }
 }
 
-/// Whether a range has a key. No end: the range is one key; the end `\0`: it has no bound.
+/// Whether `name` is in `[key, end)`. An empty `end` means only `key`; `\0` means no upper bound.
 fn is_in(name: &[u8], key: &[u8], end: &[u8]) -> bool {
     match end {
         b"" => name == key,
@@ -223,7 +223,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads a range, whose answer would be `value` now.
+    /// Reads a range through the cache. A miss returns `value`.
     async fn read(
         cache: &ReadCache,
         user: u64,

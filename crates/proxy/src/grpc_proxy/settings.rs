@@ -36,7 +36,7 @@ pub struct Settings {
     pub self_signed_years: u32,
     /// The address under which clients reach this proxy; empty: `member list` shows the members of the cluster.
     pub advertise_client_url: String,
-    /// Proxies with the same prefix know each other. Empty: this one is not registered.
+    /// The key prefix under which proxies register and discover each other. Empty: no registration.
     pub resolver_prefix: String,
     /// Time to live of the registration, in seconds.
     pub resolver_ttl: i64,
@@ -54,7 +54,7 @@ pub struct Settings {
     pub streams_max: u32,
 }
 
-/// TLS to the cluster. An empty path is none.
+/// TLS to the cluster. An empty path means not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UpstreamTls {
     pub ca_file: PathBuf,

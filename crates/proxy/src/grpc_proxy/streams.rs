@@ -1,4 +1,4 @@
-//! Answers of streaming calls that are passed on as they come: snapshots, ranges in pieces, leaders.
+//! Pass-through of server-streaming calls, such as `Snapshot`, `RangeStream` and `Observe`.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

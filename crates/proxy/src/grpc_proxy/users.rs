@@ -19,10 +19,10 @@ use super::errors;
 const TOKENS_MAX: usize = 4096;
 /// Time to live of the lease under leasing keys, in seconds: that of sessions in etcd.
 const LEASING_TTL: i64 = 60;
-/// How often the user of a shared upstream watch is checked for a limit.
+/// How often the user of a shared upstream watch is checked for a throughput limit.
 pub(super) const LIMIT_POLL: Duration = Duration::from_secs(1);
 
-static USERS_MADE: AtomicU64 = AtomicU64::new(0);
+static NEXT_USER_ID: AtomicU64 = AtomicU64::new(0);
 
 /// All users, by token.
 pub(super) struct Users {
@@ -37,19 +37,19 @@ pub(super) struct User {
     has_token: bool,
     is_limited: AtomicBool,
     limit_checked: Mutex<Option<Instant>>,
-    /// Has the token, the namespace and the order of reads.
+    /// Configured with the token, the namespace and read ordering.
     client: Client,
     /// A separate client for watches that start in the past, so that their backlog does not delay other watches.
-    historian: Client,
+    catch_up: Client,
     /// `--experimental-leasing-prefix`
     leasing_prefix: Option<Bytes>,
     leasing: OnceCell<Leasing>,
     /// Permission checks that wait for the next call to the cluster.
-    questions: Mutex<HashMap<Question, Vec<oneshot::Sender<Answer>>>>,
+    checks: Mutex<HashMap<ReadCheck, Vec<oneshot::Sender<Answer>>>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Question {
+struct ReadCheck {
     key: Bytes,
     end: Bytes,
     needs_leader: bool,
@@ -90,17 +90,17 @@ impl Users {
 
 impl User {
     fn new(client: Client, has_token: bool, leasing_prefix: Option<Bytes>) -> Self {
-        let historian = client.with_own_streams();
+        let catch_up = client.with_own_streams();
         User {
-            id: USERS_MADE.fetch_add(1, Ordering::Relaxed),
+            id: NEXT_USER_ID.fetch_add(1, Ordering::Relaxed),
             has_token,
             is_limited: AtomicBool::new(false),
             limit_checked: Mutex::default(),
             client,
-            historian,
+            catch_up,
             leasing_prefix,
             leasing: OnceCell::new(),
-            questions: Mutex::default(),
+            checks: Mutex::default(),
         }
     }
 
@@ -108,7 +108,7 @@ impl User {
         self.id
     }
 
-    /// Whether the user has permissions, which may be taken away.
+    /// Whether the user sends an auth token, and so has permissions that may be revoked.
     pub(super) fn has_token(&self) -> bool {
         self.has_token
     }
@@ -148,20 +148,20 @@ impl User {
         }
     }
 
-    /// The client for watches. `is_behind`: there may be much to catch up on.
+    /// The client for watches. `is_behind`: the watch may have a large backlog.
     pub(super) fn watching(&self, needs_leader: bool, is_behind: bool) -> Client {
-        let client = if is_behind { &self.historian } else { &self.client };
+        let client = if is_behind { &self.catch_up } else { &self.client };
         if needs_leader { client.needing_leader() } else { client.clone() }
     }
 
-    /// The cache of keys that this proxy owns, if it is wanted.
+    /// The leasing cache, started on first use. `None` without a leasing prefix.
     pub(super) async fn leasing(&self) -> Result<Option<&Leasing>, Error> {
         let Some(prefix) = &self.leasing_prefix else { return Ok(None) };
         let start = || Leasing::start(&self.client, prefix.clone(), LEASING_TTL);
         self.leasing.get_or_try_init(start).await.map(Some)
     }
 
-    /// Asks the cluster whether this user may read a range. The answer has a revision that the store had after the call.
+    /// Asks the cluster whether this user may read a range. The returned revision is read after this function was called.
     ///
     /// Equal checks that arrive meanwhile share the next call, so at most one call per check is in flight.
     pub(super) fn may_read(
@@ -170,30 +170,30 @@ impl User {
         end: &Bytes,
         needs_leader: bool,
     ) -> impl Future<Output = Answer> + Send + use<> {
-        let question = Question { key: key.clone(), end: end.clone(), needs_leader };
+        let check = ReadCheck { key: key.clone(), end: end.clone(), needs_leader };
         let (sender, answer) = oneshot::channel();
-        let mut questions = self.questions.lock();
-        let is_asked = questions.contains_key(&question);
-        questions.entry(question.clone()).or_default().push(sender);
-        drop(questions);
-        if !is_asked {
-            tokio::spawn(self.clone().ask(question));
+        let mut checks = self.checks.lock();
+        let is_running = checks.contains_key(&check);
+        checks.entry(check.clone()).or_default().push(sender);
+        drop(checks);
+        if !is_running {
+            tokio::spawn(self.clone().run_checks(check));
         }
         async move { answer.await.unwrap_or(Err(RpcError::Stopped)) }
     }
 
-    async fn ask(self: Arc<Self>, question: Question) {
+    async fn run_checks(self: Arc<Self>, check: ReadCheck) {
         loop {
             let waiting = {
-                let mut questions = self.questions.lock();
-                let waiting = questions.get_mut(&question).map(std::mem::take).unwrap_or_default();
+                let mut checks = self.checks.lock();
+                let waiting = checks.get_mut(&check).map(std::mem::take).unwrap_or_default();
                 if waiting.is_empty() {
-                    questions.remove(&question);
+                    checks.remove(&check);
                     return;
                 }
                 waiting
             };
-            let Question { key, end, needs_leader } = question.clone();
+            let ReadCheck { key, end, needs_leader } = check.clone();
             let request = Get::range(key, end).serializable().count_only().limit(1);
             let answer = self.client(needs_leader, None).range(request).await;
             let answer =

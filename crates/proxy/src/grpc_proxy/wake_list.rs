@@ -1,9 +1,9 @@
-//! Wake-ups of many connections on another thread, at the price of one.
+//! Batched wake-ups: one cross-thread notification wakes many connections.
 //!
 //! An event for a thousand clients would wake their connections one by one, each with a system call. Instead their wakers
-//! are left in the list of their thread, which wakes them itself, in rounds: the next one begins when all connections of the
-//! last one have had their turn. What comes for them meanwhile is sent in one piece. Sending costs far more for each piece
-//! than for each event, so under a heavy load a pause between the rounds brings the events of all clients sooner.
+//! are queued for their own thread, which wakes them in rounds: the next round begins when all connections of the last one have
+//! been polled. Events that arrive meanwhile are sent in one write. A write costs far more than an event, so under heavy load
+//! a pause between rounds lowers the latency for all clients.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -64,11 +64,11 @@ impl WakeList {
 pub(super) async fn run() {
     let list = Arc::<WakeList>::default();
     OWN.set(Some(list.clone()));
-    // A task of its own, whose next turn comes after those of the tasks that it wakes.
+    // Spawned as a task, so that after yielding it is scheduled behind the tasks that it has woken.
     let _ = tokio::spawn(list.wake_in_rounds()).await;
 }
 
-/// Ends after all tasks that are ready now have had a turn.
+/// Yields until all tasks that are ready now have been polled.
 async fn let_others_run() {
     let mut is_next = false;
     poll_fn(|context| {

@@ -179,7 +179,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         Ok(())
     }
 
-    /// A proposal that was lost on the way to the leader is never applied; its caller has timed out before.
+    /// Drops the waiters of timed-out calls. A proposal lost on the way to the leader is never applied, so its waiter would leak.
     fn drop_expired_waiters(&mut self, now: Duration) {
         if now >= self.sweep_due {
             self.sweep_due = now + SWEEP_INTERVAL;
@@ -215,7 +215,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         self.replica.members_will_change();
         let mut raft = self.replica.raft();
         let conf_state = raft.apply_conf_change(change);
-        // At once, not in the next turn: Raft takes the next change only when this one counts as applied.
+        // Report it now, not in the next turn: Raft refuses another membership change until this one counts as applied.
         raft.applied(index);
         raft.compact_first_entry();
         drop(raft);

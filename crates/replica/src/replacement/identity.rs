@@ -4,8 +4,8 @@
 //! - **Any sign of an existing cluster forbids bootstrapping**: a [`Pin`], a call from a member, or a file that a member has left
 //!   behind, at any of the hosts. The cluster may have grown beyond the addresses that the hosts were given.
 //! - **Silence proves nothing**: a member with all data may be down. So all addresses must answer.
-//! - **At most one host bootstraps**, of those that were given the same addresses: the first by URL. After that it no longer says
-//!   that it waits.
+//! - **At most one host bootstraps**, of those that were given the same addresses: the first by URL. After that it no longer
+//!   answers as [`Waiting`].
 //! - **A host never chooses between two clusters**, unless it is pinned to one of them.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use retcd_mutants::{Mutant, is_on};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pin {
     None,
-    /// Whichever cluster its addresses lead to.
+    /// Any existing cluster that is found.
     Any,
     Cluster(u64),
 }
@@ -30,10 +30,10 @@ impl Pin {
     }
 }
 
-/// What is at an address.
+/// The result of probing one configured address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// A member of this cluster.
+    /// A member of the cluster with this ID.
     Member(u64),
     Waiting(Waiting),
     Silent,

@@ -64,8 +64,8 @@ impl Plan {
         }
         let former: Vec<_> = members.iter().filter(|member| self.is_former(member)).collect();
         let voters = members.iter().filter(|member| !member.is_learner).count();
-        // `member add` has made a second voter, without which nothing is committed. So the first one has every committed entry,
-        // and an empty log under the added ID loses nothing.
+        // `member add` has added this host as the second voter. Nothing commits without it, so the first voter has every committed
+        // entry, and starting with an empty log under the added ID loses nothing.
         let is_awaited = |member: &&&Member| !member.is_learner && !member.is_started();
         if let Some(added) = former.iter().find(is_awaited).filter(|_| voters == 2 && self.is_voter)
         {
@@ -78,7 +78,7 @@ impl Plan {
         if count <= voters / 2 {
             return Step::Wait(Reason::NoMajority);
         }
-        // One former observer stays for now: it admits this host and tells its kind, should the disk be lost again.
+        // Keep one former observer for now: if the disk is lost again, it still admits this host and records the host's kind.
         let is_surplus = |it: &&&Member| it.is_promotable() || it.is_learner && former.len() > 1;
         if let Some(surplus) = former.iter().find(is_surplus) {
             return Step::Propose(removal(surplus.id));
@@ -161,7 +161,7 @@ mod tests {
         Member { id, name: name.to_owned(), peer_urls, ..Member::default() }
     }
 
-    /// The first step of the host `b` with this name, when so many members answer with this list.
+    /// The first step of host `b` under `name`, when `answers` members respond with the list `members`.
     fn first_step(name: &str, members: &[Member], answers: usize) -> Step {
         let own = member(9, name, "b");
         let answers = vec![members.to_vec(); answers];

@@ -21,7 +21,7 @@
 //!   removed before the new member is promoted: with both voting, the quorum could be larger.
 //! - **A member that an operator removed stays out.** If the old member is removed before the new member asks for that, the new
 //!   member leaves too.
-//! - **A log that was lost is never begun again under the same id**, neither that of the old member nor that of the new one.
+//! - **A member that has lost its log never restarts under the same ID.** This holds for both the old and the new member.
 //!
 //! Two members cannot have the same peer URL. Until the old member is removed, the new member uses the same URLs with a
 //! different letter case in the scheme.
@@ -125,7 +125,7 @@ pub enum Step {
 pub enum Task {
     Save(Box<Plan>),
     Propose(ConfChange),
-    /// Ask the leader for a [place](crate::Replica::vacancy_for), and go on with [`Plan::placed`]. Holds the member that the
+    /// Ask the leader for a [vacancy](crate::Replica::vacancy_for), and continue with [`Plan::placed`]. Holds the member that the
     /// leader has already chosen for replacement.
     AskLeader(Option<u64>),
     Wait,
@@ -296,7 +296,7 @@ impl Plan {
             }
             return self.stay_out(files, answers);
         }
-        // The damaged files may be from before its promotion.
+        // The damaged files may predate the old member's promotion to voter.
         let is_promoted = |member: &&Member| member.id == self.old && !member.is_learner;
         if !self.is_voter
             && let Some(old) = answers.iter().flatten().find(is_promoted)
@@ -335,7 +335,7 @@ impl Plan {
         )
     }
 
-    /// Others have removed the old member.
+    /// The step after someone else has removed the old member: this plan must not rejoin the cluster.
     fn stay_out(&self, files: Files, answers: &[Vec<Member>]) -> Step {
         // Without files this is a start like any other.
         if files == Files::Missing && !answers.iter().any(|members| has(members, self.new)) {
@@ -350,7 +350,7 @@ impl Plan {
         is_listed.then(|| removal(self.new))
     }
 
-    /// The new member's files are lost, too.
+    /// The step after the new member's files are lost or damaged too.
     fn give_up(&self, files: Files, answers: &[Vec<Member>]) -> Step {
         let known = answers.iter().flatten();
         let is_known = known.clone().any(|member| member.id == self.old || member.id == self.new);
@@ -364,7 +364,7 @@ impl Plan {
         Step::Refuse(Refusal::NotCaughtUp, departure)
     }
 
-    /// The next step of the running member `own`, which has caught up. `members` and `removed`: what it has applied.
+    /// The next step of the running member `own`, which has caught up. `members` and `removed` come from its applied state.
     pub fn while_running(
         &self,
         own: u64,
@@ -396,7 +396,7 @@ impl Plan {
         }
     }
 
-    /// The last task: the member takes its URLs as they are configured.
+    /// The last task: restores the configured spelling of the new member's peer URLs.
     fn finish(&self, new: &Member) -> Task {
         if new.peer_urls == self.peer_urls {
             return Task::End;
@@ -410,8 +410,8 @@ impl Plan {
         change(ConfChangeType::ConfChangeAddNode, self.new, own.to_addition_context(true))
     }
 
-    /// The old member runs again with repaired files. The request to add the new one may still be on its way; only an id that was
-    /// removed can never be added.
+    /// Abandons the plan, because the old member runs again with repaired files. The proposal to add the new member may still be in
+    /// flight, and only a removed ID can never be added. So the new member is added if necessary, and then removed.
     fn abandon(&self, members: &[Member], removed: &[u64], learners_max: usize) -> Task {
         if !self.is_abandoned {
             return Task::Save(Box::new(Plan { is_abandoned: true, ..self.clone() }));
@@ -455,7 +455,7 @@ pub(crate) fn removal(id: u64) -> ConfChange {
     change(ConfChangeType::ConfChangeRemoveNode, id, Vec::new())
 }
 
-/// Every scheme has at least four letters.
+/// The number of letter-case variants of a URL scheme: 2^4, since every scheme has at least four letters.
 const SPELLINGS: usize = 16;
 
 /// Changes the letter case of the URL's scheme: variant 0 changes no letter, variant 1 all, and the other variants some.

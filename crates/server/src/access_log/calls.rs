@@ -14,13 +14,13 @@ use super::subject::Subject;
 #[derive(Default)]
 pub(super) struct Calls {
     heads: Vec<Head>,
-    /// For each call its user, address, keys with their range ends, names and error message; each after its length in two bytes.
+    /// For each call its user, address, keys with their range ends, names and error message; each with a `u16` length prefix.
     texts: Vec<u8>,
     /// The operations of all transactions, one per range.
     operations: Vec<u8>,
 }
 
-/// A line without its texts.
+/// The fixed-size fields of a log line.
 struct Head {
     started: Instant,
     took: Duration,

@@ -1,4 +1,4 @@
-//! Encoder of watch answers for clients: what many of them get alike is encoded once.
+//! Encoder of watch responses. The parts that clients share are encoded once.
 //!
 //! A `WatchResponse` in gRPC's frame. Only the watch id differs between the clients of a range:
 //!
@@ -15,8 +15,8 @@ use retcd_api::mvccpb::Event;
 use retcd_api::mvccpb::event::EventType;
 use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, frame_prefix};
 
-/// Watchers that ask for fragments get answers of this size and above in fragments: `--max-request-bytes` of a cluster
-/// with defaults, and 512 KiB, as its members do.
+/// Responses of this size and above are split for watchers that ask for fragments. The same as on a member with default flags:
+/// `--max-request-bytes` plus 512 KiB.
 const FRAGMENT_BYTES: usize = 2 << 20;
 /// No client reads longer messages.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
@@ -27,7 +27,7 @@ const WATCH_ID_TAG: u8 = 2 << 3;
 const FRAGMENT_FIELD: [u8; 2] = [7 << 3, 1];
 const EVENT_TAG: u8 = 11 << 3 | 2;
 
-/// What a watcher wants to get.
+/// The filters and options of a watch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each one is an option of the request")]
 pub(super) struct Options {
@@ -58,11 +58,11 @@ impl Options {
     }
 }
 
-/// Events of one answer of the cluster: at least one, and all of each revision.
+/// The events of one upstream response. Never empty, and a revision is never split across batches.
 pub(super) struct Batch {
     events: Vec<Event>,
     header: Vec<u8>,
-    /// Without and with the previous values.
+    /// The lazily encoded events: `[0]` without previous values, `[1]` with them.
     encoded: [Option<Encoded>; 2],
 }
 
@@ -122,7 +122,7 @@ impl Batch {
         parts.len()
     }
 
-    /// `prev_kv`: with the previous values, as the cluster sent them.
+    /// Converts the batch to its compact form. `prev_kv`: retain the previous values that the cluster sent.
     pub(super) fn keep(mut self, prev_kv: bool) -> Kept {
         let events = &self.events;
         let encoded =
@@ -167,7 +167,7 @@ impl Encoded {
     }
 }
 
-/// Tag and number.
+/// The largest encoded watch id: a tag byte and a 10-byte varint.
 const WATCH_ID_BYTES_MAX: usize = 11;
 
 fn revision(event: &Event) -> i64 {

@@ -5,11 +5,11 @@
 //!                          a task       of the range    of each client
 //! ```
 //!
-//! - [`stream`]: the requests of a client. The cluster is asked each time whether the client may read the range, with the
-//!   client's own token, and its answer says which revision the store has. So what one user may read never reaches
-//!   another, and a watch that begins "now" sees nothing that was there before.
+//! - [`stream`]: the requests of a client. Each new watch is authorized by an upstream read with the client's own token, which
+//!   also returns the store's revision. So events never leak to a user without permission, and a watch that begins "now" gets
+//!   no earlier events.
 //! - [`range`]: the receivers of a range, and its recent events for watchers that join later.
-//! - [`upstream`]: the watch at the cluster, which goes on after broken connections.
+//! - [`upstream`]: the watch at the cluster, which resumes after a lost connection.
 
 mod events;
 mod outbox;
@@ -36,9 +36,9 @@ use super::read_cache::ReadCache;
 /// All watched ranges.
 pub(super) struct Watches {
     ranges: Mutex<HashMap<KeyRange, Arc<Mutex<Watched>>>>,
-    /// Upstream watches.
+    /// The number of upstream watches.
     sources: AtomicUsize,
-    /// Clients' watches that share an upstream one with another.
+    /// The number of client watches beyond the first on each upstream watch.
     coalesced: AtomicUsize,
     /// The runtime of the upstream watches.
     runtime: Handle,
@@ -62,7 +62,7 @@ impl Watches {
         self.coalesced.load(Ordering::Relaxed)
     }
 
-    /// Adds a watch to its range. Returns its number there, by which it [leaves](Self::leave).
+    /// Adds a watch to its range. Returns the receiver id to pass to [`leave`](Self::leave).
     fn join(self: &Arc<Self>, range: &KeyRange, receiver: Receiver, start: Start) -> u64 {
         loop {
             let watched = self.ranges.lock().entry(range.clone()).or_default().clone();
@@ -134,7 +134,7 @@ impl Watches {
         plan
     }
 
-    /// Changes the state of a range, and keeps the numbers of all ranges up to date.
+    /// Runs `change` on a range, and updates the totals `sources` and `coalesced`.
     fn counted<T>(&self, state: &mut Watched, change: impl FnOnce(&mut Watched) -> T) -> T {
         let (sources, coalesced) = (state.sources(), state.coalesced());
         let changed = change(state);

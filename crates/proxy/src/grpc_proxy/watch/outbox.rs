@@ -1,7 +1,7 @@
 //! Outbox: the output of one client's watch stream. The ranges write to it, the client's connection reads it.
 //!
 //! All answers of a stream go through it in order, so progress is never ahead of an event. A watcher whose outbox is full
-//! is parked here: it costs its range nothing until the client has read on.
+//! is parked here: it is detached from its range until the client has drained half of the outbox.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use super::range::{KeyRange, Receiver};
 use crate::grpc_proxy::wake_list::WakeList;
 
-/// What a stream may hold unread. One answer may exceed it.
+/// The most unread bytes per stream. One answer may exceed the limit.
 const BYTES_MAX: usize = 1 << 20;
 /// The limit while all streams together use much memory.
 const BYTES_MAX_SHORT: usize = 8 << 10;
@@ -37,9 +37,9 @@ pub(super) struct Outbox {
 #[derive(Default)]
 struct State {
     output: BytesMut,
-    /// Waits for output.
+    /// The waker of the connection that waits for output.
     reader: Option<Waker>,
-    /// Why the stream ends, after the output.
+    /// The error that ends the stream once the output is drained.
     end: Option<RpcError>,
     parked: Vec<(KeyRange, Receiver)>,
     /// The client has gone.
@@ -51,12 +51,12 @@ struct State {
 struct AwaitedProgress {
     /// The watches whose ranges have not reported yet.
     missing: BTreeSet<i64>,
-    /// The oldest that was reported.
+    /// The reported header with the lowest revision.
     header: Option<ResponseHeader>,
 }
 
 impl Outbox {
-    /// To be made on the thread that serves the connection.
+    /// Must be called on the thread that serves the connection.
     pub(super) fn new(memory: Arc<MemoryBudget>) -> Self {
         Outbox { state: Mutex::default(), wake_list: WakeList::of_this_thread(), memory }
     }
@@ -159,7 +159,7 @@ impl Outbox {
         drop(parked);
     }
 
-    /// The watchers that should go on: all, once half of the outbox is free.
+    /// Takes all parked watchers once half of the outbox is free; otherwise none.
     pub(super) fn unpark(&self) -> Vec<(KeyRange, Receiver)> {
         let mut state = self.state.lock();
         if state.parked.is_empty() || state.output.len() > self.bytes_max() / 2 {
@@ -168,7 +168,7 @@ impl Outbox {
         std::mem::take(&mut state.parked)
     }
 
-    /// Drops what is kept for a watch that has ended.
+    /// Removes an ended watch from the parked watchers and from the pending progress request.
     pub(super) fn forget(&self, watch_id: i64) {
         let mut state = self.state.lock();
         state.parked.retain(|(_, receiver)| receiver.watch_id != watch_id);
@@ -183,7 +183,7 @@ impl Outbox {
         self.state.lock().awaited = Some(AwaitedProgress { missing: watches, header: None });
     }
 
-    /// A watch has everything up to the revision of this header.
+    /// Records that a watch has received all events up to the revision of `header`.
     pub(super) fn progressed(&self, watch_id: i64, header: ResponseHeader) {
         let mut state = self.state.lock();
         let Some(awaited) = &mut state.awaited else { return };
@@ -194,7 +194,7 @@ impl Outbox {
         }
     }
 
-    /// Sends the awaited notification, if all watches have got there.
+    /// Sends the requested progress notification, if all watches have reported.
     fn report(&self, state: &mut State) {
         let is_complete = |awaited: &mut AwaitedProgress| awaited.missing.is_empty();
         let Some(awaited) = state.awaited.take_if(is_complete) else { return };

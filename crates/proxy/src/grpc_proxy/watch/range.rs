@@ -1,4 +1,4 @@
-//! A watched range: its upstream watches, its receivers, and its recent events for receivers that join later.
+//! A watched range: its upstream watches (*sources*), its client watches (*receivers*), and recent events for later receivers.
 //!
 //! ```text
 //!                        tail_start          position
@@ -33,10 +33,10 @@ const TAIL_BYTES: usize = 256 << 10;
 const TAIL_BYTES_SHORT: usize = 4 << 10;
 /// The number of sources at which the lower limit applies.
 const MANY_SOURCES: usize = 256;
-/// A receiver joins a source that still catches up, if it need not wait for more revisions than this.
+/// A receiver joins a source that is catching up only if the source is at most this many revisions behind the receiver.
 const SKIPPED_MAX: i64 = 10_000;
 
-/// The keys of a watch, with an explicit first key. No end: one key; the end `\0`: no bound.
+/// The keys of a watch. `key` is never empty. An empty `end` means only `key`; `\0` means no upper bound.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct KeyRange {
     pub(super) key: Bytes,
@@ -67,7 +67,7 @@ pub(super) struct Receiver {
 /// Where a new receiver begins. The header has a revision that the store had after the client's request.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Start {
-    /// After that revision, or a later one.
+    /// After the header's revision, or at the source's `tail_start` if that is later.
     Now(ResponseHeader),
     /// At [`Receiver::next`].
     At(ResponseHeader),
@@ -77,10 +77,10 @@ pub(super) enum Start {
 
 /// A request to the task of a source.
 #[derive(Debug)]
-pub(super) enum Order {
-    /// A client wants to know how far the watch has got.
+pub(super) enum Command {
+    /// Send a progress request upstream.
     Progress,
-    /// There is a receiver that has to be notified of a lost leader.
+    /// Restart the watch with require-leader, because a receiver must be notified of a lost leader.
     Leader,
 }
 
@@ -124,18 +124,18 @@ struct Source {
     tail_bytes: usize,
     receivers: BTreeMap<u64, Receiver>,
     /// Ends the upstream watch when it is dropped.
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<Command>,
 }
 
 impl Watched {
-    /// Adds a receiver, and gives it the kept events that it wants. Returns its id in this range and, if no source suits
-    /// it, how to start one.
+    /// Adds a receiver, and replays the kept events that it wants. Returns its id in this range and, if no existing source can
+    /// serve it, the plan and channel for the task of a new source.
     pub(super) fn join(
         &mut self,
         range: &KeyRange,
         mut receiver: Receiver,
         start: Start,
-    ) -> (u64, Option<(Plan, mpsc::UnboundedReceiver<Order>)>) {
+    ) -> (u64, Option<(Plan, mpsc::UnboundedReceiver<Command>)>) {
         let found = self.sources.iter_mut().find(|source| source.suits(&receiver, start));
         let reached = match start {
             Start::Now(mut header) => {
@@ -159,7 +159,7 @@ impl Watched {
             return (id, None);
         }
         self.sources_made += 1;
-        let (orders, ordered) = mpsc::unbounded_channel();
+        let (commands, inbox) = mpsc::unbounded_channel();
         let source = Source {
             id: self.sources_made,
             user: receiver.user.clone(),
@@ -173,7 +173,7 @@ impl Watched {
             tail: VecDeque::new(),
             tail_bytes: 0,
             receivers: BTreeMap::from([(id, receiver)]),
-            orders,
+            commands,
         };
         let mut plan = source.plan();
         if let Start::Now(_) = start {
@@ -181,7 +181,7 @@ impl Watched {
             plan.next -= 1;
         }
         self.sources.push(source);
-        (id, Some((plan, ordered)))
+        (id, Some((plan, inbox)))
     }
 
     /// Removes a receiver, which may be gone already, and the sources that nobody needs.
@@ -201,21 +201,21 @@ impl Watched {
         self.sources.len()
     }
 
-    /// Clients' watches that share an upstream one with another.
+    /// The number of receivers beyond the first on each source.
     pub(super) fn coalesced(&self) -> usize {
         self.sources.iter().map(|source| source.receivers.len().saturating_sub(1)).sum()
     }
 
-    /// Asks the cluster how far the watch has got.
+    /// Sends a progress request on the receiver's upstream watch.
     pub(super) fn request_progress(&self, receiver: u64) {
         let mut sources = self.sources.iter();
         if let Some(source) = sources.find(|source| source.receivers.contains_key(&receiver)) {
             // Fails when the upstream watch has just ended.
-            let _ = source.orders.send(Order::Progress);
+            let _ = source.commands.send(Command::Progress);
         }
     }
 
-    /// Delivers an answer of the cluster. `all_sources`: of all ranges. Returns how many watches shared it.
+    /// Delivers an upstream response. `all_sources` counts the sources of all ranges. Returns how many receivers shared its events.
     pub(super) fn publish(
         &mut self,
         range: &KeyRange,
@@ -241,7 +241,7 @@ impl Watched {
         receivers
     }
 
-    /// Moves the receivers of other users away from a source, if they or its user are limited.
+    /// Detaches other users' receivers from a source, if their user or the source's user has a throughput limit.
     pub(super) fn separate_users(&mut self, range: &KeyRange, source: u64) {
         let Some(source) = self.sources.iter_mut().find(|other| other.id == source) else { return };
         let user = source.user.clone();
@@ -260,15 +260,15 @@ impl Watched {
         }
     }
 
-    /// Lets sources take over the receivers of others, as far as they can.
+    /// Merges each source into another one that can serve all of its receivers, if there is one.
     fn merge(&mut self, range: &KeyRange) {
         let mut position = 0;
         while position < self.sources.len() {
             let old = self.sources.remove(position);
-            let heir = self.sources.iter_mut().find(|source| source.can_replace(&old));
-            if let Some(heir) = heir {
+            let target = self.sources.iter_mut().find(|source| source.can_replace(&old));
+            if let Some(target) = target {
                 for (id, receiver) in old.receivers {
-                    heir.add(range, id, receiver);
+                    target.add(range, id, receiver);
                 }
             } else {
                 self.sources.insert(position, old);
@@ -277,8 +277,8 @@ impl Watched {
         }
     }
 
-    /// The upstream watch of a source has ended, with this error or to be restarted. Ends the watches that this concerns,
-    /// and returns how to go on for the others. `compacted`: after `Compacted`, the revision of the compaction.
+    /// Handles the end of an upstream watch, with the error `after` or for a restart. Ends the affected receivers, and returns the
+    /// plan for the remaining ones, if any. `compacted` is the compact revision if the error is `Compacted`.
     pub(super) fn resume(
         &mut self,
         source: u64,
@@ -317,7 +317,7 @@ impl Source {
             && (self.prev_kv || !receiver.options.prev_kv)
     }
 
-    /// Whether the receivers of another source can go on here.
+    /// Whether this source can take over all receivers of `other`.
     fn can_replace(&self, other: &Source) -> bool {
         self.tail_start <= other.position + 1
             && self.position >= other.position
@@ -327,7 +327,7 @@ impl Source {
 
     fn add(&mut self, range: &KeyRange, id: u64, mut receiver: Receiver) {
         if receiver.needs_leader && !std::mem::replace(&mut self.needs_leader, true) {
-            let _ = self.orders.send(Order::Leader);
+            let _ = self.commands.send(Command::Leader);
         }
         let missed = self.tail.partition_point(|kept| kept.last_revision < receiver.next);
         for kept in self.tail.range(missed..) {
@@ -364,7 +364,7 @@ impl Source {
         }
     }
 
-    /// The cluster says that everything up to the revision of this header was sent.
+    /// Handles a progress notification: the cluster has sent all events up to the revision of `header`.
     fn progress(&mut self, watch_id: i64, header: ResponseHeader) {
         self.behind_until = 0;
         let is_requested = watch_id < 0;
@@ -378,7 +378,7 @@ impl Source {
                 receiver.answer(answer_at(header));
             }
         }
-        // Old servers answer such requests too early, so they count for those who asked, and not for the position.
+        // Old servers answer progress requests too early, so requested progress is forwarded but does not advance `position`.
         if !is_requested {
             self.position = self.position.max(header.revision);
             let next = self.position + 1;
@@ -414,7 +414,7 @@ impl Source {
                 let end = |receiver: &Receiver| receiver.outbox.end(RpcError::NoLeader);
                 self.end(|receiver| receiver.needs_leader, end);
             }
-            // Users or roles have changed. The next attempt is checked by what holds now.
+            // Users or roles have changed. The retry is checked against the current permissions.
             RpcError::AuthOldRevision => {}
             RpcError::InvalidAuthToken | RpcError::UserEmpty => {
                 // The client opens another stream, with a new token.
@@ -436,18 +436,18 @@ impl Source {
         }
     }
 
-    /// Removes the receivers that `is_over` finds, after telling them why.
-    fn end(&mut self, is_over: impl Fn(&Receiver) -> bool, tell: impl Fn(&Receiver)) {
+    /// Notifies and removes the receivers that match `is_over`.
+    fn end(&mut self, is_over: impl Fn(&Receiver) -> bool, notify: impl Fn(&Receiver)) {
         self.receivers.retain(|_, receiver| {
             let is_over = is_over(receiver);
             if is_over {
-                tell(receiver);
+                notify(receiver);
             }
             !is_over
         });
     }
 
-    /// How the upstream watch begins, or goes on.
+    /// The parameters to start or resume the upstream watch.
     fn plan(&self) -> Plan {
         Plan {
             id: self.id,

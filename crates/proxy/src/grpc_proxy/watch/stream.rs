@@ -1,4 +1,4 @@
-//! The watch stream of a client: reads its requests, and hands out what has come for its watches.
+//! The watch stream of a client: handles its requests, and sends the responses from its outbox.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -32,15 +32,15 @@ pub(crate) struct Stream {
     requests: Requests,
     /// The client sends no more requests, but still receives events.
     is_half_closed: bool,
-    /// The request that is being checked. The next one is read after it.
-    checked: Option<Checked>,
-    /// By watch id: the range, and the number of the receiver there.
-    places: BTreeMap<i64, (KeyRange, u64)>,
+    /// The create request whose permission check is in flight. No further request is read meanwhile.
+    checked: Option<PendingCreate>,
+    /// By watch id: the range, and the receiver id in that range.
+    receivers: BTreeMap<i64, (KeyRange, u64)>,
     next_watch_id: i64,
     outbox: Arc<Outbox>,
 }
 
-struct Checked {
+struct PendingCreate {
     request: WatchCreateRequest,
     range: KeyRange,
     result: Pin<Box<dyn Future<Output = Result<ResponseHeader, RpcError>> + Send>>,
@@ -60,13 +60,13 @@ impl Stream {
             requests,
             is_half_closed: false,
             checked: None,
-            places: BTreeMap::new(),
+            receivers: BTreeMap::new(),
             next_watch_id: 0,
             outbox: Arc::new(Outbox::new(watches.memory.clone())),
         }
     }
 
-    /// Reads requests until there are none, or the client has to read its answers first.
+    /// Reads requests until none is ready, a permission check is pending, or the outbox is full.
     fn read_requests(&mut self, context: &mut Context<'_>) -> Result<(), RpcError> {
         while self.outbox.accepts_requests() {
             if self.poll_checked(context)?.is_pending() || self.is_half_closed {
@@ -95,7 +95,7 @@ impl Stream {
         }
     }
 
-    /// Begins to check a request to watch.
+    /// Validates a create request, and starts its permission check.
     fn check(&mut self, request: WatchCreateRequest) {
         if request.start_revision < 0 {
             return self.outbox.refuse(None, RpcError::Compacted.message());
@@ -103,16 +103,16 @@ impl Stream {
         let range = KeyRange::of_request(request.key.clone(), request.range_end.clone());
         let Some(range) = range else { return self.outbox.refuse(None, EMPTY_RANGE) };
         let result = self.user.may_read(&range.key, &range.end, self.needs_leader);
-        self.checked = Some(Checked { request, range, result: Box::pin(result) });
+        self.checked = Some(PendingCreate { request, range, result: Box::pin(result) });
     }
 
-    /// Carries out the request that is being checked, if there is one, once the result is known.
+    /// Polls the pending permission check, if any, and then creates or refuses the watch.
     fn poll_checked(&mut self, context: &mut Context<'_>) -> Result<Poll<()>, RpcError> {
         let Some(checked) = &mut self.checked else { return Ok(Poll::Ready(())) };
         let Poll::Ready(result) = checked.result.as_mut().poll(context) else {
             return Ok(Poll::Pending);
         };
-        let Some(Checked { request, range, .. }) = self.checked.take() else {
+        let Some(PendingCreate { request, range, .. }) = self.checked.take() else {
             return Ok(Poll::Ready(()));
         };
         match result {
@@ -131,7 +131,7 @@ impl Stream {
     fn create(&mut self, request: &WatchCreateRequest, range: KeyRange, header: ResponseHeader) {
         let watch_id = match request.watch_id {
             0 => self.choose_watch_id(),
-            id if self.places.contains_key(&id) => {
+            id if self.receivers.contains_key(&id) => {
                 return self.outbox.refuse(Some(header), DUPLICATE_ID);
             }
             id => id,
@@ -146,13 +146,13 @@ impl Stream {
         };
         let start =
             if request.start_revision == 0 { Start::Now(header) } else { Start::At(header) };
-        let place = self.watches.join(&range, receiver, start);
-        self.places.insert(watch_id, (range, place));
+        let receiver_id = self.watches.join(&range, receiver, start);
+        self.receivers.insert(watch_id, (range, receiver_id));
     }
 
-    /// The lowest id that was not chosen before and that the client has not chosen itself.
+    /// Allocates the next watch id, skipping ids that are in use.
     fn choose_watch_id(&mut self) -> i64 {
-        while self.places.contains_key(&self.next_watch_id) {
+        while self.receivers.contains_key(&self.next_watch_id) {
             self.next_watch_id += 1;
         }
         self.next_watch_id += 1;
@@ -161,8 +161,8 @@ impl Stream {
 
     /// An unknown id gets no answer.
     fn cancel(&mut self, watch_id: i64) {
-        let Some((range, place)) = self.places.remove(&watch_id) else { return };
-        self.watches.leave(&range, place);
+        let Some((range, receiver_id)) = self.receivers.remove(&watch_id) else { return };
+        self.watches.leave(&range, receiver_id);
         self.outbox.forget(watch_id);
         let header = Some(ResponseHeader::default());
         let answer = WatchResponse { header, watch_id, canceled: true, ..Default::default() };
@@ -170,9 +170,9 @@ impl Stream {
     }
 
     fn request_progress(&self) {
-        self.outbox.await_progress(self.places.keys().copied().collect());
-        for (range, place) in self.places.values() {
-            self.watches.request_progress(range, *place);
+        self.outbox.await_progress(self.receivers.keys().copied().collect());
+        for (range, receiver_id) in self.receivers.values() {
+            self.watches.request_progress(range, *receiver_id);
         }
     }
 
@@ -180,8 +180,8 @@ impl Stream {
     fn resume(&mut self) {
         for (range, receiver) in self.outbox.unpark() {
             let watch_id = receiver.watch_id;
-            let place = self.watches.join(&range, receiver, Start::Again);
-            self.places.insert(watch_id, (range, place));
+            let receiver_id = self.watches.join(&range, receiver, Start::Again);
+            self.receivers.insert(watch_id, (range, receiver_id));
         }
     }
 }
@@ -202,8 +202,8 @@ impl MessageStream for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        for (range, place) in self.places.values() {
-            self.watches.leave(range, *place);
+        for (range, receiver_id) in self.receivers.values() {
+            self.watches.leave(range, *receiver_id);
         }
         self.outbox.close();
     }

@@ -9,7 +9,7 @@ use retcd_client::{Error, Subscription, Watch};
 use tokio::sync::mpsc;
 
 use super::Watches;
-use super::range::{KeyRange, Order, Plan, Watched};
+use super::range::{KeyRange, Command, Plan, Watched};
 use crate::grpc_proxy::errors;
 use crate::grpc_proxy::users::LIMIT_POLL;
 
@@ -24,7 +24,7 @@ pub(super) async fn run(
     range: KeyRange,
     watched: Arc<Mutex<Watched>>,
     mut plan: Plan,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut commands: mpsc::UnboundedReceiver<Command>,
 ) {
     loop {
         let client = plan.user.watching(plan.needs_leader, plan.is_behind);
@@ -44,7 +44,7 @@ pub(super) async fn run(
             }
         };
         let end = tokio::select! {
-            end = follow(&mut subscription, &mut orders, plan.is_behind, publish) => end,
+            end = follow(&mut subscription, &mut commands, plan.is_behind, publish) => end,
             never = separate_users => never,
         };
         let error = match end {
@@ -74,7 +74,7 @@ enum End {
 
 async fn follow(
     subscription: &mut Subscription,
-    orders: &mut mpsc::UnboundedReceiver<Order>,
+    commands: &mut mpsc::UnboundedReceiver<Command>,
     mut is_behind: bool,
     publish: impl Fn(WatchResponse),
 ) -> End {
@@ -90,10 +90,10 @@ async fn follow(
                 }
                 Err(error) => return End::Failed(error),
             },
-            order = orders.recv() => match order {
+            command = commands.recv() => match command {
                 None => return End::Unneeded,
-                Some(Order::Leader) => return End::NeedsLeader,
-                Some(Order::Progress) => subscription.request_progress(),
+                Some(Command::Leader) => return End::NeedsLeader,
+                Some(Command::Progress) => subscription.request_progress(),
             },
             () = tokio::time::sleep(CATCH_UP_INTERVAL), if is_behind => subscription.request_progress(),
         }
