@@ -1,4 +1,4 @@
-//! When this host's member was replaced, in `replacements.json`: for the limit, the metric and the member's status.
+//! The times at which this host's member was replaced (`replacements.json`), for the rate limit, the metric and the status.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::damage;
 
 /// How long the status of the member reports a replacement.
-const REPORTED: Duration = Duration::from_secs(24 * 60 * 60);
+const REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct History {
@@ -53,7 +53,7 @@ impl History {
     pub(crate) fn complaint(&self) -> Option<String> {
         let age = Duration::from_secs(now_secs().saturating_sub(*self.times.last()?));
         let hours = age.as_secs() / 3600;
-        (age < REPORTED).then(|| {
+        (age < REPORT_PERIOD).then(|| {
             format!("etcdserver: files of this member were damaged, and it was replaced {hours} h ago; check its disk")
         })
     }

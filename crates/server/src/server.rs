@@ -54,7 +54,7 @@ use crate::{damage, encryption, etcd_members, replacement};
 ///
 /// The member leaves thread-local state behind, so each run needs a new thread.
 pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
-    // Before any file is changed.
+    // Check the file descriptor limit before any file is changed.
     let shares = Shares::new(1 + config.client_threads())?;
     let runtime = Arc::new(runtime::new().map_err(Error::Thread)?);
     let member = Arc::new(Member::start(config.clone(), &host, &runtime)?);
@@ -72,7 +72,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
     let end = reason.unwrap_or(Ok(Reason::End(End::Stopped))).map(|reason| match reason {
         Reason::End(end) => end,
         Reason::Damaged(damage) => {
-            // Nothing more is written to files that the next start gives up.
+            // Fail the node, so that nothing more is written to files that the next start discards.
             node.fail(&Failure::new(damage).with_damage(true));
             End::Stopped
         }
@@ -102,17 +102,17 @@ pub enum End {
 #[derive(Debug)]
 enum Reason {
     End(End),
-    /// Its files are damaged, and the others can do without it.
+    /// The member's files are damaged, and the cluster can continue without it.
     Damaged(String),
 }
 
-/// A member whose threads run.
+/// A started member.
 struct Member {
     config: Arc<Config>,
     services: Arc<Services>,
     supervisor: Arc<dyn Supervisor>,
     stop_request: CancellationToken,
-    /// Whether it compares its data with the other members' before it serves.
+    /// Whether to run the initial corruption check before serving.
     checks_at_start: bool,
     /// Exports the spans of calls.
     tracer: Option<Arc<Tracer>>,
@@ -120,7 +120,7 @@ struct Member {
     stop: CancellationToken,
     importer: Importer,
     committer: Arc<Committer>,
-    /// Threads that serve clients. The background runtime has the next number.
+    /// The number of client threads, which is also the index of the background runtime.
     client_threads: u16,
     _threads: Threads,
 }
@@ -160,7 +160,7 @@ impl Member {
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
-        tasks.spawn(self.until_stop(conditions::time_reads(self.services.clone())));
+        tasks.spawn(self.until_stop(conditions::probe_reads(self.services.clone())));
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
         tasks.spawn(self.until_stop(key_rotation::advance_log(self.services.clone())));
         tasks.spawn(self.until_stop(limits::keep_agreed(self.services.clone())));
@@ -187,7 +187,7 @@ impl Member {
         accept(metrics, &ConnectionLimit::new("readers of metrics", shares.metrics))?;
         let serve = async {
             let mut ready = std::pin::pin!(background::publish(node, reader, &self.config));
-            // Without a quorum this may never end. Then clients get errors that say so.
+            // Publishing never completes without a quorum. Accept clients after a timeout, so that they get errors instead of hanging.
             let is_ready = tokio::time::timeout(READY_TIMEOUT, &mut ready).await.is_ok();
             if !is_ready {
                 tracing::warn!("timed out waiting for the ready notification");
@@ -217,7 +217,7 @@ impl Member {
         let _ = tokio::time::timeout(self.config.peer_timeout(), connections.wait()).await;
         node.network().stop().await;
         drop(threads);
-        // A restart would forget a stop that was requested meanwhile.
+        // A stop request takes precedence over the restart after damage, which would lose the request.
         let is_restart = matches!(reason, Reason::Damaged(_));
         Ok(if is_restart && self.stop_request.is_cancelled() {
             Reason::End(End::Stopped)
@@ -226,7 +226,7 @@ impl Member {
         })
     }
 
-    /// Also gives the supervisor its control.
+    /// Starts the client threads, and passes the member's [`Control`] to the supervisor.
     fn start_client_threads(&self) -> Result<ClientThreads, Error> {
         let (services, committer, stop) =
             (self.services.clone(), self.committer.clone(), self.stop.clone());
@@ -247,7 +247,7 @@ impl Member {
         tokio::select! {
             () = self.stop_request.cancelled() => Reason::End(End::Stopped),
             () = self.services.node.removal().cancelled() => {
-                // The client that removed it gets the answer, and the other members the commit index.
+                // Allow time to answer the client that removed this member, and to send the commit index to the other members.
                 tokio::time::sleep(self.config.election_timeout / 2).await;
                 Reason::End(End::Removed)
             }

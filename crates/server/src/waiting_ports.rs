@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 
 /// How long the member waits for a leader before it serves without one. It still becomes ready later.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections per listener. More wait in the kernel.
+/// Connections per listener. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
 
 /// Serves the ports from the first [`set_reason`](Self::set_reason) until it is dropped.
@@ -53,7 +53,7 @@ impl<'a> WaitingPorts<'a> {
         WaitingPorts { config, listeners, began: Instant::now(), serving: Mutex::default() }
     }
 
-    /// Sets what the host waits for, and the error that calls get. To be called on a runtime.
+    /// Sets what the host waits for, and the error that calls get. Must be called within a Tokio runtime.
     pub(crate) fn set_reason(&self, reason: &str, refusal: RpcError) {
         let reason = (format!("etcdserver: {reason}"), refusal);
         let mut serving = self.serving.lock();
@@ -82,7 +82,7 @@ impl<'a> WaitingPorts<'a> {
                 TaskTracker::new(),
                 stop.clone(),
             );
-            // After a short wait the member serves the clients that have connected meanwhile.
+            // Accept clients only after a delay: if the wait is short, the member serves them from the backlog and none is refused.
             let opens =
                 if *scope == Scope::Metrics { self.began } else { self.began + READY_TIMEOUT };
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {

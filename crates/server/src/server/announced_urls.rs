@@ -1,13 +1,13 @@
-//! A warning at the start if a member announces a URL at which it does not listen.
+//! A startup warning for advertised URLs on which the member does not listen.
 //!
-//! It is no error: a proxy or a container runtime may forward the announced port.
+//! This is not an error: a proxy or a container runtime may forward the advertised port.
 
 use std::net::IpAddr;
 
 use retcd_config::Config;
 use retcd_net::Url;
 
-/// `known_peer_urls` are those that the cluster has for this member. After the first start they count, and not the flag.
+/// `known_peer_urls` are this member's URLs in the cluster membership. After the first start they override the flag.
 pub(super) fn check(config: &Config, client_urls: &[String], known_peer_urls: Option<Vec<String>>) {
     let peer_urls =
         known_peer_urls.unwrap_or_else(|| config.initial_advertise_peer_urls.to_strings());
@@ -34,13 +34,13 @@ fn warn(announced: &Url, listening: &[&Url], flag: &str, callers: &str) {
 
 fn mismatch(announced: &Url, listening: &[&Url]) -> Option<&'static str> {
     let port = announced.port()?;
-    // Port 0 stands for any that is free.
+    // Port 0 means any free port.
     let has_port = |url: &&&Url| url.port().is_some_and(|own| own == port || own == 0);
     let mut at_port = listening.iter().filter(has_port).peekable();
     if at_port.peek().is_none() {
         return Some("announces a port on which it does not listen");
     }
-    // A name may stand for a loopback address.
+    // Only IP addresses count as remote: a host name may resolve to loopback.
     let is_remote = address(announced).is_some_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
     let is_loopback = |url: &&Url| {
         url.host() == Some("localhost") || address(url).is_some_and(|ip| ip.is_loopback())

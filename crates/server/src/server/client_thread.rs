@@ -1,4 +1,4 @@
-//! What runs on a client thread of a member beside its connections: answers, events, commits.
+//! The tasks of a client thread besides its connections: answer delivery, the watch hub and inline commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +38,7 @@ pub(crate) fn run(
     runtime.block_on(node.halt().run_until_cancelled(end.run_until_cancelled(serve)));
 }
 
-/// Passes the answers of the commit thread to the calls of this thread's runtime, and times out those that are late.
-/// Never ends.
+/// Delivers the commit loop's answers to this runtime's calls, and times out late calls. Never returns.
 pub(crate) async fn deliver_answers(node: NodeHandle, runtime: u16) {
     let mailboxes = node.mailboxes().clone();
     let mailbox = &mailboxes[usize::from(runtime)];

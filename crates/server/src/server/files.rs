@@ -1,4 +1,4 @@
-//! The member's files at a start: locked, read, and replaced if they are damaged.
+//! Opening the member's files at startup: locks and reads them, and replaces the member if they are damaged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::{damage, storage_thread};
 /// The interval between two checkpoints of a long lease's remaining time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Locks the data dir. `waits`: as long as another process has it, since a member that this one replaces may still be ending.
+/// Locks the data dir. If `waits` is set, retries while another process holds the lock: the previous one may still be exiting.
 pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
     const PAUSE: Duration = Duration::from_millis(100);
     let mut warning = Reminder::default();
@@ -43,8 +43,8 @@ pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Er
     }
 }
 
-/// Reads the member's files. If they are damaged, or a note says so, the member is replaced and starts with empty ones,
-/// or the start is refused. Only a start decides that: a running member reports damage and ends.
+/// Reads the member's files. If they are damaged, or a damage note says so, the member is replaced and starts with empty files,
+/// or the start fails. This is decided only at startup: a running member reports damage and exits.
 pub(super) fn boot(
     config: &Config,
     data_dir: &DataDir,
@@ -68,7 +68,7 @@ pub(super) fn boot(
     }
     let noted = damage::read_note(layout).and_then(|note| still_damaged(note, layout, restarts));
     let prepared = replacement::prepare(config, data_dir, noted, context)?;
-    // The damaged files are set aside, or were repaired. A note that stays would be about the new ones.
+    // The damaged files have been set aside or repaired. A leftover note would mark the intact files as damaged.
     damage::remove_note(&config.data_dir)?;
     match try_boot(prepared) {
         Err(error) if error.is_damage() => {
@@ -110,7 +110,7 @@ fn try_boot(
     };
     let mut backend = None;
     let open = |snapshot: &walpb::Snapshot, initial: &InitialState| {
-        // The database library may have crashed because of a damaged page.
+        // The previous run may have crashed inside LMDB on a damaged page.
         if restarts > 0 {
             LmdbBackend::check_all(&data_dir.layout().backend_path())?;
         }
@@ -120,8 +120,8 @@ fn try_boot(
             snapshot,
             initial,
         )?);
-        // Before the log gets more entries, so that an older release refuses these files. If the disk is full, the next commit
-        // does it.
+        // Mark the database with the current encryption key before the log grows, so that older releases refuse these files.
+        // On a full disk this is left to the next commit.
         opened
             .use_current_key()
             .or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })?;
@@ -164,7 +164,7 @@ fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_machin
     retcd_state_machine::Config {
         quota_bytes: config.quota_backend_bytes,
         cache_bytes,
-        // In proportion to the memory for values. Watchers that lag further behind read from the disk.
+        // Proportional to the value cache. Watchers that lag further behind read from disk.
         history_bytes: (cache_bytes / 8).clamp(4 << 20, 16 << 20),
         lease: retcd_state_machine::lease::Config {
             min_ttl_secs: i64::try_from(minimum_ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX),

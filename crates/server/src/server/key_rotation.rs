@@ -11,7 +11,7 @@ use crate::services::{Services, inspection};
 
 const ENTRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Proposes entries while the log has former keys, so that old segments can be removed. Runs until it is dropped.
+/// Proposes no-op entries while log segments use former encryption keys, so that they can be purged. Runs until it is dropped.
 pub(super) async fn advance_log(services: Arc<Services>) {
     let Services { encryption, node, .. } = &*services;
     while encryption.has_source() {

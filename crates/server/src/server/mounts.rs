@@ -41,7 +41,7 @@ fn missing_mount(config: &Config) -> Option<PathBuf> {
     let dirs = [(&config.data_dir, has_data)].into_iter();
     let dirs: Vec<_> =
         dirs.chain(config.wal_dir.iter().map(|dir| (dir, has_member_files(dir)))).collect();
-    // Without --join, a host without any files replaces nobody.
+    // Without --join, a host without any files never starts a replacement.
     let may_replace = !config.joining.urls.is_empty() || dirs.iter().any(|(_, is_used)| *is_used);
     let empty: Vec<_> = dirs.iter().filter(|(_, is_used)| may_replace && !is_used).collect();
     if empty.is_empty() {
@@ -73,7 +73,7 @@ fn mount_point_of_unit(unit: &str) -> Option<PathBuf> {
     settings.rfind(|(key, _)| key.trim() == "Where").map(|(_, value)| value.trim().into())
 }
 
-/// The path without symbolic links, as far as it exists.
+/// Resolves symbolic links in the part of `path` that exists.
 fn resolved(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolve =

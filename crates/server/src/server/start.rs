@@ -1,4 +1,4 @@
-//! The start of a member: from its files to a node whose threads run.
+//! Member startup: opens the files, builds the node and starts its threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ use crate::services::Services;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::waiting_ports::WaitingPorts;
 
-/// See [`commit_loop::Settings`]. Both only delay a message to save others, and wait for no response.
+/// See [`commit_loop::Settings`]. Both are batching delays that wait for no response, so they do not depend on the round-trip time.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
 const NOTICE_WAIT: Duration = Duration::from_millis(10);
 

@@ -28,7 +28,7 @@ impl Threads {
         committer: Arc<Committer>,
         storage_loop: StorageLoop,
     ) -> io::Result<()> {
-        // First, since the commit thread may wait for it.
+        // Start the storage thread first: the commit thread may wait for it.
         self.storage = Some(self.spawn("storage", move |node| {
             if let Err(failure) = storage_loop.run() {
                 node.fail(&failure);

@@ -43,7 +43,7 @@ impl HealthSource for Services {
     }
 
     fn storage_version(&self) -> Option<String> {
-        // The database follows the cluster version at once.
+        // The storage version always equals the cluster version.
         self.reader.cluster_version()
     }
 

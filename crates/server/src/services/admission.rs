@@ -1,7 +1,7 @@
 //! Admission of hosts that use `--join`: which hosts need a token, and the tokens that this member has issued.
 //!
-//! A certificate that the peer port accepts admits a host. Without such certificates the port is open to all, as in etcd; then
-//! a cluster with authentication still adds no member that root has not allowed.
+//! If the peer port requires client certificates, a valid certificate admits a host. Otherwise the port is open to all, as in etcd,
+//! so a cluster with authentication enabled requires a join token that root has requested.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::{Answer, HeaderKind, Services, decode, guard};
 
 const DEFAULT_TTL_SECS: u64 = 15 * 60;
 const TTL_SECS_MAX: u64 = 24 * 60 * 60;
-/// The maximum of unexpired tokens.
+/// The maximum number of unexpired tokens.
 const TOKENS_MAX: usize = 1000;
 
-/// The hashes of the tokens, and when each ends by the member's clock.
+/// Maps the hash of each token to its expiry on this member's clock.
 #[derive(Default)]
 pub(super) struct JoinTokens(Mutex<BTreeMap<[u8; 32], Duration>>);
 
@@ -29,14 +29,14 @@ fn hash(token: &str) -> [u8; 32] {
     Sha256::digest(token).into()
 }
 
-/// A token begins with the id of this member, which alone can check it.
+/// Issues a join token. It starts with this member's id, because only the issuer can verify it.
 pub(super) async fn join_token(
     services: &Services,
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::JoinTokenRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let ttl_secs = match u64::try_from(request.ttl_seconds) {
         Ok(0) => DEFAULT_TTL_SECS,
         Ok(secs @ ..=TTL_SECS_MAX) => secs,
@@ -69,7 +69,7 @@ pub(super) fn admit(services: &Services, application: &Application) -> Result<()
     if application.kind.is_full() { Ok(()) } else { check_kinds_are_known(services) }
 }
 
-/// Refuses observers and arbiters while some member would take them for ordinary ones.
+/// Refuses observers and arbiters while any member does not support member kinds, and would treat them as full members.
 pub(super) fn check_kinds_are_known(services: &Services) -> Result<(), Denial> {
     let other = services.reader.member_without_kinds();
     other.map_or(Ok(()), |member| Err(Denial::OtherProgram(member.name)))

@@ -12,7 +12,7 @@ use super::large_answers::Rest;
 pub(crate) struct Answer {
     pub(crate) header: HeaderKind,
     pub(crate) body: Bytes,
-    /// What follows the body in a large answer.
+    /// The streamed remainder of a large answer, sent after `body`.
     pub(crate) rest: Option<Box<Rest>>,
 }
 
@@ -27,7 +27,7 @@ impl Answer {
         Answer { header, body: message.encode_to_vec().into(), rest: None }
     }
 
-    /// Bytes of the body, with its rest.
+    /// The total length of `body` and `rest`.
     pub(crate) fn body_bytes(&self) -> u64 {
         self.body.len() as u64 + self.rest.as_ref().map_or(0, |rest| rest.remaining())
     }

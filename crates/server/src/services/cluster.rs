@@ -21,11 +21,11 @@ use retcd_state_machine::cluster::{Member, MemberKind, member_id};
 use super::{Answer, HeaderKind, Services, admission, decode, guard};
 use crate::node::leader_requests::Unknown;
 
-/// How long a member must have been connected to count as healthy, as in etcd. No request has to finish within it.
+/// How long a member must have been connected to count as healthy, as in etcd. Not a request timeout.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// The part of the leader's log that a learner must have to be promoted, in percent.
 const CAUGHT_UP_PERCENT: u64 = 90;
-/// Pause after an attempt to forward or propose a change has failed, however long that took.
+/// The pause after a failed attempt to forward or propose a change. It does not limit how long an attempt takes.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn member_list(
@@ -48,7 +48,7 @@ pub(super) async fn member_add(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     add(services, &request.peer_ur_ls, request.is_learner, MemberKind::Full).await
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn add_observer(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     services.node.read_barrier().await?;
     admission::check_kinds_are_known(services).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
@@ -95,7 +95,7 @@ pub(super) async fn member_remove(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberRemoveRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let check = || check_removal(services, request.id);
     change(services, ConfChangeType::ConfChangeRemoveNode, request.id, Vec::new(), check).await?;
     let members = to_api_list(services.reader.members());
@@ -108,7 +108,7 @@ pub(super) async fn member_update(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberUpdateRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let (id, peer_urls) = (request.id, request.peer_ur_ls);
     let member = Member { id, peer_urls, ..Member::default() };
     let context = member.to_json();
@@ -123,7 +123,7 @@ pub(super) async fn member_promote(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberPromoteRequest = decode(message)?;
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     if services.reader.member(request.id).is_some_and(|member| member.kind == MemberKind::Observer)
     {
         return Err(RpcError::from(&Rejection::MemberIsObserver(request.id)));
@@ -217,7 +217,7 @@ async fn change(
     }
 }
 
-/// Checks that the present voters reach the quorum of the larger cluster until the new voter has started.
+/// Checks that the current voters alone form a quorum of the enlarged cluster, as they must until the new voter has started.
 fn check_addition(services: &Services, is_learner: bool) -> Result<(), RpcError> {
     let voters = voters(services);
     let started = voters.iter().filter(|member| member.is_started()).count();
@@ -262,7 +262,7 @@ fn check_removal(services: &Services, id: u64) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Checks that the other voters can go on without a member. Its data is protected even without `--strict-reconfig-check`.
+/// Checks that the other voters can continue without member `id`. The last data copy is protected even without `--strict-reconfig-check`.
 async fn check_redundancy(services: &Services, id: u64) -> Result<(), RpcError> {
     let voters = voters(services);
     let has_successor = voters.iter().any(|voter| voter.id != id && voter.kind.is_full());

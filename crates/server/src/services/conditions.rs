@@ -1,5 +1,4 @@
-//! Conditions of a running member that an operator has to know: what it waits for, and what the cluster lacks. The status and the
-//! log have the same texts.
+//! Conditions that an operator should know about, such as damage, lag or lost redundancy. The status and the log use the same texts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use super::Services;
 use crate::reminder::Reminder;
 
-/// A linearizable read that takes longer is a condition.
+/// Linearizable reads that take longer than this are reported as slow.
 const SLOW_READ: Duration = Duration::from_secs(2);
 
 pub(super) fn current(services: &Services) -> Vec<String> {
@@ -57,14 +56,14 @@ pub(super) fn current(services: &Services) -> Vec<String> {
     conditions
 }
 
-/// Times a read of its own while other reads wait, and afterwards until one is fast again. The reads of clients do not tell, since
-/// clients choose their own deadlines. An idle member sends nothing. Runs until it is dropped.
-pub(crate) async fn time_reads(services: Arc<Services>) {
+/// Measures read latency with probe reads while other reads are waiting, and then until a probe is fast again. Client reads cannot
+/// be used, because clients choose their own deadlines. An idle member sends no probes. Runs until it is dropped.
+pub(crate) async fn probe_reads(services: Arc<Services>) {
     let node = &services.node;
     let mut is_slow = false;
     loop {
         tokio::time::sleep(SLOW_READ / 4).await;
-        // Another condition explains the reads of a member without a leader, and ends when it has one.
+        // A missing leader is reported separately, and must not leave reads marked as slow after the election.
         let leader = node.serving_leader();
         is_slow = leader.is_some()
             && (is_slow || node.replica().has_waiting_reads())

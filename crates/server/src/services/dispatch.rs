@@ -38,7 +38,7 @@ pub(crate) async fn execute(
     outcome
 }
 
-/// Records the proposal id of a traced call, by which its trace finds the hops of the write path.
+/// Executes a call. If it is traced, records its proposal id, which links the trace to the stages of the write path.
 async fn execute_traced(
     services: &Services,
     call: &mut Call<&Metrics>,
@@ -51,7 +51,7 @@ async fn execute_traced(
     };
     let mut work = Box::pin(unary(rpc, services, metadata, message));
     std::future::poll_fn(|context| {
-        // An earlier id belongs to another call of this thread.
+        // Discard any id left by another call on this thread.
         timeline::take_proposed();
         let outcome = work.as_mut().poll(context);
         if let Some(id) = timeline::take_proposed() {
@@ -64,8 +64,8 @@ async fn execute_traced(
 
 /// Calls the function of a unary method.
 ///
-/// The futures of rare or large methods are boxed: the largest one that is not determines the size of every call's
-/// future, which is moved when HTTP/2 spawns the call.
+/// The futures of rare or large methods are boxed: the largest unboxed one determines the size of every call's future,
+/// which is moved when HTTP/2 spawns the call.
 async fn unary(
     rpc: Rpc,
     services: &Services,

@@ -58,7 +58,7 @@ pub(super) async fn proclaim(
 ) -> Result<Answer, RpcError> {
     let request: ProclaimRequest = decode(message)?;
     let leader = request.leader.ok_or(RpcError::LeaderFieldMissing)?;
-    // A key that does not exist has the create revision 0, and would be made by this.
+    // A missing key has create revision 0, so the comparison would succeed and the put would create the key.
     if leader.rev <= 0 {
         return Err(without_code(RpcError::ElectionNotLeader));
     }
@@ -87,7 +87,7 @@ async fn set_value(
     Ok(Answer { body: Bytes::new(), ..answer })
 }
 
-/// Deletes the key. It is no error if it is deleted already.
+/// Deletes the leader key. Succeeds if the key is already deleted.
 pub(super) async fn resign(
     services: &Services,
     metadata: &Metadata,
@@ -137,7 +137,7 @@ pub(super) struct Observe {
     /// is often older than the last proclamation of its predecessor.
     last_sent: Option<(Bytes, i64)>,
     state: State,
-    /// For the limits, which may delay the `output`.
+    /// The author whose throughput limits may delay `output`.
     author: Vec<u8>,
     throttle: Throttle,
     output: BytesMut,
@@ -156,7 +156,7 @@ enum State {
     Done,
 }
 
-/// Authorizes the stream once at its start, as a watch. Returns its author.
+/// Authorizes the stream once at its start, like a watch. Returns its author.
 async fn authorize_observe(
     services: Arc<Services>,
     metadata: Metadata,

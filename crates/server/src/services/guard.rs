@@ -41,7 +41,7 @@ pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Res
     if is_served { Ok(()) } else { Err(RpcError::NotSupportedForLearner) }
 }
 
-/// Clients repeat a read at another endpoint after this code.
+/// An arbiter's error for calls that need keys. `Unavailable` makes clients retry a read at another endpoint.
 pub(super) fn no_keys() -> RpcError {
     RpcError::other(Code::Unavailable, "etcdserver: this member is an arbiter and holds no keys")
 }
@@ -57,7 +57,7 @@ pub(super) struct RequireLeader {
 
 type NextLeader = Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>;
 
-/// Polls only local state.
+/// The check reads only local state, so the interval does not depend on the round-trip time.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl RequireLeader {
@@ -103,7 +103,7 @@ impl MessageStream for RequireLeader {
 /// Refuses a write that exceeds the backend quota, and raises the NOSPACE alarm for this member. On a full disk it
 /// refuses, too, without an alarm.
 ///
-/// `charge`: the bytes that the request counts with. It is 0 for a request without a put, which always passes.
+/// `charge`: the bytes that the request counts against the quota. It is 0 for a request without a put, which always passes.
 pub(super) async fn check_quota(services: &Services, charge: u64) -> Result<(), RpcError> {
     if charge == 0 {
         return Ok(());
@@ -143,7 +143,7 @@ pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity
     Author { kind, name: name.as_bytes() }
 }
 
-/// The user of a token, as far as this member knows it now.
+/// The user of the call's token, by this member's current state. Does not wait for a new token to be applied.
 #[inline]
 pub(crate) fn known_user(services: &Services, metadata: &Metadata) -> Option<String> {
     user_of_token(services, &metadata.token()?)
@@ -189,19 +189,19 @@ pub(super) async fn authorize_with(
     Ok(caller)
 }
 
-/// Keeps a denied write out of the log if an etcd member might apply it all the same: any with an empty range, since a stopped member
-/// may return as etcd, and in a mixed cluster any transaction, of which releases before 3.7 check only a part.
+/// Checks permissions before the proposal for writes that an etcd member might apply although retcd denies them. These are writes with an
+/// empty range (always: a stopped member may restart as etcd), and transactions in a mixed cluster (etcd before 3.7 checks only a part).
 pub(super) async fn check_before_proposal(
     services: &Services,
     caller: Option<&Identity>,
     action: Action<'_>,
 ) -> Result<(), RpcError> {
     let reader = &services.reader;
-    let is_disputed = || {
+    let may_diverge = || {
         action.has_empty_range()
             || matches!(action, Action::Txn(_)) && reader.may_have_etcd_members()
     };
-    if !reader.auth_is_enabled() || !is_disputed() || reader.permit(caller, action).is_ok() {
+    if !reader.auth_is_enabled() || !may_diverge() || reader.permit(caller, action).is_ok() {
         return Ok(());
     }
     // The permission may just have been granted through another member.
@@ -231,9 +231,9 @@ pub(super) async fn require_administrator(
     authorize(services, metadata, Action::Administer).await.map(drop)
 }
 
-/// As [`require_administrator`], before a change whose entry is not checked when it is applied: by the newest state of the
-/// cluster, since this member may not know yet that the user has lost the role.
-pub(super) async fn require_present_administrator(
+/// Like [`require_administrator`], but after a read barrier: this member may not yet know that the user has lost the role.
+/// For changes whose permissions are not checked again at apply.
+pub(super) async fn require_administrator_linearizable(
     services: &Services,
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
@@ -295,7 +295,7 @@ fn signed_token(signer: &Signer, token: &str) -> Option<Identity> {
     signer.verify(token, SystemTime::now()).map(|(user, revision)| Identity { user, revision })
 }
 
-/// The user of a simple token. Early releases of etcd 3.5 end it with the index of its entry, and later ones with the index before.
+/// The user of a simple token. Early etcd 3.5 releases end a token with the index of its entry, later ones with the preceding index.
 fn token_user(services: &Services, token: &str, now: Duration) -> Option<Identity> {
     let reader = &services.reader;
     reader.token_user(token, now).or_else(|| {
@@ -323,7 +323,7 @@ async fn simple_token(services: &Services, token: &str) -> Option<Identity> {
             if found.is_some() || applied > index {
                 return found;
             }
-            // The entry that creates the token is that one or the next, which the leader has sent by now.
+            // The token is created by entry `index` or the next one, which the leader has already sent, so a short wait is enough.
             deadline = deadline.min(now + services.config.election_timeout / 2);
         }
         if now >= deadline {

@@ -35,7 +35,7 @@ impl Leadership {
 pub(crate) struct Headers {
     cluster_id: u64,
     member_id: u64,
-    /// Both, encoded.
+    /// `cluster_id` and `member_id`, encoded.
     ids: Vec<u8>,
 }
 

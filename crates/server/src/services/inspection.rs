@@ -93,11 +93,11 @@ pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<
     guard::require_authenticated(services, metadata).await?;
     let own_id = services.node.member_id();
     let dialer = services.node.network().dialer();
-    // All are asked at the same time.
+    // Query all members concurrently.
     let asked = services.reader.members().into_iter().map(|member| {
         let urls = member.peer_urls.clone();
         let state = (member.id != own_id)
-            .then(|| tokio::spawn(ask(dialer.clone(), urls, services.config.peer_timeout())));
+            .then(|| tokio::spawn(fetch_state(dialer.clone(), urls, services.config.peer_timeout())));
         (member, state)
     });
     let mut members = Vec::new();
@@ -165,7 +165,7 @@ fn answer(services: &Services, message: &impl prost::Message) -> Answer {
     Answer::message(HeaderKind::Full { revision: services.reader.revision() }, message)
 }
 
-/// What this member tells others about itself.
+/// This member's status and its round-trip times to its peers.
 pub(super) async fn own_state(services: &Services) -> pb::MemberState {
     let round_trips = services.node.network().round_trips().into_iter();
     let round_trips = round_trips
@@ -175,13 +175,13 @@ pub(super) async fn own_state(services: &Services) -> pb::MemberState {
     pb::MemberState { member: None, status, error: String::new(), round_trips }
 }
 
-/// The last entry that all other voters have applied; 0 if one does not answer.
+/// The highest index that this member and all other voters have applied; 0 if a voter does not respond.
 pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
     let is_other_voter =
         |member: &Member| !member.is_learner && member.id != services.node.member_id();
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
-        let state = ask(
+        let state = fetch_state(
             services.node.network().dialer().clone(),
             member.peer_urls,
             services.config.peer_timeout(),
@@ -192,8 +192,8 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
     applied.min(services.reader.applied_index())
 }
 
-/// The state of another member, as it tells it.
-async fn ask(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::MemberState {
+/// Fetches another member's state from its peer URLs. A failure is returned in the `error` field.
+async fn fetch_state(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::MemberState {
     let unknown = |error: String| pb::MemberState { error, ..Default::default() };
     let mut error = "the member has no usable peer URL".to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
@@ -201,7 +201,7 @@ async fn ask(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::MemberSt
         match client.state().await {
             Ok(state) => return state,
             Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
-                // etcdctl and the console look for the first four words: such a member is not missing.
+                // etcdctl and the console match the first four words, to tell an etcd member from an unreachable one.
                 return unknown("a member of etcd tells its state only to clients".to_owned());
             }
             Err(failure) => error = failure.to_string(),

@@ -54,7 +54,7 @@ async fn propose(
     Ok((services.node.propose_by(demand.author, request, message, caller.as_ref())?, meters))
 }
 
-/// Releases a lock or a leadership. No limit refuses that, since others wait for it.
+/// Releases a lock or a leadership. Exempt from limits, because other clients wait for the release.
 pub(super) async fn release(
     services: &Services,
     metadata: &Metadata,
@@ -101,7 +101,7 @@ pub(super) async fn range(
     meters.add(services, answer.as_ref().map_or(0, Answer::body_bytes));
     services.node.metrics().range_took(answer.is_ok(), started.elapsed());
     guard::check_auth_revision(services, caller.as_ref())?;
-    // A key that does not exist may be the prefix of a watch, and read only for the revision.
+    // A client may read a watch's prefix as a key, only to learn the revision. Trigger a progress notification for such watches.
     if let (Some(key), Ok(Answer { header: HeaderKind::Full { revision }, body, .. })) =
         (key, &answer)
         && body.is_empty()
@@ -147,7 +147,7 @@ pub(super) async fn compact(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let request: pb::CompactionRequest = decode(message.clone())?;
     let pending = services.node.propose(Request::Compaction, &message, None)?;
     let answer = pending.await.map(Answer::from);

@@ -1,8 +1,8 @@
-//! Large reads: where they run, and how their answers are made while the client takes them.
+//! Large reads: runs them off the client thread, and streams their answers.
 //!
-//! A read that visits many keys runs on a thread of its own, a few of them at a time, so that no other client of its thread
-//! waits for it. An answer above [`WHOLE_BYTES`] is not built: its length is announced, and its pieces are read from the store
-//! when the connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
+//! A read that visits many keys runs on a blocking thread, a few at a time, so that it does not stall the client thread. An answer
+//! above [`WHOLE_BYTES`] is not built in memory: its length is sent first, and its pieces are read from the store when the
+//! connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use tokio::sync::Semaphore;
 use super::Answer;
 use crate::node::NodeHandle;
 
-/// Answers up to this size are built at once, since that costs less.
+/// Answers up to this size are built in one piece, which is cheaper than streaming.
 const WHOLE_BYTES: usize = 4 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 /// The memory of a streamed answer: a few pieces in the connection's buffer.
-const UNDER_WAY_BYTES: usize = 512 << 10;
+const IN_FLIGHT_BYTES: usize = 512 << 10;
 
 /// Threads for long reads, and the limits of all reads.
 pub(super) struct LargeAnswers {
@@ -41,7 +41,7 @@ impl LargeAnswers {
         LargeAnswers { permits: Arc::new(Semaphore::new(processors.max(2))), node, limits }
     }
 
-    /// Reads on this thread, or on another one if that takes long.
+    /// Runs `read` on this thread, or on a blocking thread if `is_long` is set.
     pub(super) async fn read<F>(
         &self,
         reader: &Reader,
@@ -52,7 +52,7 @@ impl LargeAnswers {
         F: FnOnce(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + 'static,
     {
         let answer = if is_long {
-            Box::pin(self.read_elsewhere(reader.clone(), read)).await?
+            Box::pin(self.spawn_read(reader.clone(), read)).await?
         } else {
             read(reader, self.limits)
         };
@@ -67,18 +67,18 @@ impl LargeAnswers {
         read: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, RpcError> {
         if is_long {
-            Box::pin(self.read_elsewhere(reader.clone(), |reader, _| read(reader))).await
+            Box::pin(self.spawn_read(reader.clone(), |reader, _| read(reader))).await
         } else {
             Ok(read(reader))
         }
     }
 
-    async fn read_elsewhere<F, T>(&self, reader: Reader, read: F) -> Result<T, RpcError>
+    async fn spawn_read<F, T>(&self, reader: Reader, read: F) -> Result<T, RpcError>
     where
         F: FnOnce(&Reader, Limits) -> T + Send + 'static,
         T: Send + 'static,
     {
-        // A caller that gives up while it waits leaves the queue.
+        // Acquire the permit before spawning, so that a cancelled call leaves the queue.
         let permit = self.permits.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
         let limits = self.limits;
         let work = tokio::task::spawn_blocking(move || {
@@ -89,11 +89,11 @@ impl LargeAnswers {
         work.await.map_err(|_| RpcError::Stopped)
     }
 
-    /// Counts what the answer holds until the client has taken it.
+    /// Charges the answer to the memory budget until it is sent.
     fn account(&self, answer: mvcc::Answer) -> Result<Answer, RpcError> {
         let mvcc::Answer { revision, body, rest } = answer;
         if let Some(pieces) = rest {
-            let held = self.node.memory().reserve(Use::Answers, UNDER_WAY_BYTES)?;
+            let held = self.node.memory().reserve(Use::Answers, IN_FLIGHT_BYTES)?;
             let node = self.node.clone();
             let rest = Rest { pieces, ready: VecDeque::new(), node, _held: held };
             return Ok(Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) });
@@ -118,7 +118,7 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// The part of a large answer that is made while the client takes it.
+/// The remainder of a large answer, read from the store as the client consumes it.
 pub(crate) struct Rest {
     pieces: Pieces,
     ready: VecDeque<Bytes>,
@@ -132,7 +132,7 @@ impl Rest {
         self.pieces.remaining()
     }
 
-    /// The fields after the records: whether there are more, and the number of keys.
+    /// The encoded fields that follow the records: `more` and `count`.
     pub(super) fn last_fields(&self) -> &[u8] {
         self.pieces.last_fields()
     }

@@ -20,7 +20,7 @@ use super::{Answer, HeaderKind, Services, decode, guard};
 const LIMITS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 512;
 /// The value that leaves an amount unchanged.
-const KEPT: i64 = -1;
+const UNCHANGED: i64 = -1;
 const AGREEMENT_POLL: Duration = Duration::from_secs(1);
 
 pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
@@ -50,7 +50,7 @@ pub(super) async fn set(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let wanted = decode::<pb::SetLimitRequest>(message)?.limit.unwrap_or_default();
     check(&wanted)
         .map_err(|text| RpcError::other(Code::InvalidArgument, format!("etcdserver: {text}")))?;
@@ -65,7 +65,7 @@ pub(super) async fn set(
         for ((_, amount), (_, before)) in
             amounts(&mut allowed).into_iter().zip(amounts(&mut before))
         {
-            *amount = if *amount == KEPT { *before } else { *amount };
+            *amount = if *amount == UNCHANGED { *before } else { *amount };
         }
         let limit = pb::Limit { allowed: Some(allowed), ..wanted.clone() };
         if allowed != Amounts::default() {
@@ -100,7 +100,7 @@ fn check(limit: &pb::Limit) -> Result<(), String> {
     if !limit.user.is_empty() && (allowed.keys > 0 || allowed.bytes > 0) {
         return Err("keys and bytes are limited by prefix, since keys have no owner".to_owned());
     }
-    let negative = amounts(&mut allowed).into_iter().find(|(_, amount)| **amount < KEPT);
+    let negative = amounts(&mut allowed).into_iter().find(|(_, amount)| **amount < UNCHANGED);
     negative.map_or(Ok(()), |(name, _)| Err(format!("the limit of {name} is negative")))
 }
 
@@ -116,24 +116,24 @@ fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
     Err(RpcError::other(Code::FailedPrecondition, text))
 }
 
-/// Replaces the limits of the version that `stored` names.
+/// Replaces all limits, provided that their version is still `stored.version`.
 async fn propose(services: &Services, stored: StoredLimits) -> Result<(), RpcError> {
     let request =
         LimitsSetRequest { based_on: stored.version, limits: stored.encode_to_vec().into() };
     services.node.propose_limits(&request)?.await.map(drop)
 }
 
-/// Proposes this member's limits whenever the members could agree on them, and have not. Runs until it is dropped.
+/// Proposes this member's limits again whenever all members support limits but have no agreed version. Runs until it is dropped.
 pub(crate) async fn keep_agreed(services: Arc<Services>) {
     let reader = &services.reader;
     loop {
         tokio::time::sleep(AGREEMENT_POLL).await;
         let is_due =
             || reader.has_limits() && reader.all_know_limits() && reader.limits().version() == 0;
-        // A member that lags would bring back limits that were removed.
+        // Without the read barrier, a lagging member could restore limits that were removed.
         if is_due() && services.node.read_barrier().await.is_ok() && is_due() {
             let stored = StoredLimits { version: 0, ..reader.limits().stored() };
-            // It is refused if another member was first.
+            // The proposal is rejected if another member's was applied first.
             let _ = propose(&services, stored).await;
         }
     }
@@ -143,7 +143,7 @@ pub(super) fn sample(services: &Services, metrics: &Metrics) {
     metrics.limit_allowed.clear();
     metrics.limit_used.clear();
     metrics.limit_refused_total.clear();
-    // Metrics need no login, and `limit list` would show nothing without one.
+    // Metrics are unauthenticated, and must not reveal what `limit list` shows only after a login.
     if services.reader.auth_is_enabled() {
         return;
     }

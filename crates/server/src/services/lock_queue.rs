@@ -1,6 +1,6 @@
 //! What the lock and election services have in common: their calls wait in the [lock queue](retcd_lock_queue).
 //!
-//! While a call waits it is an entry in the watch hub of its thread and nothing else.
+//! A waiting call costs only an entry in the watch hub of its thread.
 
 use std::future::poll_fn;
 
@@ -23,8 +23,8 @@ use crate::node::mailbox::Pending;
 /// The TTL of the lease that the server grants for a call without one. It is not renewed.
 const SESSION_TTL_SECS: i64 = 60;
 
-/// The error of a lock or election call: with the status `Unknown`, as in etcd, where these services are clients of
-/// their own server and lose the status codes of its errors. The refusal by a limit keeps its code.
+/// Gives the error of a lock or election call the code `Unknown`, as in etcd, where these services are clients of their own
+/// server and lose its status codes. The error for an exceeded limit keeps its code.
 pub(super) fn without_code(error: RpcError) -> RpcError {
     match error {
         limited if limited.message().starts_with(Exceeded::BEGINNING) => limited,
@@ -59,7 +59,7 @@ pub(super) async fn acquire(
     retcd_lock_queue::acquire(&member, LockQueue::new(name), lease, value).await
 }
 
-/// This member, for one call.
+/// The lock queue's access to this member, with the credentials of one call.
 struct LocalMember<'a> {
     services: &'a Services,
     metadata: &'a Metadata,
@@ -103,7 +103,7 @@ impl Member for LocalMember<'_> {
         // Without a runtime, the thread and the member are stopping.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (node, origin) = (self.services.node.clone(), self.metadata.origin.clone());
-        // Ends by itself: a pending call is answered within the request timeout.
+        // The task needs no owner: a pending call is answered within the request timeout.
         runtime.spawn(async move {
             let Ok(response) = pending.await else { return };
             if let Some(request) = next(&response) {

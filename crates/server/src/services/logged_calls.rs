@@ -15,11 +15,11 @@ use super::guard::known_user;
 use super::{Answer, HeaderKind, Services};
 use crate::access_log::{Line, Subject, prefetch};
 
-/// The most bytes of keys in a line, before escaping. The limit is lower for failed calls, which need no login.
+/// The maximum key bytes per line, before escaping. The limit is lower for failed calls, which unauthenticated clients can cause.
 const KEYS_BYTES_MAX: usize = 32 << 10;
 const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
 
-/// A call that is to be logged. Dropped before its end, it is logged as cancelled: a change may be applied all the same.
+/// A call to be logged. If dropped before [`end`](Self::end), it is logged as cancelled, although its write may still be applied.
 pub(super) struct LoggedCall<'a> {
     services: &'a Services,
     rpc: Rpc,
@@ -46,7 +46,7 @@ impl<'a> LoggedCall<'a> {
         Some(LoggedCall { services, rpc, metadata, request, started, user, is_ended: false })
     }
 
-    /// Prefetches the request, shortly before [`end`](Self::end).
+    /// Prefetches the request into the CPU cache, shortly before [`end`](Self::end).
     #[inline]
     pub(super) fn prepare_end(&self) {
         prefetch(self.request.as_ptr());

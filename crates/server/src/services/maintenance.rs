@@ -90,7 +90,7 @@ pub(super) async fn alarm(
     let request: pb::AlarmRequest = decode(message.clone())?;
     if request.action() == AlarmAction::Get {
         guard::require_authenticated(services, metadata).await?;
-        // The list is a linearizable read, as etcd sends it through the log.
+        // etcd sends this request through the log, so the read must be linearizable.
         services.node.read_barrier().await?;
         let wanted = request.alarm();
         let alarms = services
@@ -102,7 +102,7 @@ pub(super) async fn alarm(
         let header = HeaderKind::Full { revision: services.reader.revision() };
         return Ok(Answer::message(header, &pb::AlarmResponse { header: None, alarms }));
     }
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     services.node.propose(Request::Alarm, &message, None)?.await.map(Answer::from)
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn transfer_leadership(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     if services.node.leader().is_none() {
         return Err(RpcError::NoLeader);
     }
@@ -190,7 +190,7 @@ pub(super) async fn downgrade(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_present_administrator(services, metadata).await?;
+    guard::require_administrator_linearizable(services, metadata).await?;
     let request: pb::DowngradeRequest = decode(message)?;
     let action = DowngradeAction::try_from(request.action).map_err(|_| RpcError::UnknownMethod)?;
     match action {

@@ -18,14 +18,14 @@ use tokio::time::Sleep;
 
 use super::{Answer, Services, guard};
 
-/// How long a refusal is held back at most. Most clients repeat a call at once, and would keep a core busy with refusals.
+/// The maximum delay of a refusal. Most clients retry at once, and would otherwise keep a core busy with refusals.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 /// Refusals within this many milliseconds are sent together, with one wake-up of the thread and one write to each connection.
 const REFUSAL_GROUP_MILLIS: u32 = 10;
 /// How often a delayed stream checks whether its limit has changed.
 const DELAY_POLL: Duration = Duration::from_millis(500);
 
-/// A call, as limits see it.
+/// The properties of a call that determine which limits apply, and what it is charged.
 #[derive(Clone, Copy)]
 pub(super) struct Demand<'a> {
     pub(super) author: Author<'a>,
@@ -59,7 +59,7 @@ impl<'a> Demand<'a> {
         table.of_call(author, key)
     }
 
-    /// The limits of the values that a write returns.
+    /// The limits that are charged for the values that a write returns.
     fn limits_of_returned<'t>(&self, table: &'t LimitTable) -> CallLimits<'t> {
         let mut keys = Vec::new();
         if let Some(action) =
@@ -79,7 +79,7 @@ pub(super) async fn admit(
     if !services.reader.has_limits() {
         return Ok(ResponseMeters::default());
     }
-    match check_rates(services, &demand) {
+    match charge_rates(services, &demand) {
         Ok(false) => {}
         // Boxed, to keep the future of calls small.
         checked => Box::pin(refuse_if_exceeded(services, &demand, checked.map(drop))).await?,
@@ -87,10 +87,10 @@ pub(super) async fn admit(
     Ok(ResponseMeters::of(services, &demand))
 }
 
-/// Returns whether the call may exceed the keys or bytes of a prefix.
-fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
+/// Charges the rate limits. Returns true if the write is near a prefix's key or byte limit.
+fn charge_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
     let reader = &services.reader;
-    // A write that will be denied must not use up what others may write. Reads are authorized before.
+    // A write that will be denied must not use up a prefix's rate limit. Reads are already authorized at this point.
     let is_permitted = match (demand.call, demand.action) {
         (Call::Write(_), Some(action))
             if reader.auth_is_enabled() && reader.limits().has_prefixes() =>
@@ -116,7 +116,8 @@ fn check_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceede
         .any(|limit| limit.is_near_capacity(puts, usize::try_from(bytes).unwrap_or(usize::MAX))))
 }
 
-/// Apply decides about keys and bytes. This keeps what cannot fit out of the log, and holds while the limits are not agreed.
+/// Refuses a call that exceeds a rate (`checked`) or a prefix's key or byte limit, unless it releases a lock. Apply has the final
+/// say on keys and bytes; this check keeps excess writes out of the log, and is the only one while the limits are not agreed.
 async fn refuse_if_exceeded(
     services: &Services,
     demand: &Demand<'_>,
@@ -167,7 +168,7 @@ async fn is_release(services: &Services, action: Option<Action<'_>>) -> bool {
         && (has_lease() || services.node.read_barrier().await.is_ok() && has_lease())
 }
 
-/// The first keys of the ranges and previous values that a write asks for.
+/// Collects the start key of each range and `prev_kv` operation in a write.
 fn returned_keys<'a>(action: Action<'a>, keys: &mut Vec<&'a [u8]>) {
     match action {
         Action::Put(put) if put.prev_kv => keys.push(&put.key),
@@ -231,7 +232,7 @@ impl ResponseMeters {
     }
 }
 
-/// Delays the responses of a stream while a throughput is used up.
+/// Delays the responses of a stream while a throughput limit is exhausted.
 #[derive(Default)]
 pub(super) struct Throttle(Option<Pin<Box<Sleep>>>);
 

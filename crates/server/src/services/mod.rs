@@ -68,7 +68,7 @@ pub(crate) struct Services {
     pub(crate) access_log: Option<AccessLog>,
     /// What this member waits for before it has joined, or before it can be replaced.
     pub(crate) waiting: parking_lot::Mutex<Option<String>>,
-    /// Set by [`conditions::time_reads`].
+    /// Set by [`conditions::probe_reads`].
     has_slow_reads: AtomicBool,
     password_hasher: PasswordHasher,
     health: Health,
@@ -118,7 +118,7 @@ impl Services {
         }
     }
 
-    /// Whether this member is a learner that waits for its promotion, and so no observer.
+    /// Whether this member is a learner other than an observer.
     fn is_promotable(&self) -> bool {
         self.node.is_learner() && self.node.kind() != MemberKind::Observer
     }

@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn blobs_have_etcds_size_and_the_digest_comes_last() {
-        // Three pages more than two blobs, in pieces that fit neither.
+        // Two blobs plus three pages, sent in pieces that align with neither.
         let file: Vec<u8> = (0..=250).cycle().take(2 * BLOB_BYTES + 3 * 4096).collect();
         let (sender, mut stream) = stream(file.len() as u64);
         let mut reader = MessageReader::new(BLOB_BYTES + 100, false);

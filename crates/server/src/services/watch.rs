@@ -1,7 +1,7 @@
 //! The watch service: streams on the client's thread, served by the watch hub of that thread.
 //!
 //! Each client thread has one [`LocalHub`]: a [`Hub`] without I/O and the wakers of its streams. It is not shared, so
-//! it needs no lock. The commit thread only notifies it of new revisions through the mailbox; the hub then reads the
+//! it needs no lock. The commit loop only notifies it of new revisions through the mailbox; the hub then reads the
 //! events from the store's history. The output of a stream is buffered in the hub until the connection can send it.
 //! When the buffer is full, the hub stops delivering to this stream, and [`run_hub`] lets it catch up later.
 
@@ -37,7 +37,7 @@ const STREAM_BUFFER_BYTES: usize = 1 << 20;
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Records that the hub reads in one slice, between other work of the thread.
 const CATCH_UP_BUDGET: usize = 1000;
-/// How often a hub with streams looks for new limits, in which it has to count its watches.
+/// How often a hub with streams checks for a new limit table, against which it must recount its watches.
 const LIMITS_POLL: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -69,7 +69,7 @@ struct Store {
 }
 
 impl Store {
-    /// The result of the hub. A failure of the local storage ends the member.
+    /// Unwraps the result of a hub operation. A local storage failure stops the member, and yields the default value.
     fn or_fail<T: Default>(&self, result: Result<T, Failure>) -> T {
         result.unwrap_or_else(|failure| {
             self.node.fail(&failure);
@@ -141,7 +141,7 @@ impl LocalHub {
     fn open_stream(&mut self) -> StreamId {
         self.streams += 1;
         if self.streams == 1 {
-            // From now on the commit thread notifies this hub. Earlier revisions are read now.
+            // From now on the commit loop notifies this hub. Earlier revisions are read now.
             self.store.node.mailboxes()[usize::from(self.runtime)].set_has_watchers(true);
             self.advance();
         }
@@ -190,7 +190,7 @@ impl LocalHub {
             WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) },
         );
         if self.hub.watcher_count(id) == before {
-            self.counts.take_back(author, first_key(create));
+            self.counts.undo_admit(author, first_key(create));
         }
         Ok(())
     }
@@ -206,7 +206,7 @@ impl LocalHub {
 
     /// Output of a stream; an error when the member is stopping. `None`: no output yet.
     fn take_output(&mut self, id: StreamId, bytes_max: usize) -> Option<Result<Bytes, RpcError>> {
-        // The hub may have skipped what it could not read.
+        // After a storage failure the output may have gaps, and must not be sent.
         if self.store.node.failed().is_some() {
             return Some(Err(RpcError::Stopped));
         }
@@ -268,7 +268,7 @@ fn random_byte() -> u8 {
     std::collections::hash_map::RandomState::new().build_hasher().finish().to_le_bytes()[0]
 }
 
-/// Lets this thread's hub deliver new events, and progress after these reads. Called by the mailbox task.
+/// Delivers new events, and the progress notifications that `reads` trigger, on this thread's hub. Called by the mailbox task.
 pub(crate) fn deliver_events(reads: &BTreeMap<Topic, i64>) {
     LocalHub::with(|local| {
         for (topic, revision) in reads {

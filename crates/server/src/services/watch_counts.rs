@@ -1,6 +1,6 @@
-//! [`WatchCounts`]: counts the watches of one hub in the [limits](retcd_state_machine::limits) of their users and prefixes.
+//! [`WatchCounts`]: counts the watches of one hub against the [limits](retcd_state_machine::limits) of their users and prefixes.
 //!
-//! Each table of limits begins without watches, and each hub adds its own. So those that were opened before a limit count, too.
+//! A new limit table starts at zero watches, and each hub adds its own, so watches opened before a limit was set count too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,22 +47,22 @@ impl WatchCounts {
             .inspect_err(|exceeded| self.table.count_refusal(exceeded))
     }
 
-    /// Empty before the first watcher of the stream.
+    /// The author of a stream; empty before its first watcher.
     pub(super) fn author(&self, stream: StreamId) -> &[u8] {
         self.authors.get(&stream).map_or(&[], |author| author)
     }
 
-    /// The hub has refused a watcher that was admitted.
-    pub(super) fn take_back(&self, author: &[u8], key: &[u8]) {
+    /// Reverts [`admit`](Self::admit) for a watcher that the hub then refused.
+    pub(super) fn undo_admit(&self, author: &[u8], key: &[u8]) {
         self.table.count_watch(author, key, -1);
     }
 
-    /// A watcher is about to be cancelled.
+    /// Stops counting a watcher. Call this before the hub cancels it.
     pub(super) fn cancel(&self, hub: &Hub, stream: StreamId, watch_id: i64) {
         self.count(hub, stream, Some(watch_id), -1);
     }
 
-    /// A stream is about to be closed.
+    /// Stops counting the watchers of a stream. Call this before the hub closes it.
     pub(super) fn close(&mut self, hub: &Hub, stream: StreamId) {
         self.count(hub, stream, None, -1);
         self.authors.remove(&stream);

@@ -1,4 +1,4 @@
-//! [`WatchThrottle`]: counts the events of a watch stream in the throughput of its user and its prefixes.
+//! [`WatchThrottle`]: charges the events of a watch stream to the throughput limits of its user and its prefixes.
 //!
 //! Events over the limit stay in the hub, which treats the stream like that of a slow client: nothing is lost or reordered.
 
@@ -14,7 +14,7 @@ use super::metering::Throttle;
 
 #[derive(Default)]
 pub(super) struct WatchThrottle {
-    /// This many bytes at the front of the stream's output may be sent. They end with a whole message.
+    /// This many bytes at the front of the stream's output may be sent. They end at a message boundary.
     admitted_bytes: usize,
     throttle: Throttle,
 }
@@ -68,7 +68,7 @@ fn metered_key(hub: &Hub, stream: StreamId, message: &[u8]) -> Option<Vec<u8>> {
     let outline = Outline::decode(message).ok().filter(|it| !it.events.is_empty())?;
     match hub.watched_keys(stream, Some(outline.watch_id)).next() {
         Some(key) => Some(key.to_vec()),
-        // The watch is cancelled.
+        // The watch is already cancelled: use the key of the last event.
         None => Some(WatchResponse::decode(message).ok()?.events.pop()?.kv?.key.to_vec()),
     }
 }

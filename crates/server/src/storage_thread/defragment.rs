@@ -50,17 +50,17 @@ impl Defragmentation {
         self.waiting.push(reply);
     }
 
-    /// Answers and logs the result. An error has changed nothing.
+    /// Logs the result and answers the waiters. After an error the database is unchanged.
     pub(super) fn end(self, error: Option<&Error>, backend: &LmdbBackend) -> Result<(), Failure> {
         let (before, after) = (self.before, backend.size()?);
-        let gained = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
+        let diff = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
         match error {
             None => tracing::info!(
                 path = %backend.path().display(),
-                current_db_size_bytes_diff = gained(after.total_bytes, before.total_bytes),
+                current_db_size_bytes_diff = diff(after.total_bytes, before.total_bytes),
                 current_db_size_bytes = after.total_bytes,
                 current_db_size = logging::size(after.total_bytes),
-                current_db_size_in_use_bytes_diff = gained(after.in_use_bytes, before.in_use_bytes),
+                current_db_size_in_use_bytes_diff = diff(after.in_use_bytes, before.in_use_bytes),
                 current_db_size_in_use_bytes = after.in_use_bytes,
                 current_db_size_in_use = logging::size(after.in_use_bytes),
                 took = %logging::took(self.started.elapsed()),

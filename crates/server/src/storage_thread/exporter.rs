@@ -26,7 +26,7 @@ use super::exports::Hold;
 use super::handle::StorageHandle;
 use crate::damage;
 
-/// The largest piece of a file. A few of them wait for the connection.
+/// The maximum size of a piece of the file. A few pieces are queued for the connection.
 const PIECE_BYTES_MAX: usize = 128 << 10;
 
 /// Memory that an export takes: pieces in the queue, and pages that are being built.
@@ -52,11 +52,11 @@ pub(crate) enum Destination {
 
 /// A database that is being sent.
 pub(crate) struct Export {
-    /// The last entry that was applied to it, and its members.
+    /// The applied index, term and Raft configuration of the exported state.
     pub(crate) state: DurableState,
-    /// The members in it, in the form of snapshot messages.
+    /// The membership, encoded as the data of a Raft snapshot.
     pub(crate) membership: Vec<u8>,
-    /// Text such as `3.7.0`; empty for a database of before 3.6.
+    /// For example `3.7.0`; empty for a database older than 3.6.
     pub(crate) storage_version: String,
     /// The length of the file.
     pub(crate) bytes: u64,
@@ -127,7 +127,7 @@ impl Exporter {
 /// A state of the database as a Raft snapshot; `None` before an entry was applied to it.
 ///
 /// # Errors
-/// A fault of the disk or of the data.
+/// A disk failure or damaged data.
 pub(crate) fn snapshot_of(state: &Pinned) -> Result<Option<Snapshot>, Failure> {
     let Some(DurableState { index, term, conf_state }) = durable_state(state)? else {
         return Ok(None);
@@ -181,7 +181,7 @@ struct Opened {
 #[derive(Clone, Copy)]
 enum Form {
     Bbolt(Recipient, Layout),
-    /// Without these keys of bucket `meta`.
+    /// A record stream that omits these keys of the `meta` bucket.
     Records(&'static [&'static [u8]]),
 }
 
@@ -242,7 +242,7 @@ impl Task {
                     .disk_backend_snapshot_duration_seconds
                     .observe_duration(started.elapsed());
             }
-            // It is lost if the receiver has gone.
+            // The error is dropped if the receiver has gone.
             Err(error) => {
                 self.report_damage(&error);
                 self.sender.blocking_fail(error.into());
@@ -250,7 +250,7 @@ impl Task {
         }
     }
 
-    /// The member may go on: the receiver gets nothing of what is damaged.
+    /// Reports damage without stopping the member: no damaged data reaches the receiver.
     fn report_damage(&self, error: &Error) {
         if error.is_damage() {
             self.damage.report(error.to_string());

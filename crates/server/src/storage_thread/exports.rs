@@ -12,8 +12,7 @@ const MEMBERS_MAX: usize = 16;
 /// Exports to clients at once; more are refused. Each takes a thread and pins a state, and slow clients must not delay
 /// members.
 const CLIENTS_MAX: usize = 16;
-/// How long the log keeps the entries after a database that was sent, as in etcd: the receiver requests them next. A round trip
-/// is negligible beside it.
+/// How long the log keeps the entries that follow a sent database, as in etcd: the receiver needs them next. Far above any round trip.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// The exports of a member. Clones share it.
@@ -21,14 +20,14 @@ const LINGER: Duration = Duration::from_secs(30);
 pub(crate) struct Exports {
     pub(super) to_members: Arc<Semaphore>,
     pub(super) to_clients: Arc<Semaphore>,
-    /// The states of exports to members, by number.
+    /// The log index that each export to a member holds, by hold number.
     holds: Arc<Mutex<BTreeMap<u64, Held>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Held {
     index: u64,
-    /// Set when the database was sent.
+    /// When the hold expires; `None` while the database is being sent.
     until: Option<Instant>,
 }
 
@@ -44,7 +43,7 @@ impl Default for Exports {
 
 impl Exports {
     /// The lowest index of a state that is being sent to a member, or was sent recently. The log must keep the entries
-    /// after it. The commit thread calls this in every turn.
+    /// after it. The commit loop calls this in every turn.
     pub(crate) fn lowest_index(&self) -> Option<u64> {
         let mut holds = self.holds.lock();
         if holds.is_empty() { None } else { lowest(&mut holds, Instant::now()) }
@@ -59,7 +58,7 @@ impl Exports {
     }
 }
 
-/// Drops those that have expired and returns the lowest index of the others.
+/// Removes expired holds, and returns the lowest index of the others.
 fn lowest(holds: &mut BTreeMap<u64, Held>, now: Instant) -> Option<u64> {
     holds.retain(|_, held| held.until.is_none_or(|until| now < until));
     holds.values().map(|held| held.index).min()
@@ -73,7 +72,7 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    /// The database was sent.
+    /// Marks the database as sent. The hold then lasts for another [`LINGER`].
     pub(crate) fn complete(self) {
         self.complete_at(Instant::now());
     }

@@ -34,7 +34,7 @@ pub(super) enum Request {
     Stop,
 }
 
-/// The replacement of the database by a received one, with the channels to the commit thread, which waits for it.
+/// A request to install a received database, with the channels to the commit loop, which waits for it.
 pub(super) struct Install {
     /// The index of the database's Raft snapshot.
     pub(super) index: u64,
@@ -51,9 +51,9 @@ pub(crate) struct StorageHandle {
     is_abandoned: Arc<AtomicBool>,
     /// A Raft snapshot is due when this entry is applied.
     snapshot_due: Arc<AtomicU64>,
-    /// The database may get the entries up to this one.
+    /// The highest index that is durable in the log. The database must not be flushed beyond it.
     logged_index: Arc<AtomicU64>,
-    /// The last compaction whose records are removed.
+    /// The revision of the last compaction whose records are removed.
     compacted: watch::Receiver<i64>,
     exports: Exports,
     disk_space: Arc<DiskSpace>,
@@ -61,17 +61,17 @@ pub(crate) struct StorageHandle {
 }
 
 impl StorageHandle {
-    /// The commit loop has applied entries up to this one. Requests a flush if a Raft snapshot is due.
+    /// Called when the commit loop has applied the entries up to `index`. Requests a flush if a Raft snapshot is due.
     pub(crate) fn applied(&self, index: u64) {
         let due = self.snapshot_due.load(Ordering::Relaxed);
-        // Only once: the storage thread says when the next one is due.
+        // Request the flush only once: the storage thread then sets the index of the next snapshot.
         let order = Ordering::Relaxed;
         if index >= due && self.snapshot_due.compare_exchange(due, u64::MAX, order, order).is_ok() {
             self.flush_soon();
         }
     }
 
-    /// The log has the entries up to this one durably.
+    /// Records that the log is durable up to `index`.
     pub(crate) fn set_logged_index(&self, index: u64) {
         self.logged_index.store(index, Ordering::Release);
     }
@@ -111,8 +111,8 @@ impl StorageHandle {
 
     /// Refreshes the known size of the database to include writes older than 100 ms, as in etcd. A busy disk is not waited for.
     pub(crate) async fn measure(&self) {
-        const PATIENCE: Duration = Duration::from_millis(100);
-        drop(tokio::time::timeout(PATIENCE, self.request(Request::Measure)).await);
+        const TIMEOUT: Duration = Duration::from_millis(100);
+        drop(tokio::time::timeout(TIMEOUT, self.request(Request::Measure)).await);
     }
 
     /// Whether the log and the database file can grow.
@@ -130,12 +130,11 @@ impl StorageHandle {
     }
 
     /// Replaces the database by the one that was received for the Raft snapshot at `index`. `install` makes the state
-    /// machine use it, while the storage thread waits. Blocks until all of that is done. The commit thread calls this
+    /// machine use it, while the storage thread waits. Blocks until all of that is done. The commit loop calls this
     /// when the snapshot is durable in the log.
     ///
     /// # Errors
-    /// Of the disk, of the received database or of `install`: the member must end. The next start recovers from the
-    /// files.
+    /// A disk failure, a bad received database, or an error of `install`: the member must exit. The next start recovers from the files.
     pub(crate) fn install(
         &self,
         index: u64,
@@ -209,7 +208,7 @@ pub(crate) fn channel(
     let is_flush_requested = Arc::new(AtomicBool::new(false));
     let is_abandoned = Arc::new(AtomicBool::new(false));
     let snapshot_due = Arc::new(AtomicU64::new(u64::MAX));
-    // What is applied at the start is in the log.
+    // No limit at first: the entries applied at startup come from the log.
     let logged_index = Arc::new(AtomicU64::new(u64::MAX));
     let handle = StorageHandle {
         requests: sender,

@@ -20,7 +20,7 @@ use super::received::{Received, Temporary};
 
 /// Memory that an import takes: a batch of entries, and the pages that it changes.
 const IMPORT_BYTES: usize = 32 << 20;
-/// The delay of a refusal for lack of space: the sender retries at once, and reads its whole database again.
+/// Delays a refusal for lack of space, because the sender retries at once and reads its whole database again.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
 /// Receives databases, and opens them when Raft has accepted their snapshot. Clones share the directory.
@@ -29,7 +29,7 @@ pub(crate) struct Importer {
     received: Arc<Received>,
     metrics: Arc<Metrics>,
     memory: Arc<MemoryBudget>,
-    /// Held by the download that writes a file.
+    /// Allows only one download at a time.
     download: Arc<tokio::sync::Mutex<()>>,
     pub(crate) holds_keys: bool,
 }
@@ -50,7 +50,7 @@ impl Importer {
         Importer { holds_keys: false, ..self }
     }
 
-    /// Makes a database of these rows, durably, for the snapshot at `index`.
+    /// Saves `rows` durably as the database for the snapshot at `index`.
     ///
     /// # Errors
     /// A full disk; I/O.
@@ -58,24 +58,24 @@ impl Importer {
         paused(tokio::task::spawn_blocking(move || self.received.load(&rows, index)).await?).await
     }
 
-    /// The key of a file that this member takes as it is.
+    /// The encryption key that a database file must use for this member to accept it without conversion.
     pub(crate) fn key_id(&self) -> KeyId {
         self.received.options.keys.current()
     }
 
-    /// Begins to save the file with this id and length, for the snapshot at `index`, or goes on with it.
+    /// Starts or resumes the download of the file with this id and length, for the snapshot at `index`.
     ///
     /// # Errors
     /// A full disk; I/O.
     pub(crate) async fn download(self, id: u64, bytes: u64, index: u64) -> io::Result<Download> {
-        let alone = self.download.clone().lock_owned().await;
+        let guard = self.download.clone().lock_owned().await;
         let received = self.received.clone();
-        let open = move || Ok((received.part(id, bytes)?, alone));
-        let (part, alone) = paused(tokio::task::spawn_blocking(open).await?).await?;
+        let open = move || Ok((received.part(id, bytes)?, guard));
+        let (part, guard) = paused(tokio::task::spawn_blocking(open).await?).await?;
         let (offset, started) = (part.len, Instant::now());
         let (sender, chunks) = chunks();
         let work = tokio::task::spawn_blocking(move || {
-            let _held = (alone, self.memory.take(Use::Snapshots, IMPORT_BYTES));
+            let _held = (guard, self.memory.take(Use::Snapshots, IMPORT_BYTES));
             let sync_took = part.complete(chunks, &self.received.converted_path(index))?;
             self.note_saved(started, sync_took);
             Ok(())
@@ -87,7 +87,7 @@ impl Importer {
     /// Older received ones are removed. Open reads of the replaced database stay valid.
     ///
     /// # Errors
-    /// It was not received, or is damaged: the member's database stays. I/O.
+    /// I/O; or the received database is missing or damaged, in which case the member's database is unchanged.
     pub(crate) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
         let backend = self.received.take(index)?;
         self.purge(index);

@@ -29,7 +29,7 @@
 //!
 //! | crash | files at the next start | recovery |
 //! |---|---|---|
-//! | while receiving or converting | incomplete files | removes them, but for a download that may go on |
+//! | while receiving or converting | incomplete files | removes them, except for a resumable download |
 //! | before the log confirms the snapshot | a database without its snapshot | removes it: the leader sends it again |
 //! | before the received database is installed | `db` behind the log's snapshot | installs it ([`recover`]) |
 //! | afterwards | `db` at the snapshot | nothing to do |

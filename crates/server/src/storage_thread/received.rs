@@ -29,14 +29,14 @@ const CONVERTED_SUFFIX: &str = ".snap.lmdb";
 const CONVERTED_LOCK_SUFFIX: &str = ".snap.lmdb-lock";
 /// A complete bbolt database that etcd has received, named likewise.
 const BBOLT_SUFFIX: &str = ".snap.db";
-/// The first part of an LMDB database that is being fetched. The name begins with its id. It outlasts a restart.
+/// A partial download of an LMDB database. The name begins with the database's id. It survives a restart.
 const PART_SUFFIX: &str = ".snap.part";
 /// An older partial download cannot be resumed: its source has unpinned the file.
 const PART_AGE_MAX: Duration = Duration::from_secs(300);
 /// Incomplete files. etcd, too, removes files with such names at its start.
 const TEMPORARY_PREFIX: &str = "tmp.";
 
-/// Opens the database of a member that starts, and converts one of etcd. If it is older than `snapshot`, the newest
+/// Opens the database at startup, after converting it if it is etcd's. If it is older than `snapshot`, the newest
 /// snapshot that the log confirms (the default for none), the database that was received for that snapshot replaces it.
 /// Then all other received databases are removed. `initial`: the member's log.
 ///
@@ -53,8 +53,7 @@ pub(crate) fn recover(
     Ok(open_database(&Received::new(layout, options), snapshot)?)
 }
 
-/// The last entry in the database of a member that starts. 0 if that is not known, as for one of etcd: any error will be
-/// found again by [`recover`].
+/// The database's applied index at startup; 0 if unknown, as for an etcd database. Errors are left for [`recover`] to report.
 pub(crate) fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
     let path = layout.backend_path();
     if !is_lmdb(&path).unwrap_or(false) {
@@ -95,7 +94,7 @@ impl Received {
         Ok(Part { name, file, len })
     }
 
-    /// Removes the parts of databases: all, or those whose download has ended long ago.
+    /// Removes partial downloads: all, or only those not written for [`PART_AGE_MAX`].
     pub(super) fn remove_parts(&self, all: bool) -> Result<(), Error> {
         let age = |name: &str| self.dir.join(name).metadata().ok()?.modified().ok()?.elapsed().ok();
         let is_old = |name: &str| age(name).is_some_and(|age| age > PART_AGE_MAX);
@@ -182,11 +181,11 @@ impl Received {
         self.remove(|name| index_of(name).is_some_and(|at| at <= index))
     }
 
-    fn remove(&self, is_useless: impl Fn(&str) -> bool) -> Result<(), Error> {
+    fn remove(&self, is_obsolete: impl Fn(&str) -> bool) -> Result<(), Error> {
         let failed = |source| Error::io("read", &self.dir)(source);
         for entry in std::fs::read_dir(&self.dir).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
-            if name.to_str().is_some_and(&is_useless) {
+            if name.to_str().is_some_and(&is_obsolete) {
                 remove(&self.dir.join(name))?;
             }
         }
@@ -248,7 +247,7 @@ fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// The first `len` bytes of a database in our own format.
+/// A partial download: the first `len` bytes of an LMDB database.
 pub(super) struct Part {
     name: Temporary,
     file: File,
@@ -256,10 +255,10 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Adds the rest, checks all of it, and gives it its name durably. Returns how long the sync took. If the rest breaks off,
-    /// the file stays; after any other error it is removed.
+    /// Appends `rest`, verifies the whole file, and durably renames it to `name`. Returns how long the sync took. If the transfer is
+    /// interrupted, the file is kept for resuming; after any other error it is removed.
     ///
-    /// Nothing is synced before the end. What a power failure has left of an earlier part is found by the check.
+    /// Nothing is synced before the end. The verification detects data that a power failure has corrupted in an earlier attempt.
     pub(super) fn complete(mut self, mut rest: Chunks, name: &Path) -> Result<Duration, Error> {
         loop {
             match rest.blocking_next() {
@@ -303,7 +302,7 @@ impl Temporary {
         options.open(&self.path).map_err(Error::io("create", &self.path))
     }
 
-    /// Renames the file, which is synced, durably.
+    /// Renames the file and syncs the directory. The caller must have synced the file.
     pub(super) fn rename(mut self, to: &Path) -> Result<(), Error> {
         std::fs::rename(&self.path, to).map_err(Error::io("rename", &self.path))?;
         self.is_kept = true;

@@ -1,9 +1,9 @@
-//! [`Rekeying`]: retires former keys, in steps between the other work of the storage thread.
+//! [`Rekeying`]: retires former encryption keys, in steps between the other work of the storage thread.
 //!
 //! 1. The log starts a new segment by itself. Once a Raft snapshot lies in it, the older segments and snapshot files are removed.
-//! 2. The database is written again in place; or it is defragmented, if it has had plain entries.
+//! 2. The database is rewritten in place, or defragmented if it has held unencrypted entries.
 //!
-//! The log comes first: older releases refuse a database with a key, and must not start on a log with one either.
+//! The log comes first: older releases refuse an encrypted database, and must not start on an encrypted log either.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,10 +19,10 @@ use retcd_storage::wal::{FormerKeys, purge_former_keys};
 
 use crate::encryption::Encryption;
 
-/// The pause between two steps, so that clients keep most of the disk.
+/// The pause between two steps, which leaves most of the disk bandwidth to clients.
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The polling interval while waiting for entries, readers or free space.
-const WAIT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause after a failed defragmentation.
 const DEFRAGMENTATION_PAUSE: Duration = Duration::from_secs(60);
 
@@ -37,7 +37,7 @@ pub(super) enum Need {
 
 pub(super) struct Rekeying {
     encryption: Arc<Encryption>,
-    /// What was [current](Encryption::current) when the log was found to have no other key.
+    /// The value of [`Encryption::current`] when the log was last found to use no other key.
     log_key: Option<(KeyId, u64)>,
     is_done: bool,
     due: Instant,
@@ -50,13 +50,13 @@ impl Rekeying {
         Rekeying { encryption, log_key: None, is_done: false, due, defragmentation_due }
     }
 
-    /// `None` while there is nothing to do.
+    /// The time until the next step; `None` while there is nothing to do.
     pub(super) fn until_due(&self) -> Option<Duration> {
         let has_work = !self.is_done && self.encryption.has_source();
         has_work.then(|| self.due.saturating_duration_since(Instant::now()))
     }
 
-    /// Does the next step, if it is due. Not to be called while the database is defragmented.
+    /// Runs the next step, if it is due. Must not be called during a defragmentation.
     pub(super) fn step(
         &mut self,
         backend: &LmdbBackend,
@@ -73,12 +73,12 @@ impl Rekeying {
             }
             return Ok(Need::Nothing);
         }
-        (self.is_done, self.due) = (false, Instant::now() + WAIT);
+        (self.is_done, self.due) = (false, Instant::now() + POLL_INTERVAL);
         // A database received from another member may use a former key.
         self.encryption.add_former(backend.key_ids());
         if self.log_key != Some(current) {
             self.log_key = None;
-            return Ok(self.shorten_log(current, snapshots, layout));
+            return Ok(self.purge_log(current, snapshots, layout));
         }
         match backend.rekey_step() {
             Ok(Rekeyed::All | Rekeyed::Partly) => self.due = Instant::now() + STEP_PAUSE,
@@ -92,8 +92,8 @@ impl Rekeying {
         Ok(Need::Nothing)
     }
 
-    /// Removes the segments with other keys, as far as the log has released them. Failures only delay that.
-    fn shorten_log(
+    /// Purges the segments that use former keys, as far as the log has released them. After a failure a later step retries.
+    fn purge_log(
         &mut self,
         current: (KeyId, u64),
         snapshots: &Snapshots,
@@ -102,7 +102,7 @@ impl Rekeying {
         let dispensable = self.encryption.dispensable_index.load(Ordering::Relaxed);
         let former = purge_former_keys(&RealFs, &layout.wal_dir(), current.0, dispensable);
         if let Ok(FormerKeys::None(first_index)) = former {
-            // Snapshots before the first segment are of no use, and were saved with former keys.
+            // Snapshots before the first segment are unusable, and were saved with former keys.
             if snapshots.purge_before(first_index).is_ok() {
                 (self.log_key, self.due) = (Some(current), Instant::now());
             }

@@ -31,7 +31,7 @@ use crate::member_profile;
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
-/// How often pages are released that reads and compactions have brought into this process.
+/// How often the mapped pages that reads and compactions have made resident are released.
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// How often files that are no longer needed are removed.
 const PURGE_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,16 +39,16 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 const SHORTAGE_PURGE_INTERVAL: Duration = Duration::from_secs(5);
 /// The purge interval of a log with a size limit.
 const EAGER_PURGE_INTERVAL: Duration = Duration::from_millis(50);
-/// When the database of an older release gets the newest format, which that release cannot read: until then a downgrade is
-/// possible.
+/// The uptime after which an older release's database is upgraded to the newest format. That release cannot read the new format,
+/// so a downgrade is possible only until then.
 const UPGRADE_DELAY: Duration = Duration::from_secs(24 * 3600);
 /// The retry pause of a compaction or a Raft snapshot on a full disk.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two slices that fill the value cache after a start, so that clients keep most of the CPU.
 const WARMING_PAUSE: Duration = Duration::from_millis(10);
-/// How long a compaction waits for clients that take large answers at revisions which it deletes.
+/// How long a compaction waits for large answers that are still being streamed from the revisions that it deletes.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a flush checks whether a slow log has its entries by now.
+/// How often a flush checks whether a slow log has made the applied entries durable.
 const LOG_POLL: Duration = Duration::from_millis(2);
 /// Keys that one slice of filling or evicting the value cache looks at.
 const CACHE_SLICE_KEYS: usize = 4096;
@@ -63,7 +63,7 @@ pub(crate) struct Settings {
     pub(crate) compaction_pause: Duration,
     /// Applied entries between Raft snapshots.
     pub(crate) snapshot_entries: u64,
-    /// Files of the log and of snapshots that stay; 0 keeps all.
+    /// How many log segments and snapshot files to keep; 0 keeps all.
     pub(crate) wal_files_max: usize,
     pub(crate) snapshots_max: usize,
     /// The size limit of an arbiter's log. Old segments are purged as soon as a new segment begins.
@@ -79,7 +79,7 @@ pub(crate) struct Inputs {
     pub(crate) snapshots: Snapshots,
     /// Index of the last Raft snapshot.
     pub(crate) snapshot_index: u64,
-    /// Bytes of the log's entries after it.
+    /// The bytes of the log entries after that snapshot.
     pub(crate) log_bytes: u64,
     pub(crate) settings: Settings,
     pub(crate) importer: Importer,
@@ -107,7 +107,7 @@ pub(crate) struct StorageLoop {
     /// When the running compaction began, and how many keys it has dropped.
     compacting: Option<(Instant, u64)>,
     purged: Option<Instant>,
-    /// The newest segment of the log at that time.
+    /// The newest log segment at the last purge.
     segment: Option<wal::SegmentName>,
     importer: Importer,
     data_dir: DataDir,
@@ -176,7 +176,7 @@ impl StorageLoop {
     pub(crate) fn run(mut self) -> Result<(), Failure> {
         self.requests.compacted.send_replace(self.reader.finished_compaction_revision());
         self.report_free_space();
-        self.announce_snapshot();
+        self.schedule_snapshot();
         loop {
             let request = self.requests.requests.recv_timeout(self.until_next_task());
             if self.database.is_abandoned() {
@@ -266,7 +266,7 @@ impl StorageLoop {
             if is_due && Instant::now() >= self.snapshot_due {
                 self.snapshot()?;
             }
-            self.announce_snapshot();
+            self.schedule_snapshot();
         }
         if self.has_compaction() && Instant::now() >= self.compaction_due {
             let pause = self.compact()?;
@@ -297,9 +297,8 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Tells the commit loop when the next Raft snapshot is due. A snapshot that could not be saved waits for the usual
-    /// flushes.
-    fn announce_snapshot(&self) {
+    /// Tells the commit loop at which index the next Raft snapshot is due. An overdue snapshot is retried at the periodic flushes.
+    fn schedule_snapshot(&self) {
         let due = self.writer.snapshot_index() + self.settings.snapshot_entries + 1;
         let is_ahead = due > self.reader.applied_index();
         self.requests.snapshot_due.store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
@@ -393,8 +392,7 @@ impl StorageLoop {
         Ok(self.settings.compaction_pause)
     }
 
-    /// Replaces the database by a received one. Returns false on a failure: the commit thread reports it and ends the
-    /// process.
+    /// Replaces the database by a received one. Returns false on a failure, which the commit loop reports and which stops the member.
     fn install(&mut self, request: &Install) -> bool {
         self.database.metrics.server_snapshot_apply_in_progress_total.set_bool(true);
         // What was applied to the old state and is not flushed yet is dropped with it.
@@ -419,7 +417,7 @@ impl StorageLoop {
         true
     }
 
-    /// Opens a received database. A shortage of descriptors may pass.
+    /// Opens a received database. Retries on a shortage of file descriptors or disk space, which may be temporary.
     fn take_received(&self, index: u64) -> Result<LmdbBackend, Error> {
         const PAUSE: Duration = Duration::from_millis(100);
         const TRIES: usize = 100;
@@ -597,7 +595,7 @@ impl DatabaseEnvironment for Database {
     }
 }
 
-/// The answer to a request that needs everything in the database file.
+/// The error for a request that needs a complete flush while the disk is full.
 fn disk_full<T>() -> Result<T, RpcError> {
     let text = "etcdserver: no room in the database file for the newest changes";
     Err(RpcError::other(Code::ResourceExhausted, text))

@@ -1,4 +1,4 @@
-//! [`Attempts`]: the pauses between the attempts of a request about leases, and its deadline.
+//! [`Attempts`]: exponential backoff and deadline for the retries of a lease request.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use retcd_api::error::RpcError;
 use crate::node::NodeHandle;
 use crate::services::Services;
 
-/// Most attempts fail only because an entry is about to be applied. Each further pause is twice as long.
+/// Short, because most attempts fail only while an entry is about to be applied. Doubles with each retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) struct Attempts<'a> {

@@ -1,11 +1,11 @@
-//! [`Forwarder`]: a follower's requests about leases to its leader.
+//! [`Forwarder`]: forwards a follower's lease requests to the leader.
 //!
 //! Renewals of all streams collect in one queue. A few tasks each send what is in the queue as one request, so the number of round trips
-//! does not depend on the number of leases or clients. They are tasks, and not part of a stream, because a stream whose client does not read
-//! is not polled.
+//! does not depend on the number of leases or clients. They are tasks, and not part of a stream, because a stream whose client
+//! does not read is not polled.
 //!
 //! An etcd leader and older releases take one lease per request. An etcd leader also renews without a quorum, and before it has applied
-//! a revocation. So a read index is obtained beside those requests, and a renewal counts only if the lease exists as of that index.
+//! a revocation. So a read index is requested concurrently, and a renewal counts only if the lease exists as of that index.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::node::NodeHandle;
 use crate::services::Services;
 
-/// Requests with renewals that are in flight at a time. With more than one, a renewal rarely waits for a whole round trip.
+/// The maximum number of renewal requests in flight. With more than one, a renewal is rarely queued for a whole round trip.
 const SENDERS_MAX: usize = 4;
 /// A request takes no further batch once it has this many leases: the leader needs about a millisecond for them.
 const REQUEST_LEASES: usize = 8192;
@@ -33,7 +33,7 @@ const REQUEST_LEASES: usize = 8192;
 const CONNECTIONS_MAX: usize = 256;
 
 pub(in crate::services) struct Forwarder {
-    /// Bounded by what the streams may have in flight.
+    /// Bounded by each stream's limit on unanswered requests.
     queue: Mutex<Queue>,
     /// The last term whose leader took only one lease per request.
     single_lease_term: AtomicU64,
@@ -64,7 +64,7 @@ impl Forwarder {
         }
     }
 
-    /// The batches for the next request. `None` ends the sender.
+    /// Dequeues the batches for the next request. After `None` the sender task is no longer counted, and must exit.
     fn take(&self) -> Option<Vec<Batch>> {
         let mut queue = self.queue.lock();
         let (mut taken, mut count) = (Vec::new(), 0);
@@ -81,7 +81,7 @@ impl Forwarder {
     }
 }
 
-/// One attempt at the leader. Returns the TTL of each lease, 0 if it was not renewed. `None` if no leader has answered.
+/// Forwards the renewals once. Returns the TTL of each lease, 0 if it was not renewed. `None` if no leader has answered.
 pub(super) async fn renew(services: &Arc<Services>, leases: &[i64]) -> Option<Vec<i64>> {
     let (sender, ttls) = oneshot::channel();
     {
@@ -176,7 +176,7 @@ async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let confirmation = confirmation.ok()?;
     let mut attempts = super::Attempts::new(services);
     let mut states = node.replica().lease_states(confirmation, leases);
-    // The entries up to the index may be on their way. A later index could always be ahead of this member.
+    // Wait for the entries up to the read index. Keep the same index: a fresh one could be ahead of this member every time.
     while states.iter().all(|state| *state == LeaseState::Undecided) {
         attempts.pause().await.ok()?;
         states = node.replica().lease_states(confirmation, leases);
@@ -194,7 +194,7 @@ fn client_of<'a>(node: &'a NodeHandle, url: &'a Url) -> Client<'a> {
     Client { dialer: node.network().dialer(), url, limit: node.peer_timeout() }
 }
 
-/// Waits for a call to the leader, which may hang. Its result counts only if this member has not learned of a later term meanwhile.
+/// Awaits a call to the leader, which may hang. Returns `None` if the leader or the term changes before the call completes.
 async fn under_same_leader<T>(
     node: &NodeHandle,
     call: impl Future<Output = Option<T>>,

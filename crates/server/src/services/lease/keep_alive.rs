@@ -1,10 +1,9 @@
 //! The keep-alive stream: one response per request, in order.
 //!
-//! A client renews all its leases on one stream, and does not wait for responses. So the stream does not either: the requests that
-//! have arrived form a batch, and batches are renewed side by side. A batch that has to wait delays only the later responses,
-//! not the later renewals.
+//! A client pipelines the renewals of all its leases on one stream. The requests that have arrived form a batch, and batches are
+//! renewed concurrently. A batch that has to wait delays only the later responses, not the later renewals.
 //!
-//! The only member of a cluster needs no confirmation, and renews a lease in the poll of its connection.
+//! A cluster's only member needs no leadership confirmation, and renews a lease inline, while the connection is polled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,9 +25,9 @@ use retcd_ports::calls::Requests;
 use super::renewal::{self, Outcome};
 use crate::services::{HeaderKind, Services, decode};
 
-/// Requests without a response. Beyond that the stream is not read, and HTTP/2 makes the client wait. They take about a megabyte.
+/// The maximum of unanswered requests, about a megabyte. Beyond it the stream is not read, and HTTP/2 flow control blocks the client.
 const UNANSWERED_MAX: usize = 16_384;
-/// Batches that are being renewed. Requests that arrive meanwhile form a larger one.
+/// The maximum of concurrent batches. Requests that arrive at the limit accumulate into a larger batch.
 const RUNNING_MAX: usize = 32;
 /// Leases in a batch: about a millisecond of work.
 const BATCH_MAX: usize = 4096;
@@ -41,7 +40,7 @@ pub(in crate::services) struct KeepAlive {
     running: FuturesUnordered<BoxFuture<'static, (usize, Renewed)>>,
     /// The batches without responses, oldest first; `None` while one is running.
     batches: VecDeque<Option<Renewed>>,
-    /// The number of the first element of `batches`.
+    /// The batch number of the first element of `batches`.
     first_number: usize,
     unanswered: usize,
     /// How the stream ends after the responses to these batches; `None` while requests are read.
@@ -105,7 +104,7 @@ impl KeepAlive {
             match request.transpose() {
                 Ok(Some(pb::LeaseKeepAliveRequest { id })) => {
                     let is_next = self.batches.is_empty() && leases.is_empty();
-                    if !(is_next && self.renew_alone(id, output)) {
+                    if !(is_next && self.renew_inline(id, output)) {
                         leases.push(id);
                     }
                 }
@@ -115,8 +114,8 @@ impl KeepAlive {
         leases
     }
 
-    /// Renews a lease and writes the response, if that needs neither other members nor the log nor a permission.
-    fn renew_alone(&self, id: i64, output: &mut BytesMut) -> bool {
+    /// Fast path: renews a lease and writes the response. Returns false if that needs other members, a log entry or a permission check.
+    fn renew_inline(&self, id: i64, output: &mut BytesMut) -> bool {
         let Services { node, reader, .. } = &*self.services;
         if !node.replica().is_linearizable() || reader.auth_is_enabled() {
             return false;

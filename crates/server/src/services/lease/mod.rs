@@ -138,7 +138,7 @@ async fn time_to_live_from_leader(
     let mut attempts = Attempts::new(services);
     loop {
         if let Some(response) = forwarder::time_to_live(services, request).await {
-            // etcd counts on below zero until the revocation, and -1 would mean that the lease is gone.
+            // etcd reports a negative TTL between expiry and revocation, but to clients -1 means that the lease is gone.
             let ttl = response.ttl.max(0);
             return Ok(pb::LeaseTimeToLiveResponse { header: None, ttl, ..response });
         }

@@ -20,7 +20,7 @@ use crate::node::Request;
 use crate::services::kv::encoded;
 use crate::services::{Services, guard};
 
-/// The result for the first leases of a batch, and the error at the next one.
+/// The TTLs for a prefix of a batch, and the error, if any, for the first lease after that prefix.
 pub(super) struct Outcome {
     /// In seconds; 0 for a lease that is gone.
     pub(super) ttls: Vec<i64>,
@@ -68,8 +68,8 @@ pub(in crate::services) async fn for_trusting_follower(
     error.map_or_else(|| Ok(ttls[0]), Err)
 }
 
-/// One attempt as the leader. Returns the TTL of each lease, 0 if it was not renewed. `confirmation` is replaced unless this member
-/// has obtained it as the present leader.
+/// Tries once to renew the leases as the leader. Returns the TTL of each lease, 0 if it was not renewed. `confirmation` is reused if
+/// this member obtained it as the leader of the current term, and replaced otherwise.
 pub(in crate::services) async fn as_leader(
     services: &Services,
     leases: &[i64],
@@ -112,7 +112,7 @@ async fn clear_checkpoints(
     services.node.propose(Request::LeaseCheckpoint, &encoded(&request), None)?.await.map(drop)
 }
 
-/// Where an attempt may go.
+/// Whether a renewal may be forwarded to the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Route {
     Any,
@@ -170,8 +170,8 @@ async fn until_decided(
     Outcome { ttls, error }
 }
 
-/// Checks that the client has the permission to write all keys of each lease, by everything that was committed before its request.
-/// Returns the position of the first lease for which it has not.
+/// Checks that the client may write all keys of each lease, taking into account every entry committed before its request.
+/// Returns the confirmation used, and the position and rejection of the first denied lease.
 async fn authorize(
     services: &Services,
     credentials: &Credentials,
@@ -193,7 +193,7 @@ async fn authorize(
                 reader.permit(caller.as_ref(), Action::Put(&put)).is_ok()
             };
             let denial = first_denial(services, caller.as_ref(), leases);
-            // Only the applied state can deny: an entry may detach the forbidden key, or fail to attach it.
+            // Deny only from applied state: an unapplied entry may detach the forbidden key, or fail to attach it.
             if is_applied || denial.is_none() && keys.into_iter().all(may_write) {
                 return Ok((confirmation, denial));
             }
