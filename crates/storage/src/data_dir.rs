@@ -163,7 +163,7 @@ fn has_files(dir: &Path) -> bool {
     files.any(|file| file.file_type().is_ok_and(|kind| !kind.is_dir()))
 }
 
-/// Whether a directory cannot be renamed, or takes its files to another disk when a new one has its name.
+/// Whether a directory must stay in place: a mount point cannot be renamed, and replacing a symlink may put new files on another disk.
 fn is_fixed(dir: &Path) -> bool {
     dir.is_symlink() || sys::is_mount_point(dir)
 }
@@ -280,7 +280,7 @@ fn warn_about_mode(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// A full disk is no reason not to start: what is there can be served.
+/// Checks that `dir` is writable. A full disk passes, since the member can still serve its existing data.
 fn test_writable(dir: &Path) -> Result<(), Error> {
     let path = dir.join(".touch");
     let write = || {
@@ -379,7 +379,7 @@ mod tests {
         for content in ["first", "second"] {
             std::fs::write(fast.join("0.wal"), content).unwrap();
             std::fs::write(data_dir.layout().backend_path(), content).unwrap();
-            // As after a crash on the way.
+            // Simulate a crash during an earlier call.
             std::fs::create_dir_all(fast.join("damaged.part")).unwrap();
             std::fs::write(fast.join("damaged.part/1.wal"), content).unwrap();
             data_dir.set_aside().unwrap();

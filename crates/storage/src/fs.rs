@@ -32,10 +32,10 @@ pub enum Access {
 pub trait Fs: Send + Sync + Debug + 'static {
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn File>>;
 
-    /// Opens an existing file for writes past the page cache.
+    /// Opens an existing file for direct I/O, which bypasses the page cache.
     ///
     /// # Errors
-    /// Also when the file system has no such writes, but some notice that only at the first one: see [`DirectFile`].
+    /// Also if the file system does not support direct I/O. Some report that only at the first write: see [`DirectFile`].
     fn open_direct(&self, path: &Path) -> io::Result<Box<dyn DirectFile>>;
 
     /// Renames a file, replacing an existing one.
@@ -80,7 +80,7 @@ pub trait File: Send + Sync + Debug {
     fn try_lock(&self) -> io::Result<bool>;
 }
 
-/// An open file for writes past the page cache. Reads through other handles see them.
+/// A file that is open for direct I/O. Reads through other handles see its writes.
 pub trait DirectFile: Send + Sync + Debug {
     /// The unit of writes: a power of two, in bytes.
     fn block_bytes(&self) -> usize;
@@ -90,12 +90,12 @@ pub trait DirectFile: Send + Sync + Debug {
     /// Offset, length and address of `blocks` are multiples of [`DirectFile::block_bytes`].
     ///
     /// # Errors
-    /// `EINVAL` or `EOPNOTSUPP` when the file system has no such writes.
+    /// `EINVAL` or `EOPNOTSUPP` if the file system does not support direct I/O.
     fn write_blocks(&self, blocks: &[u8], offset: u64) -> io::Result<()>;
 }
 
-/// Whether an operation failed only because something ran out: disk space, a limit of file sizes, descriptors, memory. It may
-/// succeed later. Of a failed sync this is never true, whatever its error: what it should have written may be lost.
+/// Whether an operation failed only because a resource ran out: disk space, the file size limit, descriptors or memory. A retry may
+/// succeed. Callers must never treat a failed sync as a shortage, whatever its error: the unsynced data may be lost.
 pub fn is_shortage(error: &io::Error) -> bool {
     const SHORTAGES: [i32; 7] = [
         libc::ENOSPC,
@@ -109,12 +109,12 @@ pub fn is_shortage(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| SHORTAGES.contains(&code))
 }
 
-/// Whether a file system refused a write past the page cache because it has none.
+/// Whether the error means that the file system does not support direct I/O.
 pub(crate) fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP))
 }
 
-/// Whether an operation failed only for want of a descriptor. Connections that end give some back.
+/// Whether file descriptors ran out. This is transient, since closing connections frees some.
 pub(crate) fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
@@ -139,7 +139,7 @@ pub(crate) fn write_zeros(file: &dyn File, from: u64, to: u64) -> io::Result<()>
     Ok(())
 }
 
-/// By comparisons of whole blocks, which are fast also in a build without optimization.
+/// Whether all bytes are zero. Compares whole blocks, which is fast even in debug builds.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
 }

@@ -20,7 +20,7 @@ use retcd_api::{raftpb, snappb, walpb};
 use crate::encryption::{Keys, Opener, Sealer};
 use crate::fs::{Access, Fs, is_shortage, read_all};
 
-/// In front of members that are encrypted. etcd's JSON cannot begin with it.
+/// The prefix of encrypted snapshot data (the membership). etcd's JSON cannot begin with it.
 const ENCRYPTED: &[u8] = b"\0";
 
 /// A failure of the snapshot files: I/O, or a snapshot that has no metadata. Each stops the member.
@@ -36,7 +36,7 @@ pub enum Error {
     Empty,
 }
 
-/// How long the steps of a [`save`](Snapshots::save) took, cut as etcd's metrics cut them.
+/// How long the steps of a [`save`](Snapshots::save) took, split as in etcd's metrics.
 #[derive(Debug, Clone, Copy)]
 pub struct SaveTimes {
     pub encode: Duration,
@@ -188,7 +188,7 @@ impl Snapshots {
         let damaged = |reason| Error::Damaged { file: path.clone(), reason };
         let mut snapshot = decode(bytes.into()).map_err(damaged)?;
         if let Some(envelope) = snapshot.data.strip_prefix(ENCRYPTED) {
-            // A start needs only the metadata, so these files never keep a former key in use.
+            // Data that cannot be decrypted is dropped: startup needs only the metadata, so these files never require a former key.
             let (place, mut data) = (name.to_string(), Vec::new());
             let opened = Opener::default().open(&self.keys, place.as_bytes(), envelope, &mut data);
             snapshot.data = opened.map_or_else(|_| Bytes::new(), |()| data.into());

@@ -67,7 +67,7 @@ pub(crate) fn is_mount_point(dir: &Path) -> bool {
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
-        // A part of the same file system can be mounted, too.
+        // Unlike the comparison of devices below, this also detects bind mounts.
         const IS_MOUNT_POINT: StatxAttributes = StatxAttributes::MOUNT_ROOT;
         if let Ok(found) = rustix::fs::statx(CWD, dir, AtFlags::empty(), StatxFlags::TYPE)
             && found.stx_attributes_mask.contains(IS_MOUNT_POINT)
@@ -79,11 +79,11 @@ pub(crate) fn is_mount_point(dir: &Path) -> bool {
     matches!((device(dir), device(&dir.join(".."))), (Ok(own), Ok(above)) if own != above)
 }
 
-/// The unit of writes past the page cache, in bytes. `None`: the file system has no such writes.
+/// The block size for direct I/O, in bytes. `None` if the file system does not support it.
 #[cfg(target_os = "linux")]
 pub(crate) fn direct_block_bytes(file: &File) -> Option<usize> {
     use rustix::fs::{AtFlags, StatxFlags};
-    // A disk that accepts less may write as much all the same, and so does the page cache.
+    // A disk with smaller logical sectors may still write 4 KiB at a time, as the page cache does.
     const BYTES_MIN: usize = 4096;
     let found = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok();
     // Kernels before Linux 6.1 do not report the alignment.
@@ -157,8 +157,8 @@ pub(crate) fn file_size_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Fsize).current
 }
 
-/// Makes a write beyond the limit of file sizes (`ulimit -f`) an error. By default it ends the process by a signal. To be
-/// called by a program, since it holds for the whole process.
+/// Ignores `SIGXFSZ`, so that a write beyond the file size limit (`ulimit -f`) fails instead of killing the process. This affects the whole
+/// process, so libraries must not call it.
 pub fn refuse_large_files_by_error() {
     // SAFETY: ignoring a signal installs no handler and touches no memory.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };

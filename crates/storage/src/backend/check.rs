@@ -1,9 +1,9 @@
 //! Verifies all pages of a database file before LMDB opens it.
 //!
-//! LMDB trusts what it reads: a wrong page number leads it out of the file, and it writes over a page that counts as free by mistake. So
-//! the tree is walked without it first: each page must be in use once or free, its entries in order, and the numbers of pages and
-//! entries those that the file names. The checksums of entries are compared on the way, but for large values, which have pages of their
-//! own: these are compared when they are read.
+//! LMDB trusts the file: a wrong page number makes it read out of bounds, and it overwrites a page that is wrongly listed as free. So this
+//! module walks the trees first, without LMDB. No page may be used twice, or be both used and free; keys must be in order; and the page and
+//! entry counts must match the stored ones. Entry checksums are verified during the walk, except for values in overflow pages, which by
+//! default are verified when they are read.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -32,50 +32,50 @@ const DEPTH_MAX: u16 = 32;
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
 const META: u16 = 8;
-/// Flags of an entry: its value has pages of its own, or is a tree.
-const HAS_PAGES: u16 = 1;
+/// Flags of an entry: its value is in overflow pages, or is a tree.
+const IS_OVERFLOW: u16 = 1;
 const IS_TREE: u16 = 2;
 
 const PAGE_HEAD: usize = 16;
 const NODE_HEAD: usize = 8;
 const TREE_BYTES: usize = 48;
-/// Where the two trees stand in a meta page: that of free pages, and that of all others.
+/// The offset of the two tree descriptors in a meta page: the free list, then the main tree.
 const TREES_AT: usize = PAGE_HEAD + 24;
-/// The file's own flags, in the tree of free pages: integers as keys; and that the path is the file's.
+/// The flags of the free list's tree, which include the environment's: `MDB_INTEGERKEY` and `MDB_NOSUBDIR`.
 const FREE_FLAGS: u16 = 8;
 const NO_SUB_DIR: u16 = 0x4000;
 
-/// Pages at the end may be free and never written: no more than one transaction has allocated.
-const PAGES_BEHIND_END_MAX: u64 = 1 << 20;
+/// The most pages past the end of the file. Trailing free pages may never be written, but no more than one transaction has allocated.
+const PAGES_PAST_END_MAX: u64 = 1 << 20;
 
-/// Bytes read at once where pages follow each other.
+/// The largest read-ahead for consecutive pages.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// What is needed to read a file.
+/// The format and the encryption keys that a reader of the file needs.
 #[derive(Debug, Clone)]
 pub(super) struct Needs {
     pub(super) format: Format,
     pub(super) key_ids: Vec<KeyId>,
 }
 
-/// Checks a file, which needs no key. `reads_all`: large values, too.
+/// Checks a file; no encryption key is needed. With `reads_all`, also verifies the values in overflow pages.
 ///
 /// # Errors
 /// [`Error::Damaged`]; [`Error::Foreign`], [`Error::UnknownFormat`]; I/O.
 pub(super) fn check(path: &Path, reads_all: bool) -> Result<Needs, Error> {
     let run = || -> Result<Needs, Fault> {
         let file = File::open(path)?;
-        let stamp = Stamp::of(&file.metadata()?);
+        let version = FileVersion::of(&file.metadata()?);
         let mut last = LAST.lock();
         if let Some((checked, needs)) = &*last
-            && *checked == stamp
+            && *checked == version
             && !reads_all
         {
             return Ok(needs.clone());
         }
-        let (mut pages, meta) = Pages::open(file, stamp.bytes)?;
+        let (mut pages, meta) = Pages::open(file, version.bytes)?;
         let needs = walk_all(&mut pages, &meta, path, reads_all)?;
-        *last = Some((stamp, needs.clone()));
+        *last = Some((version, needs.clone()));
         Ok(needs)
     };
     run().map_err(|fault| match fault {
@@ -86,19 +86,19 @@ pub(super) fn check(path: &Path, reads_all: bool) -> Result<Needs, Error> {
 }
 
 /// The last file that was found intact: a member opens its database several times at a start.
-static LAST: Mutex<Option<(Stamp, Needs)>> = Mutex::new(None);
+static LAST: Mutex<Option<(FileVersion, Needs)>> = Mutex::new(None);
 
-/// Tells whether a file is the same, and was not written since.
+/// Device, inode, size and mtime: equal if it is the same file and it has not been written since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     file: (u64, u64),
     bytes: u64,
     written: (i64, i64),
 }
 
-impl Stamp {
+impl FileVersion {
     fn of(metadata: &Metadata) -> Self {
-        Stamp {
+        FileVersion {
             file: (metadata.dev(), metadata.ino()),
             bytes: metadata.len(),
             written: (metadata.mtime(), metadata.mtime_nsec()),
@@ -181,7 +181,7 @@ fn walk_all(pages: &mut Pages, meta: &Meta, path: &Path, reads_all: bool) -> Res
     Ok(needs)
 }
 
-/// Checks the entries by which the file describes itself. Returns what it needs, and its sum over all keys.
+/// Checks the entries of [`FILE_DATABASE`]. Returns the file's format and key IDs, and its stored key sum.
 fn read_format(
     pages: &mut Pages,
     tree: &Tree,
@@ -223,7 +223,7 @@ fn read_format(
     let Some(sum) = sums::open(FILE_DATABASE, sum_key, stored).and_then(KeySum::of_bytes) else {
         return damaged("the sum over all keys is damaged");
     };
-    // All others have checksums, for which their names count.
+    // All other entries have a checksum, which also covers their key.
     let has_checksum = |key: &[u8]| ![FORMAT_KEY, MAY_COMPRESS_KEY, sum_key].contains(&key);
     for (key, stored) in entries.iter().filter(|(key, _)| has_checksum(key)) {
         if Start::of(FILE_DATABASE).with_key(key).open(stored).is_none() {
@@ -239,8 +239,8 @@ struct Tree {
     depth: u16,
     branches: u64,
     leaves: u64,
-    /// Pages of large values.
-    others: u64,
+    /// The number of overflow pages.
+    overflows: u64,
     entries: u64,
     root: u64,
 }
@@ -252,7 +252,7 @@ impl Tree {
             depth: u16_at(bytes, 6),
             branches: u64_at(bytes, 8),
             leaves: u64_at(bytes, 16),
-            others: u64_at(bytes, 24),
+            overflows: u64_at(bytes, 24),
             entries: u64_at(bytes, 32),
             root: u64_at(bytes, 40),
         }
@@ -267,7 +267,7 @@ struct Meta {
 }
 
 impl Meta {
-    /// `page_bytes`: as the first meta page names it.
+    /// `page_bytes`: the page size in the first meta page.
     fn decode(page: &[u8], page_bytes: usize) -> Result<Self, Fault> {
         let content = &page[PAGE_HEAD..];
         let tree = |at: usize| Tree::decode(&page[at..at + TREE_BYTES]);
@@ -353,7 +353,7 @@ impl Pages {
         }
         let meta = if second.transaction > first.transaction { second } else { first };
         let count = meta.last_page.saturating_add(1);
-        if count > bytes / page_bytes as u64 + PAGES_BEHIND_END_MAX {
+        if count > bytes / page_bytes as u64 + PAGES_PAST_END_MAX {
             return damaged("its last page lies far behind its end");
         }
         let words = to_usize(count.div_ceil(64));
@@ -370,7 +370,7 @@ impl Pages {
         Ok((pages, meta))
     }
 
-    /// Notes that pages are in use, or free.
+    /// Marks pages as accounted for, whether used or free. Fails if one is out of range or already marked.
     fn claim(&mut self, first: u64, count: u64) -> Result<(), Fault> {
         let end = first.checked_add(count).filter(|end| first >= META_PAGES && *end <= self.count);
         let Some(end) = end else {
@@ -391,7 +391,7 @@ impl Pages {
         let start = page * self.page_bytes as u64;
         let window_end = self.window_start + self.window.len() as u64;
         if start < self.window_start || start >= window_end {
-            // Pages that follow each other are read together, more and more of them.
+            // The read-ahead grows while the pages are consecutive.
             let bytes = if start == window_end && !self.window.is_empty() {
                 (self.window.len() * 4).min(WINDOW_BYTES.max(self.page_bytes))
             } else {
@@ -410,7 +410,7 @@ impl Pages {
         Ok(())
     }
 
-    /// Visits all entries of a tree, and compares it with its description.
+    /// Visits all entries of a tree, and checks its depth and counts against the descriptor `tree`.
     fn walk_tree(&mut self, tree: &Tree, order: Order, visit: Visit<'_>) -> Result<(), Fault> {
         let Tree { flags, depth, root, .. } = *tree;
         let mut found = Tree { flags, depth, root, ..Tree::default() };
@@ -427,7 +427,7 @@ impl Pages {
         Ok(())
     }
 
-    /// `within`: the first key that may be on the page, and the first one that may not.
+    /// Walks the subtree at page `number`. `within`: the lower (inclusive) and upper (exclusive) bounds of its keys.
     fn walk(
         &mut self,
         number: u64,
@@ -481,14 +481,14 @@ impl Pages {
             for node in &nodes {
                 let value = match node.flags {
                     0 => Value::Bytes(node.value),
-                    HAS_PAGES if node.value.len() == 8 => {
+                    IS_OVERFLOW if node.value.len() == 8 => {
                         let first = u64_at(node.value, 0);
                         let pages = (PAGE_HEAD - 1 + node.value_bytes) / self.page_bytes + 1;
                         self.claim(first, pages as u64)?;
                         if (first + pages as u64) * self.page_bytes as u64 > self.bytes {
                             return damaged(format!("page {first} lies behind its end"));
                         }
-                        found.others += pages as u64;
+                        found.overflows += pages as u64;
                         Value::Pages(first, node.value_bytes)
                     }
                     IS_TREE if node.value.len() == TREE_BYTES => {
@@ -535,7 +535,7 @@ impl Pages {
     }
 }
 
-/// Reads a value that has pages of its own.
+/// Reads a value from its overflow pages.
 fn read_value(file: &File, page_bytes: usize, first: u64, value: &mut [u8]) -> io::Result<()> {
     file.read_exact_at(value, first * page_bytes as u64 + PAGE_HEAD as u64)
 }
@@ -544,15 +544,15 @@ fn read_value(file: &File, page_bytes: usize, first: u64, value: &mut [u8]) -> i
 struct Node<'a> {
     key: &'a [u8],
     flags: u16,
-    /// The length of the value, wherever that is.
+    /// The length of the value, whether inline or in overflow pages.
     value_bytes: usize,
-    /// The part of the value that is stored on this page.
+    /// The inline value, or the number of its first overflow page.
     value: &'a [u8],
     head: [u16; 2],
 }
 
 impl<'a> Node<'a> {
-    /// `None` if it does not lie on the page, behind `upper`.
+    /// Returns `None` unless the node lies between `upper` and the end of the page.
     fn read(page: &'a [u8], position: usize, upper: usize, kind: u16) -> Option<Self> {
         let at = usize::from(u16_at(page, PAGE_HEAD + 2 * position));
         if at < upper {
@@ -565,7 +565,7 @@ impl<'a> Node<'a> {
         let value_bytes = usize::from(low) | usize::from(high) << 16;
         let value = match (kind, flags) {
             (BRANCH, _) => &[],
-            (_, HAS_PAGES) => rest.get(..8)?,
+            (_, IS_OVERFLOW) => rest.get(..8)?,
             _ => rest.get(..value_bytes)?,
         };
         Some(Node { key, flags, value_bytes, value, head: [low, high] })

@@ -4,8 +4,8 @@
 //! head length: u16 | split: u16 | head | frame
 //! ```
 //!
-//! The head is the record without its value, so a start builds the index without decompressing anything. The value's field
-//! stood at `split` in it: the record comes back byte for byte, which hashes depend on. The frame names its [`Dictionary`].
+//! The head is the record without its value, so the index is built at startup without decompression. `split` is the offset of the value
+//! field in the head, so the record is restored byte for byte, as hashes require. The frame has the ID of its [`Dictionary`].
 
 use std::cell::RefCell;
 use std::fmt;
@@ -16,7 +16,7 @@ use retcd_state_machine::backend::Item;
 use retcd_state_machine::mvcc::KeyValue;
 use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 
-/// Smaller values gain too little for the time that they take.
+/// Compressing smaller values saves too little for the CPU time.
 const VALUE_BYTES_MIN: usize = 384;
 /// The fastest of zstd's regular levels. The dictionary does most of the work.
 const LEVEL: i32 = 1;
@@ -61,7 +61,7 @@ impl Compressor {
         Compressor { context: CCtx::create(), dictionary, frame: Vec::new() }
     }
 
-    /// The frame of a value, if that saves an eighth or more.
+    /// Compresses a value to a zstd frame. Returns `None` if that saves less than an eighth.
     pub(super) fn frame(&mut self, value: &[u8]) -> Option<&[u8]> {
         self.frame.clear();
         self.frame.reserve(zstd_safe::compress_bound(value.len()));
@@ -70,7 +70,7 @@ impl Compressor {
         (len <= value.len() - value.len() / 8).then_some(&self.frame)
     }
 
-    /// Appends the compressed form of a record. Returns false, with `out` unchanged, if it is better left alone.
+    /// Appends the compressed form of a record. Returns false, with `out` unchanged, if the record should be stored uncompressed.
     pub(super) fn compress(&mut self, record: &[u8], out: &mut Vec<u8>) -> bool {
         let Some(Parts { before, value, after }) = Parts::of(record) else { return false };
         let lengths = (u16::try_from(before.len() + after.len()), u16::try_from(before.len()));
@@ -89,12 +89,12 @@ impl fmt::Debug for Compressor {
     }
 }
 
-/// The value of a record, if it is worth a try.
-pub(super) fn promising_value(record: &[u8]) -> Option<&[u8]> {
+/// Returns the value of a record if it is a candidate for compression.
+pub(super) fn compressible_value(record: &[u8]) -> Option<&[u8]> {
     Parts::of(record).map(|parts| parts.value)
 }
 
-/// A record around the field of its value.
+/// An encoded record, split around its value field.
 struct Parts<'a> {
     before: &'a [u8],
     value: &'a [u8],
@@ -102,7 +102,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// `None` if the value is small or looks random, or its field could not be written again as it is.
+    /// Returns `None` if the value is small or looks random, or if the record could not be restored byte for byte.
     fn of(record: &'a [u8]) -> Option<Self> {
         if record.len() < VALUE_BYTES_MIN {
             return None;
@@ -124,8 +124,8 @@ fn field_head_len(value_len: usize) -> usize {
     1 + encoded_len_varint(value_len as u64)
 }
 
-/// Whether a value is encrypted or compressed already, by 96 bytes from all over it. Of as many random bytes 80 differ, give or
-/// take 3; text and protocol buffers have fewer than 60.
+/// Guesses whether a value is already encrypted or compressed, by counting the distinct bytes among 96 evenly spaced samples. Random data
+/// has 80 ± 3; text and protocol buffers have fewer than 60.
 fn looks_random(value: &[u8]) -> bool {
     const SAMPLES: usize = 96;
     let mut seen = [0u64; 4];
@@ -168,7 +168,7 @@ impl<'a> Compressed<'a> {
         self.head.len() + field_head_len(self.value_len) + self.value_len
     }
 
-    /// Replaces the content of `out` by the whole record. `None` if the frame is not one of this dictionary.
+    /// Decompresses the record into `out`, replacing its content. Returns `None` if the frame is damaged or needs another dictionary.
     pub(super) fn decompress(&self, dictionary: &Dictionary, out: &mut Vec<u8>) -> Option<()> {
         let (before, after) = self.head.split_at(self.split);
         out.clear();

@@ -1,8 +1,8 @@
 //! [`CopyCompression`]: the dictionaries of a database that is being copied.
 //!
-//! A compressed record stays as it is, and keeps its dictionary. Plain records are compressed group by group. When a group shrinks
-//! clearly more or less than the ones before, the values have changed: it gets the best known dictionary, or a new one. So a database that
-//! comes back from a snapshot is about as small as it was, whatever its history.
+//! Compressed records are copied unchanged, with their dictionaries. Plain records are compressed in groups. If a group's compression ratio
+//! clearly differs from that of earlier groups, the data has changed, and the group gets the best known dictionary or a new one. So a
+//! database that is restored from a snapshot is about as small as the original, whatever its history.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ const VALUES_BYTES_MIN: usize = 256 << 10;
 /// Training takes about a tenth of a second. A copy may train this many times, and once more for each [`BYTES_PER_ATTEMPT`].
 const FIRST_ATTEMPTS: usize = 24;
 const BYTES_PER_ATTEMPT: usize = 64 << 20;
-/// Values of a group by which a dictionary is rated.
+/// The most values of a group that are sampled to rate a dictionary.
 const TESTS: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct CopyCompression {
     compresses: bool,
     expands: bool,
-    /// The other fields have positions in this list.
+    /// All known dictionaries. `used`, `inherited` and `chosen` hold indexes into this list.
     all: Vec<Arc<Dictionary>>,
     used: BTreeSet<usize>,
     /// The dictionary with which the source compresses new records.
@@ -55,7 +55,7 @@ impl CopyCompression {
         }
     }
 
-    /// Takes a dictionary of the source. A copy in steps gets each of them several times.
+    /// Adopts a dictionary of the source. An incremental copy passes all of them again in each step.
     pub(super) fn inherit(&mut self, bytes: &[u8]) -> Result<(), Error> {
         let known = self.all.iter().position(|known| known.bytes == bytes);
         let position = known.or_else(|| self.add(Dictionary::new(bytes.to_vec())?));
@@ -63,7 +63,7 @@ impl CopyCompression {
         Ok(())
     }
 
-    /// A compressed record of the source, as the copy stores it.
+    /// Returns a compressed record of the source unchanged, or decompressed if `expands` is set.
     pub(super) fn carry<'a>(&'a mut self, stored: &'a [u8]) -> Result<Content<'a>, Error> {
         let damaged = || Error::Stream("a record does not match any dictionary");
         let record = Compressed::decode(stored).ok_or_else(damaged)?;
@@ -77,8 +77,8 @@ impl CopyCompression {
         Ok(Content::Compressed(stored))
     }
 
-    /// Whether the copy may get new dictionaries. Those of a source are enough to keep its size.
-    pub(super) fn may_learn(&self) -> bool {
+    /// Whether the copy may train new dictionaries. If the source has dictionaries, they suffice to keep the copy as small.
+    pub(super) fn may_train(&self) -> bool {
         self.compresses && self.inherited.is_none()
     }
 
@@ -92,14 +92,14 @@ impl CopyCompression {
         let continues_group = self.values_bytes % GROUP_BYTES + bytes < GROUP_BYTES;
         self.values_bytes += bytes;
         // With small batches a group spans several calls. Choose its dictionary only once.
-        if continues_group && !self.may_learn() && self.chosen.is_some() {
+        if continues_group && !self.may_train() && self.chosen.is_some() {
             return;
         }
         let usual = self.expected_size * 3 / 4..=self.expected_size * 4 / 3;
         if bytes == 0 || usual.contains(&self.rate(&values)) {
             return;
         }
-        let may_learn = self.may_learn()
+        let may_train = self.may_train()
             && bytes >= VALUES_BYTES_MIN
             && self.all.len() < DICTIONARIES_MAX / 2
             && self.attempts < FIRST_ATTEMPTS + self.values_bytes / BYTES_PER_ATTEMPT;
@@ -108,16 +108,16 @@ impl CopyCompression {
             (size_with(Some(&mut compressor), &values), (position, compressor))
         });
         self.chosen = rated.min_by_key(|(size, _)| *size).map(|(_, best)| best);
-        if may_learn && !usual.contains(&self.rate(&values)) {
+        if may_train && !usual.contains(&self.rate(&values)) {
             self.attempts += 1;
             let mut samples = Samples::default();
             for value in &values {
                 samples.add(value);
             }
-            let learnt = samples.learn(self.chosen.as_mut().map(|(_, compressor)| compressor));
-            if let Some(position) = learnt.and_then(|dictionary| self.add(dictionary)) {
+            let trained = samples.train(self.chosen.as_mut().map(|(_, compressor)| compressor));
+            if let Some(position) = trained.and_then(|dictionary| self.add(dictionary)) {
                 self.chosen = Some((position, Compressor::new(&self.all[position])));
-                // This group may have had only a few values of the new kind, so the next one learns again.
+                // This group may have had only a few values of the new kind, so train again on the next one.
                 self.expected_size = 0;
             } else {
                 self.expected_size = self.rate(&values);
@@ -125,7 +125,7 @@ impl CopyCompression {
         }
     }
 
-    /// A plain record, as the copy stores it.
+    /// Compresses a record with the chosen dictionary. Returns it unchanged if there is none, or the gain is too small.
     pub(super) fn compress<'a>(&'a mut self, record: &'a [u8]) -> Content<'a> {
         self.record.clear();
         if let Some((position, compressor)) = &mut self.chosen
@@ -150,7 +150,7 @@ impl CopyCompression {
         size_with(self.chosen.as_mut().map(|(_, compressor)| compressor), values)
     }
 
-    /// Returns its position; `None` if another dictionary has its id.
+    /// Adds a dictionary and returns its index; `None` if another dictionary has the same ID.
     fn add(&mut self, dictionary: Dictionary) -> Option<usize> {
         self.all.iter().all(|other| other.id != dictionary.id).then(|| {
             self.all.push(Arc::new(dictionary));

@@ -8,10 +8,10 @@
 //! New records come after all others, so copying in order misses none. What compaction drops meanwhile is dropped from
 //! the copy, too. The other buckets are small. Pages of the copy are full, whatever they were before.
 //!
-//! All entries of the copy get the key that was current when it began.
+//! The copy is encrypted with the key that was current when it began.
 //!
-//! A file of one step is copied by LMDB itself. That leaves no free page, where several commits leave some: they would count
-//! against a small quota.
+//! A file that fits in one step is copied by LMDB's compacting copy. Unlike a series of commits, that leaves no free pages, which would
+//! count against a small quota.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ impl Copy {
         Ok(Copy { loader: Loader::new(path, env, options), next: Vec::new() })
     }
 
-    /// Notes a commit of the database. Returns false if it changes what was copied, so that the copy is of no use.
+    /// Mirrors a commit's compaction in the copy. Returns false if the commit writes to the copied range, which invalidates the copy.
     pub(super) fn follow(&mut self, batch: &Batch) -> bool {
         let is_new = |key: &[u8]| key >= &self.next[..];
         self.loader.drop_records(batch.dropped.iter().filter(|key| !is_new(key.as_bytes())));
@@ -69,7 +69,7 @@ impl Copy {
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         let has_more = outcome?;
-        // One large sync at the end would hold up those of the log.
+        // Sync each step: one large sync at the end would delay the WAL's syncs.
         self.loader.sync()?;
         Ok(has_more)
     }
@@ -92,7 +92,7 @@ pub(super) fn space_for_record(len: usize, page_bytes: usize) -> usize {
     }
 }
 
-/// Copies a small file durably, and at once.
+/// Copies a small file in one step, and syncs the copy.
 pub(super) fn copy_whole(from: &Env, path: &Path) -> heed::Result<()> {
     let mut file = files::open_or_create(path)?;
     from.inner.copy_to_file(&mut file, CompactionOption::Enabled)?;

@@ -1,8 +1,8 @@
 //! The dictionaries of a database file: when a dictionary is trained, on which values, and which one compresses.
 //!
 //! Objects of one kind differ little, so a dictionary shrinks them several times more than compressing each by itself does. The
-//! first dictionary is trained on the newest records when the database has [`DATABASE_BYTES_MIN`]. Later ones are tried at
-//! growing intervals, and taken if they are clearly better. A defragmentation removes those that no record uses.
+//! first dictionary is trained on the newest records when the database reaches [`DATABASE_BYTES_MIN`]. Training is repeated at growing
+//! intervals, and a new dictionary is adopted if it is clearly better. Defragmentation removes unused dictionaries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use retcd_state_machine::backend::Encoded;
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
-use super::compressed::{Compressed, Compressor, Dictionary, promising_value};
+use super::compressed::{Compressed, Compressor, Dictionary, compressible_value};
 use super::env::{Buffers, Env};
 use super::write::Writer;
 use super::{Error, files};
 
 /// A smaller database is not compressed: there is little to save, and older releases can read it.
 pub(super) const DATABASE_BYTES_MIN: u64 = 16 << 20;
-/// Bytes of compressible values between two tries; each interval is four times the one before.
+/// Bytes of compressible values between two training runs; each interval is four times the one before.
 const INTERVAL_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=4 << 30;
-/// Each takes twice its size in memory.
+/// The most dictionaries per file. Each takes twice its size in memory.
 pub(super) const DICTIONARIES_MAX: usize = 64;
 const DICTIONARY_BYTES: usize = 64 << 10;
 /// The size of the training set. Training on it takes 0.1 to 0.2 seconds.
@@ -36,17 +36,17 @@ const TEST_EVERY: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct Dictionaries {
-    /// Oldest first. Each is in the file.
+    /// The dictionaries that are committed to the file, oldest first.
     all: RwLock<Vec<Arc<Dictionary>>>,
-    writing: Mutex<Writing>,
+    writing: Mutex<WriteState>,
 }
 
-/// What the writer of the file needs.
+/// The write path's compression state: the current compressor and the training schedule.
 #[derive(Debug)]
-pub(super) struct Writing {
-    /// The compressor of the newest dictionary, once something was written with it.
+pub(super) struct WriteState {
+    /// The compressor of the newest dictionary, created on first use.
     pub(super) compressor: Option<Compressor>,
-    /// Bytes of compressible values until the next try.
+    /// Bytes of compressible values until the next training run.
     remaining: u64,
     interval: u64,
 }
@@ -55,7 +55,7 @@ impl Dictionaries {
     pub(super) fn new(all: Vec<Arc<Dictionary>>) -> Self {
         let interval = *INTERVAL_BYTES.start();
         let remaining = if all.is_empty() { 0 } else { interval };
-        let writing = Mutex::new(Writing { compressor: None, remaining, interval });
+        let writing = Mutex::new(WriteState { compressor: None, remaining, interval });
         Dictionaries { all: RwLock::new(all), writing }
     }
 
@@ -81,7 +81,7 @@ impl Dictionaries {
         with(self.all.read().iter().rfind(|dictionary| dictionary.id == id)?)
     }
 
-    pub(super) fn writing(&self) -> MutexGuard<'_, Writing> {
+    pub(super) fn writing(&self) -> MutexGuard<'_, WriteState> {
         let mut writing = self.writing.lock();
         if writing.compressor.is_none() {
             writing.compressor = self.newest().as_deref().map(Compressor::new);
@@ -89,14 +89,14 @@ impl Dictionaries {
         writing
     }
 
-    /// Counts bytes of compressible values. Returns whether it is time for a try.
+    /// Counts bytes of compressible values. Returns true if a training run is due.
     fn is_due_after(&self, bytes: u64) -> bool {
         let mut writing = self.writing.lock();
         writing.remaining = writing.remaining.saturating_sub(bytes);
         bytes > 0 && writing.remaining == 0 && self.count() < DICTIONARIES_MAX
     }
 
-    fn note_try(&self) {
+    fn note_training(&self) {
         let mut writing = self.writing.lock();
         writing.remaining = writing.interval;
         writing.interval = (4 * writing.interval).min(*INTERVAL_BYTES.end());
@@ -109,7 +109,7 @@ pub(super) fn prepare_for(
     path: &Path,
     records: &[(RecordKey, Encoded)],
 ) -> Result<(), Error> {
-    let values = || records.iter().filter_map(|(_, record)| promising_value(record));
+    let values = || records.iter().filter_map(|(_, record)| compressible_value(record));
     let bytes = values().map(|value| value.len() as u64).sum();
     if !env.dictionaries.is_due_after(bytes) {
         return Ok(());
@@ -118,16 +118,16 @@ pub(super) fn prepare_for(
     if env.dictionaries.count() == 0 && size.in_use_bytes + bytes < DATABASE_BYTES_MIN {
         return Ok(());
     }
-    env.dictionaries.note_try();
+    env.dictionaries.note_training();
     let mut samples = Samples::default();
     let step = usize::try_from(bytes).unwrap_or(usize::MAX) / (4 * SAMPLES_BYTES) + 1;
     values().step_by(step).for_each(|value| samples.add(value));
     samples.add_newest(env, path)?;
-    let learnt = samples.learn(env.dictionaries.writing().compressor.as_mut());
-    learnt.map_or(Ok(()), |dictionary| add(env, path, Arc::new(dictionary)))
+    let trained = samples.train(env.dictionaries.writing().compressor.as_mut());
+    trained.map_or(Ok(()), |dictionary| add(env, path, Arc::new(dictionary)))
 }
 
-/// Stores a dictionary in a commit of its own, so that none is used that the file may not have.
+/// Commits a dictionary in its own transaction before using it, so that no record can refer to a dictionary whose commit failed.
 fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error> {
     if env.dictionaries.all.read().iter().any(|other| other.id == dictionary.id) {
         return Ok(());
@@ -158,7 +158,7 @@ impl Samples {
         self.bytes.len() >= SAMPLES_BYTES
     }
 
-    /// The part of a value that a sample has.
+    /// The prefix of a value that is used as a sample.
     pub(super) fn part_of(value: &[u8]) -> &[u8] {
         &value[..value.len().min(SAMPLE_BYTES_MAX)]
     }
@@ -176,7 +176,7 @@ impl Samples {
         }
     }
 
-    /// Fills up with the newest records of a file: the next ones will be most like them.
+    /// Fills the training set with the file's newest records, which best predict future ones.
     fn add_newest(&mut self, env: &Env, path: &Path) -> Result<(), Error> {
         let failed = |source| files::database_error("read", path, source);
         let txn = env.read_txn().map_err(failed)?;
@@ -188,7 +188,7 @@ impl Samples {
             let (key, stored) = entry.map_err(failed)?;
             let record = env.value(path, Bucket::Key, key, stored, &mut buffer)?;
             searched += key.len() + record.len();
-            if let Some(value) = promising_value(record) {
+            if let Some(value) = compressible_value(record) {
                 self.add(value);
             }
         }
@@ -196,9 +196,9 @@ impl Samples {
     }
 
     /// Trains a dictionary, and returns it if the held-out samples become a tenth smaller than with `present`.
-    pub(super) fn learn(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
-        let learnt = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
-        let dictionary = Dictionary::new(learnt.ok()?)?;
+    pub(super) fn train(self, present: Option<&mut Compressor>) -> Option<Dictionary> {
+        let trained = zstd::dict::from_continuous(&self.bytes, &self.lengths, DICTIONARY_BYTES);
+        let dictionary = Dictionary::new(trained.ok()?)?;
         let before = self.size_of_tests(present);
         let after = self.size_of_tests(Some(&mut Compressor::new(&dictionary)));
         (after < before - before / 10).then_some(dictionary)

@@ -31,9 +31,9 @@ use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
 use crate::fs::{disk_full, is_shortage};
 use crate::sys;
 
-/// Calls that may read at the same time; each takes a slot of 64 bytes in the lock file. More wait.
+/// The most concurrent read transactions; further reads wait. Each takes a 64-byte slot in the lock file.
 const READERS_MAX: u32 = 1024;
-/// Size of the lock file: the slots, and a head that is smaller than this page.
+/// The size of the lock file: the reader slots, plus a page for the header.
 const LOCK_BYTES: u64 = READERS_MAX as u64 * 64 + 4096;
 /// How long a read waits before it looks for a free slot again.
 const READER_PAUSE: Duration = Duration::from_micros(100);
@@ -53,17 +53,17 @@ pub(super) struct Env {
     buckets: Vec<BucketDatabase>,
     file: BucketDatabase,
     has_sums: bool,
-    /// As of the last commit.
+    /// The file's description as of the last commit.
     pub(super) description: RwLock<Description>,
     pub(super) keys: Keys,
-    /// Has the key for new entries. The writer holds it.
+    /// Encrypts new entries. Locked for the duration of a write transaction.
     pub(super) sealer: Mutex<Option<Sealer>>,
     /// Whether unencrypted entries are valid in this file. Once true, it stays true.
     pub(super) may_be_plain: AtomicBool,
-    /// The list of keys allows plain entries without a [permit](PLAIN_PERMIT_KEY). That is right only for a file that is being
-    /// encrypted for the first time, in which no envelope [excludes](Opener::excludes_plain) them.
+    /// The key list allows unencrypted entries, but the file has no [permit](PLAIN_PERMIT_KEY). That is legitimate only while a file is
+    /// encrypted for the first time, when no envelope [excludes](Opener::excludes_plain) unencrypted entries.
     lacks_plain_permit: bool,
-    /// Each pinned state has a clone.
+    /// Counts the pinned states: each holds a clone.
     pub(super) pins: Arc<()>,
     pub(super) dictionaries: Dictionaries,
     /// Whether new records are compressed.
@@ -73,7 +73,7 @@ pub(super) struct Env {
     pub(super) reserve: Reserve,
 }
 
-/// Memory for entries that are not stored as they were written. A read of many entries keeps it.
+/// Scratch buffers for decryption and decompression, reused across the entries of one read.
 #[derive(Default)]
 pub(super) struct Buffers {
     pub(super) decryption: Decryption,
@@ -121,7 +121,7 @@ impl Env {
         Env::new(env, path, options, Some(format))
     }
 
-    /// `format`: that of an existing file.
+    /// `format`: the format of an existing file, or `None` to initialize a new one.
     fn new(
         env: heed::Env<WithoutTls>,
         path: &Path,
@@ -227,7 +227,7 @@ impl Env {
         self.buckets[bucket as usize]
     }
 
-    /// An entry without its checksum.
+    /// Verifies and strips the checksum of an entry, if the format has checksums.
     pub(super) fn checked<'a>(
         &self,
         path: &Path,
@@ -241,7 +241,7 @@ impl Env {
         Start::of(bucket).with_key(key).open(stored).ok_or_else(|| sums::damaged(path, bucket, key))
     }
 
-    /// What is stored of an entry, decrypted.
+    /// Verifies and decrypts an entry, but does not decompress it.
     pub(super) fn content<'a>(
         &self,
         path: &Path,
@@ -268,7 +268,7 @@ impl Env {
         }
         let Decryption { opener, content: out } = decryption;
         let opened = if is_encrypted {
-            sums::with_place(bucket, key, content, |place| {
+            sums::with_aad(bucket, key, content, |place| {
                 opener.open(&self.keys, place, content.bytes(), out)
             })
         } else if self.may_be_plain.load(Ordering::Acquire) {
@@ -288,7 +288,7 @@ impl Env {
         }
     }
 
-    /// The value of an entry as it was written.
+    /// Verifies, decrypts and decompresses an entry.
     pub(super) fn value<'a>(
         &self,
         path: &Path,
@@ -339,7 +339,7 @@ impl Env {
         put_key_sum(self.file, txn, description.format(), sum)
     }
 
-    /// Puts the dictionary with this number. It has parts of values, so it is encrypted as they are.
+    /// Stores dictionary `number`. A dictionary contains fragments of values, so it is encrypted like them.
     pub(super) fn put_dictionary(
         &self,
         txn: &mut RwTxn<'_>,
@@ -351,7 +351,7 @@ impl Env {
         put_sealed(self.file, txn, &[DICTIONARY_PREFIX, &number].concat(), bytes, sealer)
     }
 
-    /// Begins a read. Without a free slot it waits for another read to end: all are short, but for a few.
+    /// Begins a read transaction. If all reader slots are taken it waits for one, since nearly all reads are short.
     pub(super) fn read_txn(&self) -> heed::Result<RoTxn<'_, WithoutTls>> {
         loop {
             match self.inner.read_txn() {
@@ -395,7 +395,7 @@ impl Env {
         self.advise(libc::MADV_DONTNEED)
     }
 
-    /// Whether the system reads pages around those that are used.
+    /// Switches the kernel's read-ahead for the memory map on or off.
     pub(super) fn set_read_ahead(&self, is_on: bool) -> std::io::Result<()> {
         self.advise(if is_on { libc::MADV_NORMAL } else { libc::MADV_RANDOM })
     }
@@ -422,7 +422,7 @@ fn open(path: &Path, map_bytes: usize, flags: EnvFlags) -> Result<heed::Env<With
     if !flags.contains(EnvFlags::NO_LOCK) {
         allocate_lock_file(path)?;
     }
-    // With a limit (`ulimit -v`) the rest of the process needs a part, too, and so does a copy of the file.
+    // Under `ulimit -v`, leave address space for the rest of the process and for a copy of the file.
     let quarter = sys::address_space_limit().map(|bytes| bytes / 4 / (1 << 20) * (1 << 20));
     let quarter = quarter.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
     let mut bytes = map_bytes.min(quarter).max(MAP_BYTES_MIN);
@@ -438,15 +438,14 @@ fn open(path: &Path, map_bytes: usize, flags: EnvFlags) -> Result<heed::Env<With
     }
 }
 
-/// Gives the lock file its full size on the disk. LMDB changes it through a memory map, where a missing block on a full
-/// disk would be fatal.
+/// Preallocates the lock file. LMDB writes it through a memory map, where an unallocated block on a full disk raises `SIGBUS`.
 fn allocate_lock_file(path: &Path) -> Result<(), Error> {
     let lock_path = files::lock_file(path);
     let failed = |source| files::io_error("allocate", &lock_path, source);
     let file = files::open_or_create(&lock_path).map_err(failed)?;
     let is_used = file.metadata().is_ok_and(|metadata| metadata.blocks() > 0);
     match sys::allocate(&file, 0, LOCK_BYTES, false) {
-        // A lock file that was used before has the first blocks, which is where slots are taken from.
+        // A lock file that was used before works anyway: its first blocks are allocated, and slots are taken from the start.
         Err(source) if is_shortage(&source) && !is_used => {
             drop(file);
             let _ = std::fs::remove_file(&lock_path);
@@ -510,7 +509,7 @@ fn put_sealed(
 }
 
 /// Creates all LMDB databases in one transaction with the format version, so that a file with any page has a version.
-/// `first_key`: that of a new file.
+/// `first_key`: the encryption key of a new file; `None` for an existing file.
 fn create_databases(
     env: &heed::Env<WithoutTls>,
     first_key: Option<KeyId>,

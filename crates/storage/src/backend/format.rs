@@ -1,31 +1,31 @@
-//! Versions of the file format, and the entries by which a file describes itself.
+//! Versions of the file format, and the file's metadata entries.
 //!
 //! | version | entries | name of the sum over all keys |
 //! |---|---|---|
-//! | 1 | as they are | none |
+//! | 1 | without checksums | none |
 //! | 2 | with [checksums](super::sums) | `sum` |
 //! | 3 | the same; records may be [compressed](super::compressed) | `keys` |
 //! | 4 | the same; entries may be [encrypted](super::rekey) | `all` |
 //!
-//! A file becomes version 3 with its first dictionary, so small ones stay readable by older releases. Each version has its own
-//! name for the sum: a file with a known name and another version is damaged, one with neither is from a newer release.
+//! A file becomes version 3 with its first dictionary, so small files stay readable by older releases. Each version stores the sum under
+//! its own name. If name and version disagree, the file is damaged; if both are unknown, it is from a newer release.
 //!
-//! A file has version 4 only while it has a key, or limits: a release that does not know these would apply writes that the other
-//! members refuse.
+//! A file has version 4 only while it is encrypted or stores limits. This locks out releases that do not know limits, which would apply
+//! writes that the other members reject.
 
 use crate::encryption::KeyId;
 
-/// The LMDB database with these entries.
+/// The LMDB database that holds the file's metadata entries.
 pub(super) const FILE_DATABASE: &str = "retcd";
 pub(super) const FORMAT_KEY: &[u8] = b"format";
-/// Present in files that this release or a later one has created. Others are not compressed before they are defragmented,
-/// since the release that has created them could not read them any more.
+/// Present in files created by a release that supports compression. Other files stay uncompressed until they are defragmented, so that the
+/// release that created them can still read them.
 pub(super) const MAY_COMPRESS_KEY: &[u8] = b"may compress";
-/// Followed by the dictionary's number, in four bytes, highest first.
+/// Followed by the dictionary's number, as a big-endian `u32`.
 pub(super) const DICTIONARY_PREFIX: &[u8] = b"dictionary/";
-/// See [`Description::key_ids`]: four bytes for each, highest first. Absent if nothing is encrypted.
+/// Stores [`Description::key_ids`], each as a big-endian `u32`. Absent if nothing is encrypted.
 pub(super) const KEY_IDS_KEY: &[u8] = b"key ids";
-/// An empty envelope, written when encryption is switched off. It proves that the owner of the key has listed [`KeyId::NONE`].
+/// An empty envelope, written when encryption is switched off. It proves that a key holder added [`KeyId::NONE`] to the key list.
 pub(super) const PLAIN_PERMIT_KEY: &[u8] = b"plain permit";
 
 /// The version of the file format. A new version is needed when older releases can no longer read the file.
@@ -42,7 +42,7 @@ impl Format {
     pub(super) const ALL: [Format; 4] =
         [Format::Plain, Format::Sums, Format::Compressed, Format::Protected];
 
-    /// As it stands in the file.
+    /// The version as it is stored in the file.
     pub(super) fn name(self) -> &'static str {
         match self {
             Format::Plain => "1",
@@ -63,13 +63,13 @@ impl Format {
     }
 }
 
-/// What decides the format of a file.
+/// The properties of a file that determine its format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Description {
     pub(super) has_sums: bool,
     pub(super) has_dictionaries: bool,
     pub(super) has_limits: bool,
-    /// The keys that entries may have, [`KeyId::NONE`] too. New entries get the first one.
+    /// The encryption keys in use, including [`KeyId::NONE`] if entries may be unencrypted. New entries use the first one.
     pub(super) key_ids: Vec<KeyId>,
 }
 
@@ -90,7 +90,7 @@ impl Description {
     }
 }
 
-/// Reads the value of [`KEY_IDS_KEY`]. Returns at least one.
+/// Decodes the value of [`KEY_IDS_KEY`]. Without a value, returns only [`KeyId::NONE`].
 pub(super) fn key_ids(stored: Option<&[u8]>) -> Vec<KeyId> {
     match stored.unwrap_or_default().as_chunks().0 {
         [] => vec![KeyId::NONE],

@@ -8,7 +8,7 @@
 //! a hidden name       'h' its pseudonym                                the same
 //! ```
 //!
-//! In an encrypted file the names of users and roles are hidden. They form one group.
+//! In an encrypted file, user and role names are hidden: a keyed hash (pseudonym) replaces them. A scan sorts them as one group.
 //!
 //! The `k` makes the empty key valid. Stored keys have the order of the original ones, except for long keys with the
 //! same first 478 bytes. No other key is between two of those, so a scan collects such a group and sorts it.
@@ -27,7 +27,7 @@ pub(super) const PLAIN_BYTES_MAX: usize = 511 - 1 - HASH_BYTES;
 /// The part of a stored key that is equal within a group of long keys.
 const GROUP_BYTES: usize = 1 + PLAIN_BYTES_MAX;
 
-/// Whether the keys of a bucket are names that people have chosen.
+/// Whether the keys of a bucket are user or role names.
 pub(super) fn has_names(bucket: Bucket) -> bool {
     matches!(bucket, Bucket::AuthUsers | Bucket::AuthRoles)
 }

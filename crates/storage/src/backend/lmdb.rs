@@ -23,10 +23,10 @@ use crate::{data_dir, sys};
 
 /// Address space of the memory map, which is the maximum size of the file, in bytes. Costs nothing until it is used.
 const MAP_BYTES: usize = 1 << 40;
-/// Maps end at a multiple of this, whatever the page size is.
+/// Map sizes are rounded up to this, which is a multiple of any page size.
 const MAP_UNIT: u64 = 1 << 20;
 
-/// Above this it takes less time to read the first and the last page of a record one by one than all of it.
+/// For larger records, reading only the first and the last page is faster than reading the whole record with read-ahead.
 const LARGE_RECORD_BYTES: u64 = 64 << 10;
 /// Bytes of a scan after which the pages that it has read are released.
 const RESIDENT_BYTES_MAX: usize = 256 << 20;
@@ -34,10 +34,10 @@ const RESIDENT_BYTES_MAX: usize = 256 << 20;
 /// How the file is opened.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The size that the file may get until it is opened again, in bytes: a multiple of the page size. A file of half of
-    /// it or more may double its size.
+    /// The size of the memory map, which limits the file's size until it is reopened. Must be a multiple of the page size. It is raised to
+    /// twice the file's size if that is more.
     pub map_bytes: usize,
-    /// Whether values are compressed once the database is large. Those that are compressed are read in any case.
+    /// Whether values are compressed once the database is large. Compressed values stay readable either way.
     pub compresses: bool,
     /// If set, a defragmentation decompresses all values, provided that the file then has at most this many bytes.
     pub expands_up_to: Option<u64>,
@@ -76,7 +76,7 @@ pub struct Defragmented {
 pub struct LmdbBackend {
     path: PathBuf,
     options: Options,
-    /// Held during every change of the file; taken before `env`. It has the copy while the file is defragmented.
+    /// Held during every change of the file; locked before `env`. Contains the copy during a defragmentation.
     writer: Mutex<Option<Copy>>,
     /// The progress of a key rotation; locked after `writer`.
     rekeying: Mutex<rekey::Progress>,
@@ -114,8 +114,8 @@ impl LmdbBackend {
         Ok(LmdbBackend::new(path, options, env, size))
     }
 
-    /// Reads all of a file and compares its checksums, also those of large values, which [`open`](Self::open) leaves out. A
-    /// missing file and one of etcd's have none.
+    /// Verifies all checksums of a file, including those of large values, which [`open`](Self::open) skips. Succeeds for a missing, empty
+    /// or bbolt file.
     ///
     /// # Errors
     /// [`Error::Damaged`]; I/O.
@@ -127,8 +127,8 @@ impl LmdbBackend {
         check::check(path, true).map(drop)
     }
 
-    /// Checks that the keys of a file are there, without changing anything. Returns these keys: none for a file that is missing,
-    /// damaged or not ours.
+    /// Checks that `keys` has all encryption keys of a file, without changing it. Returns their IDs: none if the file is missing, damaged
+    /// or not ours.
     ///
     /// # Errors
     /// [`Error::MissingKey`].
@@ -185,7 +185,7 @@ impl LmdbBackend {
         })
     }
 
-    /// Runs commits. `run` gets the copy while the file is defragmented.
+    /// Runs `run` under the writer lock, with the defragmentation copy if there is one. Any error but a shortage blocks further writes.
     fn change<T>(
         &self,
         run: impl FnOnce(&Env, &mut Option<Copy>) -> Result<T, Error>,
@@ -200,7 +200,7 @@ impl LmdbBackend {
         Ok(result)
     }
 
-    /// The keys that entries may have, [`KeyId::NONE`] too. New entries get the first one.
+    /// The encryption keys in use, including [`KeyId::NONE`] if entries may be unencrypted. New entries use the first one.
     pub fn key_ids(&self) -> Vec<KeyId> {
         self.env().key_ids()
     }
@@ -220,7 +220,7 @@ impl LmdbBackend {
         })
     }
 
-    /// Gives new entries the current key from now on, as the next commit would. Older releases refuse a file with a key.
+    /// Switches new entries to the current encryption key, as the next commit would. Older releases refuse an encrypted file.
     ///
     /// # Errors
     /// As [`write`](Self::write).
@@ -228,7 +228,7 @@ impl LmdbBackend {
         self.change(|env, _| self.begin_rekeying(env).map(drop))
     }
 
-    /// Gives some megabytes of older entries the current key, in place.
+    /// Re-encrypts a few megabytes of existing entries with the current key, in place.
     ///
     /// # Errors
     /// As [`write`](Self::write).
@@ -241,7 +241,7 @@ impl LmdbBackend {
         })
     }
 
-    /// Returns whether the current key is the file's first one. Without checksums it cannot have any.
+    /// Switches new entries to the current key if needed. Returns false if the file has no checksums, and so cannot be encrypted.
     fn begin_rekeying(&self, env: &Env) -> Result<bool, Error> {
         let current = self.options.keys.current();
         if env.description.read().key_ids[0] == current {
@@ -265,7 +265,7 @@ impl LmdbBackend {
         env.format() == Format::Plain || is_large && self.options.compresses && !env.compresses
     }
 
-    /// Whether the file can grow, or has free pages: a reserve is kept for what was accepted before. Tries to fill it up.
+    /// Refills the reserve, which is kept for writes that were already accepted. Returns false if it falls short, even with free pages.
     pub fn has_free_space(&self) -> bool {
         let size = *self.size.lock();
         self.env().reserve.fill(size)
@@ -376,7 +376,7 @@ impl LmdbBackend {
 
     /// Replaces the database file by a copy, and returns its size. The caller holds `writer`.
     ///
-    /// The old file may still be pinned; then it exists on without a name.
+    /// If the old file is still pinned, it stays open after it is unlinked.
     fn replace_file(&self, from: &Path, new: Env) -> Result<u64, Error> {
         let measured = new.size().map_err(|source| self.error("measure", source));
         let renamed = measured.and_then(|size| {
@@ -417,7 +417,7 @@ impl LmdbBackend {
         PinnedFile::new(self.pin()?, &self.env(), &self.path)
     }
 
-    /// Checks all of the copy of a [`PinnedFile`].
+    /// Verifies a copy of a [`PinnedFile`], including its large values.
     ///
     /// # Errors
     /// [`Error::Damaged`], and the others of [`open`](Self::open).
@@ -440,7 +440,7 @@ impl LmdbBackend {
         let records = self.count(Bucket::Key).unwrap_or(0) as u64;
         let in_use_bytes = self.size.lock().in_use_bytes;
         let env = self.env();
-        // What is encrypted has to be read as a whole.
+        // Encrypted records must be read in full.
         let is_plain = env.key_ids() == [KeyId::NONE];
         let is_sparse = is_plain && records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
         // A failure only costs time.
@@ -459,7 +459,7 @@ impl LmdbBackend {
         Error::Closed { path: self.path.clone() }
     }
 
-    /// The open file. It stays open as long as this is used, also when it is replaced.
+    /// The current environment. The returned handle keeps it open even if the file is replaced.
     fn env(&self) -> Arc<Env> {
         Arc::clone(&self.env.read())
     }
@@ -473,7 +473,7 @@ impl LmdbBackend {
         database_error(operation, &self.path, source)
     }
 
-    /// Runs a read of one transaction.
+    /// Runs `run` in one read transaction.
     fn view<T>(&self, run: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let env = self.env();
         let txn = env.read_txn().map_err(|source| self.error("read", source))?;
@@ -574,7 +574,7 @@ fn create(path: &Path, options: &Options) -> Result<(), Error> {
     files::sync_dir_of(path)
 }
 
-/// The error that a test wants at a failpoint.
+/// Returns the error injected at failpoint `name`, if any.
 fn fail(name: &'static str, path: &Path) -> Result<(), Error> {
     let error = retcd_failpoints::error(name).map(std::io::Error::other);
     error.map_or(Ok(()), |error| Err(io_error("defragment", path, error)))

@@ -8,7 +8,7 @@ use retcd_state_machine::backend::Item;
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
-use super::compressed::promising_value;
+use super::compressed::compressible_value;
 use super::copy_compression::{CopyCompression, GROUP_BYTES};
 use super::dictionaries::{DATABASE_BYTES_MIN, Dictionaries};
 use super::env::Env;
@@ -17,7 +17,7 @@ use super::write::Writer;
 use super::{Error, Options, files};
 use crate::sys;
 
-/// Size of a transaction, which limits the memory: LMDB keeps its changed pages there.
+/// The size of a transaction. It bounds memory use, since LMDB keeps dirty pages in memory.
 const BATCH_BYTES: usize = 3 * GROUP_BYTES;
 /// Size of a transaction when no dictionary is trained. Such a batch stays in the CPU's cache.
 const SMALL_BATCH_BYTES: usize = 512 << 10;
@@ -35,7 +35,7 @@ pub struct Loader {
     dropped: Vec<RecordKey>,
     /// Whether the database is large enough to be compressed. Nothing is written until that is known.
     is_large: bool,
-    /// The disk has begun to write the file up to this offset.
+    /// Writeback has been started up to this offset.
     writeback_end: u64,
 }
 
@@ -110,7 +110,7 @@ impl Loader {
         let held_bytes = self.bytes.len() + size_of_val(&*self.pending);
         self.is_large |= held_bytes as u64 >= DATABASE_BYTES_MIN;
         let batch_bytes =
-            if self.compression.may_learn() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
+            if self.compression.may_train() { BATCH_BYTES } else { SMALL_BATCH_BYTES };
         if self.is_large && held_bytes >= batch_bytes { self.write_pending(false) } else { Ok(()) }
     }
 
@@ -155,7 +155,7 @@ impl Loader {
         Ok((self.path.clone(), env))
     }
 
-    /// The last batch has the dictionaries, since only then it is known which ones are needed.
+    /// Commits the pending entries. Dictionaries go in the last batch, when it is known which ones are needed.
     fn write_pending(&mut self, is_last: bool) -> Result<(), Error> {
         let Loader { path, env, compression, pending, bytes, dropped, is_large, writeback_end } =
             self;
@@ -168,7 +168,7 @@ impl Loader {
         {
             if *is_large {
                 let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
-                compression.prepare_for(plain.filter_map(|entry| promising_value(value(entry))));
+                compression.prepare_for(plain.filter_map(|entry| compressible_value(value(entry))));
             }
             for entry in group {
                 let (key, value) = (&bytes[entry.key.clone()], value(entry));

@@ -11,8 +11,7 @@
 //! Pages that an old reader may still read cannot be reused, so every transaction ends with its call, except that of a
 //! [`Pinned`] state.
 //!
-//! Each entry has a checksum, which is compared whenever it is read, and a file is looked at as a whole before LMDB opens it
-//! (`check.rs`).
+//! Each entry has a checksum, which every read verifies. The file's structure is checked before LMDB opens it (`check.rs`).
 //!
 //! In a large database the values of keys are compressed (`compressed.rs`, `dictionaries.rs`). Callers never see that,
 //! nor that entries are encrypted (`rekey.rs`).
@@ -23,8 +22,7 @@
 //! refused. etcd's own database is a bbolt file, which is recognised and not changed (the crate `conversion` converts
 //! it); etcd does not start on an LMDB file.
 //!
-//! The map is far larger than the file: address space costs nothing. Where there is less of it (`ulimit -v`), the end of
-//! the map is like that of the disk.
+//! The map is far larger than the file, since address space is free. Under `ulimit -v`, a full map is treated like a full disk.
 //!
 //! The types of `heed` are used only in this module.
 
@@ -72,7 +70,7 @@ use retcd_state_machine::backend::Failure;
 use crate::encryption::MissingKey;
 use crate::fs::is_shortage;
 
-/// Why the database file cannot be used. Each stops the member, but for a [shortage](Error::is_shortage).
+/// Why the database file cannot be used. Every error except a [shortage](Error::is_shortage) stops the member.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(

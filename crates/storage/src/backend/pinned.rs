@@ -33,7 +33,7 @@ impl Pinned {
     }
 
     /// # Errors
-    /// A fault of the disk or of the data.
+    /// An I/O error, or damaged data.
     pub fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         Ok(self.view().get(bucket, key)?)
     }
@@ -41,7 +41,7 @@ impl Pinned {
     /// Visits entries in key order, from `from` (included) until `visit` breaks or the bucket ends.
     ///
     /// # Errors
-    /// A fault of the disk or of the data.
+    /// An I/O error, or damaged data.
     pub fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view().scan(bucket, from, visit)?)
     }
@@ -49,7 +49,7 @@ impl Pinned {
     /// Visits the record stream.
     ///
     /// # Errors
-    /// A fault of the disk or of the data.
+    /// An I/O error, or damaged data.
     pub fn stream(&self, visit: VisitItem<'_>) -> Result<(), Failure> {
         Ok(self.view().stream(&[], visit)?)
     }

@@ -1,7 +1,7 @@
 //! [`PinnedFile`]: the bytes of a database file as of one commit, while commits go on.
 //!
-//! LMDB never changes a page that a reader's state uses. Only the two meta pages at the start are overwritten, so they are kept
-//! from the moment of the pin. Free pages may be read in any state: nothing refers to them.
+//! LMDB never changes a page that an open read transaction uses. Only the two meta pages are overwritten, so they are copied at the time of
+//! the pin. Free pages may change while they are read, which is harmless: nothing refers to them.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,7 +13,7 @@ use super::env::{Env, META_PAGES};
 use super::{Error, Format, Pinned, files};
 use crate::encryption::KeyId;
 
-/// Its bytes are a database file with the [`Pinned`] state, at the same cost.
+/// Reads a [`Pinned`] state as the raw bytes of a database file. Like any pin, it keeps old pages from being reused.
 #[derive(Debug)]
 pub struct PinnedFile {
     state: Mutex<Pinned>,
@@ -26,7 +26,7 @@ pub struct PinnedFile {
 }
 
 impl PinnedFile {
-    /// No commit may come between the pin and this.
+    /// The caller must prevent commits from the pin of `state` until this returns.
     pub(super) fn new(state: Pinned, env: &Env, path: &Path) -> Result<Self, Error> {
         let failed = |source| files::database_error("pin", path, source);
         let file = env.inner.try_clone_inner_file().map_err(failed)?;
@@ -49,7 +49,7 @@ impl PinnedFile {
         })
     }
 
-    /// Reads from the state that the file has.
+    /// Runs `read` on the pinned state.
     pub fn with_state<T>(&self, read: impl FnOnce(&Pinned) -> T) -> T {
         read(&self.state.lock())
     }
@@ -63,7 +63,7 @@ impl PinnedFile {
         self.format
     }
 
-    /// The keys that its entries may have.
+    /// The encryption keys that the file's entries may use.
     pub fn key_ids(&self) -> &[KeyId] {
         &self.key_ids
     }

@@ -20,7 +20,7 @@ const TRIM_BYTES: usize = 8 << 20;
 /// Key and value, as they are in the file.
 type StoredEntry<'a> = (&'a [u8], &'a [u8]);
 
-/// Key and value, as they were written.
+/// Key and value, decoded.
 type Row = (Vec<u8>, Vec<u8>);
 
 /// The content of a database file in one transaction.
@@ -59,7 +59,7 @@ impl View<'_> {
     pub(super) fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Error> {
         let start = match bucket {
             Bucket::Key => from.to_vec(),
-            // Hidden names have no order.
+            // Pseudonyms do not preserve the order of names, so scan the whole bucket.
             _ if key::has_names(bucket) => Vec::new(),
             _ => key::seek_key(from),
         };
@@ -114,8 +114,8 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Visits the record stream. A copy in steps continues with the record at `from`. The other buckets come last, so that they
-    /// are from its last step.
+    /// Visits the record stream, starting at record `from`. The other buckets come last, so that an incremental copy reads them in its
+    /// final step.
     pub(super) fn stream(&self, from: &[u8], visit: VisitItem<'_>) -> Result<(), Error> {
         let dictionaries = self.env.dictionaries.all();
         if dictionaries.iter().try_for_each(|it| visit(Item::Dictionary(&it.bytes))).is_break() {
@@ -196,7 +196,7 @@ impl View<'_> {
     }
 }
 
-/// Of the pages that a long scan reads, only the last ones stay resident.
+/// Bounds the resident memory of a long scan by releasing the mapped pages every `bytes_max` bytes.
 pub(super) struct Resident {
     bytes: usize,
     bytes_max: usize,

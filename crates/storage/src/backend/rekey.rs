@@ -1,13 +1,13 @@
 //! In-place key rotation of a database file.
 //!
-//! 1. One commit makes the key the first of the file's. It also writes again what cannot have two keys at a time: the names of users
+//! 1. One commit puts the new key first in the file's key list. It also rewrites the data that cannot mix keys: the names of users
 //!    and roles, which are found by their pseudonyms, and the dictionaries.
-//! 2. Steps write the other entries again, some megabytes each. Every step uses the pages that the ones before have freed.
+//! 2. Steps re-encrypt the other entries, a few megabytes each. Every step reuses the pages that earlier steps have freed.
 //! 3. The last step removes the former keys from the file's list.
 //!
-//! After a restart the steps begin again, and pass over what has the key already.
+//! After a restart the steps start over, and skip entries that already use the new key.
 //!
-//! Free pages keep what they had. So a file that has ever had plain entries gets a key by a defragmentation instead.
+//! Free pages keep their old content. So a file that has had unencrypted entries is encrypted by a defragmentation instead.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::write::Writer;
 use super::{Error, files, key};
 use crate::encryption::{KeyId, Opener};
 
-/// Bytes that one step looks at: a commit waits for a step.
+/// The bytes scanned per step. Commits wait while a step runs.
 const STEP_BYTES: usize = 2 << 20;
 
 /// Result of [`LmdbBackend::rekey_step`](super::LmdbBackend::rekey_step).
@@ -35,14 +35,14 @@ pub enum Rekeyed {
     NeedsDefragmentation,
 }
 
-/// How far the steps are: the position of a bucket, and the next stored key in it.
+/// Where the next step resumes: an index into `Bucket::ALL`, and a stored key in that bucket.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     bucket: usize,
     next: Vec<u8>,
 }
 
-/// The first commit.
+/// Starts a rotation to key `id`: step 1 of the module documentation.
 pub(super) fn begin(env: &Env, path: &Path, id: KeyId) -> Result<(), Error> {
     let failed = |source| files::database_error("write", path, env.explain(source));
     let txn = env.read_txn().map_err(failed)?;
@@ -66,7 +66,7 @@ pub(super) fn begin(env: &Env, path: &Path, id: KeyId) -> Result<(), Error> {
     writer.commit().map_err(failed)
 }
 
-/// The next step towards the first key of the file.
+/// Re-encrypts the next entries with the first key of the file's list. The final step removes the former keys from the list.
 pub(super) fn step(env: &Env, path: &Path, progress: &mut Progress) -> Result<Rekeyed, Error> {
     let (id, former) = (env.key_ids()[0], env.key_ids().split_off(1));
     if former.is_empty() {

@@ -1,8 +1,7 @@
 //! Reserve: disk space that is preallocated for the database file.
 //!
-//! LMDB writes changed pages to free ones, and else to the end of the file. Some space past that end is preallocated. So a full
-//! disk is noticed while everything that was accepted before can still be written, and so can a compaction, which then makes
-//! pages free.
+//! LMDB writes changed pages to free pages, or else extends the file. With space preallocated past the end, a full disk is detected while
+//! accepted writes can still be flushed, and a compaction can still run to free pages.
 
 use std::fs::File;
 
@@ -12,7 +11,7 @@ use retcd_state_machine::backend::Size;
 use crate::fs::is_shortage;
 use crate::sys;
 
-/// The reserve is a quarter of the database, within these limits: more than the storage thread usually lets pile up.
+/// The reserve is a quarter of the database, within these limits: more than the storage thread's usual backlog.
 const BYTES_MIN: u64 = 4 << 20;
 const BYTES_MAX: u64 = 32 << 20;
 

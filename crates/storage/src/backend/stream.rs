@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Numbers are little-endian. A CRC-32C covers all earlier frames and the lengths before it, so a damaged length is never used. An
-//! item is verified by the next frame: what was decoded counts only after [`Decoder::finish`].
+//! item is verified only by the next frame, so decoded items must not be trusted until [`Decoder::finish`] succeeds.
 
 use retcd_state_machine::backend::Item;
 use retcd_state_machine::schema::Bucket;

@@ -10,7 +10,7 @@ use crate::encryption::Sealer;
 
 const BYTES: usize = 4;
 
-/// What is stored of an entry.
+/// The stored value of an entry, without its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     Plain(&'a [u8]),
@@ -23,7 +23,7 @@ impl<'a> Content<'a> {
         bytes
     }
 
-    /// Other bytes in the same form.
+    /// Wraps `bytes` in the same variant as `self`.
     pub(super) fn with(self, bytes: &[u8]) -> Content<'_> {
         match self {
             Content::Plain(_) => Content::Plain(bytes),
@@ -35,12 +35,12 @@ impl<'a> Content<'a> {
 /// An entry whose checksum matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Checked<'a> {
-    /// An envelope, if it is encrypted.
+    /// An envelope if `is_encrypted`.
     pub(super) content: Content<'a>,
     pub(super) is_encrypted: bool,
 }
 
-/// The bits of the checksum that are inverted for an entry of each form. So plain ones are as in files without other forms.
+/// XOR masks on the checksum that mark an entry as compressed or encrypted. Plain entries have none, so they match format 2.
 const COMPRESSED: u32 = u32::MAX;
 const ENCRYPTED: u32 = 0x5555_5555;
 
@@ -57,7 +57,7 @@ pub(super) fn seal(
     match sealer {
         None => out.extend_from_slice(content.bytes()),
         Some(sealer) => {
-            with_place(bucket, key, content, |place| sealer.seal(place, content.bytes(), out));
+            with_aad(bucket, key, content, |place| sealer.seal(place, content.bytes(), out));
             form ^= ENCRYPTED;
         }
     }
@@ -65,8 +65,8 @@ pub(super) fn seal(
     out.extend_from_slice(&sum.to_le_bytes());
 }
 
-/// Calls `with` with what the envelope of an entry is bound to: its form, bucket and key.
-pub(super) fn with_place<T>(
+/// Calls `with` on the associated data (AAD) of an entry's envelope: bucket, compression flag and key.
+pub(super) fn with_aad<T>(
     bucket: &str,
     key: &[u8],
     content: Content<'_>,
@@ -94,7 +94,7 @@ pub(super) fn open<'a>(bucket: &str, key: &[u8], stored: &'a [u8]) -> Option<&'a
     }
 }
 
-/// The running checksum of an entry's prefix.
+/// The running checksum over an entry's bucket name and key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Start(u32);
 
@@ -122,7 +122,7 @@ impl Start {
     }
 }
 
-/// A sum over keys, in any order.
+/// An order-independent checksum of a set of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct KeySum(u64);
 

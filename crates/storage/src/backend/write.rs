@@ -10,7 +10,7 @@ use retcd_state_machine::backend::{Batch, Change, Encoded};
 use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::{Bucket, meta};
 
-use super::dictionaries::{self, Writing};
+use super::dictionaries::{self, WriteState};
 use super::env::Env;
 use super::format::Description;
 use super::sums::{self, Content, KeySum};
@@ -48,8 +48,8 @@ pub(super) struct Writer<'a> {
     /// `None` in a format without checksums.
     sum: Option<KeySum>,
     /// `None` if nothing is to be compressed.
-    compression: Option<MutexGuard<'a, Writing>>,
-    /// Becomes that of the file with the commit.
+    compression: Option<MutexGuard<'a, WriteState>>,
+    /// Replaces the file's description on commit.
     pub(super) description: Description,
     sealer: MutexGuard<'a, Option<Sealer>>,
     compressed: Vec<u8>,
@@ -66,12 +66,12 @@ impl<'a> Writer<'a> {
         let (compressed, sealed) = (Vec::new(), Vec::new());
         let mut writer =
             Writer { env, txn, sum, compression, description, sealer, compressed, sealed };
-        // A transaction that has changed the key may have failed.
+        // Reset the sealer: a failed transaction may have left it with another key.
         writer.use_key(writer.description.key_ids[0]);
         Ok(writer)
     }
 
-    /// From now on entries get this key, which is one of the file's or the current one.
+    /// Encrypts further entries with key `id`, which must be the current key or in the file's key list.
     pub(super) fn use_key(&mut self, id: KeyId) {
         if Sealer::id_of(self.sealer.as_ref()) != id {
             *self.sealer =
@@ -88,12 +88,12 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Records with the file's current key that plain entries may follow.
+    /// Writes the permit for unencrypted entries, sealed with the file's current key.
     pub(super) fn permit_plain(&mut self) -> heed::Result<()> {
         self.env.put_plain_permit(&mut self.txn, self.sealer.as_mut())
     }
 
-    /// Puts or deletes an entry by its key as callers know it. `path`: of the database, for errors.
+    /// Puts an entry, or deletes it if `value` is `None`. `key` is not yet encoded for LMDB. `path` is for error messages.
     pub(super) fn change(
         &mut self,
         path: &Path,
@@ -118,7 +118,7 @@ impl<'a> Writer<'a> {
         changed.map_err(|source| files::database_error("write", path, self.env.explain(source)))
     }
 
-    /// Writes an entry again that the file has.
+    /// Overwrites an existing entry, so the key sum does not change.
     pub(super) fn replace(
         &mut self,
         bucket: Bucket,

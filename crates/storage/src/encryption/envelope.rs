@@ -11,10 +11,9 @@ const HEAD_BYTES: usize = 4 + SALT_BYTES + 4;
 const TAG_BYTES: usize = 16;
 /// How much longer an envelope is than its content.
 pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
-/// A new salt is drawn after this many bytes of envelopes. AES-GCM allows far more for a key, and the count cannot overflow
-/// before.
+/// A new salt is drawn after this many bytes of envelopes: well within AES-GCM's limit per key, and before the count can overflow.
 const BYTES_PER_SALT: u64 = 64 << 30;
-/// A bit of the count, and so of the nonce, that no count reaches. See [`Opener::excludes_plain`].
+/// A flag in the unused top bit of the count, authenticated as part of the nonce. See [`Opener::excludes_plain`].
 const EXCLUDES_PLAIN: u32 = 1 << 31;
 const _: () = assert!(BYTES_PER_SALT / (OVERHEAD_BYTES as u64) < EXCLUDES_PLAIN as u64);
 
@@ -54,17 +53,17 @@ impl Sealer {
         }))
     }
 
-    /// With the current key; `None` while nothing is to be encrypted.
+    /// Returns a sealer for the current key; `None` if encryption is off.
     pub fn current(keys: &Keys) -> Option<Self> {
         Sealer::new(keys, keys.current()).expect("the current key is one of the keys")
     }
 
-    /// The key of a sealer, if there is one.
+    /// Returns the sealer's key ID, or [`KeyId::NONE`] without a sealer.
     pub fn id_of(sealer: Option<&Sealer>) -> KeyId {
         sealer.map_or(KeyId::NONE, |sealer| sealer.id)
     }
 
-    /// Appends the envelope of `content`. It can only be opened with the same `place`.
+    /// Appends the envelope of `content`. `place` is the associated data (AAD): opening the envelope requires the same bytes.
     pub fn seal(&mut self, place: &[u8], content: &[u8], out: &mut Vec<u8>) {
         if self.bytes >= BYTES_PER_SALT {
             self.salt = self.keys.new_salt();
@@ -105,19 +104,19 @@ pub enum OpenError {
     Altered,
 }
 
-/// Decrypts. It remembers the last derived key, which neighbours mostly share.
+/// Decrypts envelopes. It caches the last derived key, which consecutive envelopes usually share.
 #[derive(Default)]
 pub struct Opener {
     last: Option<(Derivation, Arc<LessSafeKey>)>,
 }
 
 impl Opener {
-    /// The key that an envelope names.
+    /// Returns the key ID in an envelope's header.
     pub fn key_of(envelope: &[u8]) -> Option<KeyId> {
         envelope.first_chunk().map(|id| KeyId(u32::from_be_bytes(*id)))
     }
 
-    /// Whether all of the member's data was encrypted when the envelope was sealed. Nobody can change that without the key.
+    /// Whether all of the member's data was encrypted when the envelope was sealed. If this flag is altered, the envelope fails to open.
     pub fn excludes_plain(envelope: &[u8]) -> bool {
         split(envelope).is_some_and(|(_, count, _)| u32::from_be_bytes(count) & EXCLUDES_PLAIN != 0)
     }

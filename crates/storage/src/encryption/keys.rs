@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 
 pub const KEY_BYTES: usize = 32;
 pub(super) const SALT_BYTES: usize = 12;
-/// Derived keys that are kept for reading, of about 600 bytes each. A database has one for each start that has written to it.
+/// The most cached derived keys, about 600 bytes each. A database uses one for each process run that has written to it.
 const DERIVED_MAX: usize = 4096;
 
-/// Names a key, and is computed from it.
+/// Identifies an encryption key, and is derived from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct KeyId(pub u32);
 
@@ -78,7 +78,7 @@ impl fmt::Debug for KeyList {
     }
 }
 
-/// The default has none, and encrypts nothing. Clones share the keys, and all changes.
+/// A member's key ring, shared by all clones. The default is empty and encrypts nothing.
 #[derive(Clone, Default)]
 pub struct Keys(Arc<Ring>);
 
@@ -89,7 +89,7 @@ pub(super) type Derivation = (KeyId, [u8; SALT_BYTES]);
 struct Ring {
     current: AtomicU32,
     is_all_encrypted: AtomicBool,
-    /// None is ever removed: a reader may still need it.
+    /// Keys are never removed, since a reader may still need them.
     all: RwLock<BTreeMap<KeyId, [u8; KEY_BYTES]>>,
     derived: RwLock<BTreeMap<Derivation, Arc<LessSafeKey>>>,
     /// See [`Keys::seeded`].
@@ -114,14 +114,14 @@ impl Keys {
         Keys::new(&KeyList { keys: vec![random()], encrypts: true })
     }
 
-    /// Adds these keys, and takes their current one.
+    /// Adds the keys of `list`, and switches to its current key.
     pub fn set(&self, list: &KeyList) {
         self.0.all.write().extend(list.keys.iter().map(|key| (KeyId::of(key), *key)));
         self.0.is_all_encrypted.fetch_and(list.current() != KeyId::NONE, Ordering::AcqRel);
         self.0.current.store(list.current().0, Ordering::Release);
     }
 
-    /// Says whether the member's log and database have no plain entry. New envelopes [record](super::Opener::excludes_plain) that.
+    /// Sets whether the member's log and database are fully encrypted. New envelopes [record](super::Opener::excludes_plain) that.
     pub fn set_all_encrypted(&self, is_all_encrypted: bool) {
         self.0.is_all_encrypted.store(is_all_encrypted, Ordering::Release);
     }
@@ -136,7 +136,7 @@ impl Keys {
     }
 
     /// # Errors
-    /// Data with this key could not be read.
+    /// Key `id` is not in the ring.
     pub fn require(&self, id: KeyId) -> Result<(), MissingKey> {
         if id == KeyId::NONE { Ok(()) } else { self.key(id).map(drop) }
     }
@@ -153,7 +153,7 @@ impl Keys {
         std::array::from_fn(|at| seed[at])
     }
 
-    /// The key that a sealer has derived.
+    /// Returns the data key for a key ID and a salt, from the cache if possible.
     pub(super) fn derived(&self, derivation: Derivation) -> Result<Arc<LessSafeKey>, MissingKey> {
         if let Some(known) = self.0.derived.read().get(&derivation) {
             return Ok(known.clone());

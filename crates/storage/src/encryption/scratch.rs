@@ -1,4 +1,4 @@
-//! [`ScratchFile`]: a temporary file that is written once and then read anywhere.
+//! [`ScratchFile`]: an append-only temporary file with random reads.
 
 use std::fs::File;
 use std::io;
@@ -11,19 +11,19 @@ use super::{KeyId, Keys, Opener, Sealer};
 const BLOCK_BYTES: usize = 4096;
 const STORED_BYTES: usize = BLOCK_BYTES + OVERHEAD_BYTES;
 
-/// Its encryption key, if any, exists only in this value, so a file left by a crash cannot be read.
+/// A temporary file whose encryption key, if any, exists only in memory, so that a file left by a crash cannot be decrypted.
 #[derive(Debug)]
 pub struct ScratchFile {
     file: File,
     encryption: Option<(Keys, Sealer)>,
-    /// Of the content in the file.
+    /// The plaintext length of the data written to the file.
     written: u64,
-    /// The content after that: less than a block.
+    /// The last, partial block, which is not written yet.
     rest: Vec<u8>,
 }
 
 impl ScratchFile {
-    /// `file`: empty, and open for reading and writing. It is encrypted if these keys encrypt.
+    /// `file` must be empty, and open for reading and writing. If `keys` has a current key, the file is encrypted with a random one.
     pub fn new(file: File, keys: &Keys) -> Self {
         let own = (keys.current() != KeyId::NONE).then(Keys::random);
         let encryption = own.and_then(|own| Sealer::current(&own).map(|sealer| (own, sealer)));
@@ -58,7 +58,7 @@ impl ScratchFile {
     }
 
     /// # Errors
-    /// The content ends before; it was altered; I/O.
+    /// The range exceeds the content; the file was altered; I/O.
     pub fn read_exact_at(&self, mut out: &mut [u8], mut offset: u64) -> io::Result<()> {
         let Some((keys, _)) = &self.encryption else { return self.file.read_exact_at(out, offset) };
         if offset.saturating_add(out.len() as u64) > self.bytes() {

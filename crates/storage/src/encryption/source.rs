@@ -18,18 +18,18 @@ const SHELL: &str = "/bin/sh";
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size limit of a list of keys. The source may be an endless device.
 const CONTENT_BYTES_MAX: u64 = 64 << 10;
-/// As the first line: nothing is encrypted any more.
+/// As the first line of a key list, this switches encryption off. The keys after it only decrypt.
 const NONE: &str = "none";
 
 /// Where the keys come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     File(PathBuf),
-    /// Prints what the file would have.
+    /// A command that prints the keys in the format of a key file.
     Command(String),
 }
 
-/// Why a source gives no keys. It never quotes what was read.
+/// Why the keys cannot be loaded. The message never quotes the content, which may be secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{origin} {problem}")]
 pub struct SourceError {
@@ -40,7 +40,7 @@ pub struct SourceError {
 }
 
 impl Source {
-    /// The source that the two flags name, each of which may be empty. The file counts first.
+    /// The source given by `--encryption-key-file` or else `--encryption-key-command`; `None` if both are empty.
     pub fn of(file: &str, command: &str) -> Option<Self> {
         match (file, command) {
             ("", "") => None,
@@ -60,7 +60,7 @@ impl Source {
     /// Reads the keys twice if possible, and compares them: data encrypted with a key that cannot be read again would be lost.
     ///
     /// # Errors
-    /// There are no keys, or other ones each time.
+    /// The source gives no valid key list, or the two reads differ.
     pub fn read(&self) -> Result<KeyList, SourceError> {
         let list = self.read_once()?;
         if self.can_be_read_again() && self.read_once()? != list {
@@ -71,7 +71,7 @@ impl Source {
 
     fn read_once(&self) -> Result<KeyList, SourceError> {
         let content = match self {
-            Source::File(path) => (std::fs::File::open(path).and_then(read_some))
+            Source::File(path) => (std::fs::File::open(path).and_then(read_limited))
                 .map_err(|error| format!("cannot be read: {error}")),
             Source::Command(command) => Ok(run(command)
                 .map_err(|problem| SourceError { is_transient: true, ..self.error(problem) })?),
@@ -99,7 +99,7 @@ impl Source {
     }
 }
 
-fn read_some(from: impl Read) -> io::Result<Vec<u8>> {
+fn read_limited(from: impl Read) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     from.take(CONTENT_BYTES_MAX + 1).read_to_end(&mut content)?;
     if content.len() as u64 > CONTENT_BYTES_MAX {
@@ -108,7 +108,7 @@ fn read_some(from: impl Read) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// The output of a command. Images without a shell run its words.
+/// Runs a command and returns its stdout. Without a shell, as in minimal images, the line is split at whitespace and run directly.
 fn run(line: &str) -> Result<Vec<u8>, String> {
     let has_shell = Path::new(SHELL).exists();
     let words: Vec<&str> =
@@ -125,8 +125,8 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     let deadline = Instant::now() + COMMAND_TIMEOUT;
     let (sender, output) = mpsc::channel();
     let stdout = child.stdout.take().expect("it is piped");
-    // If there is no thread, the channel is closed.
-    let _ = std::thread::Builder::new().spawn(move || sender.send(read_some(stdout)));
+    // If the spawn fails, the sender is dropped and the receive below fails at once.
+    let _ = std::thread::Builder::new().spawn(move || sender.send(read_limited(stdout)));
     let output = output.recv_timeout(COMMAND_TIMEOUT);
     while matches!(output, Ok(Ok(_)))
         && Instant::now() < deadline
@@ -134,7 +134,7 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // A command that has succeeded may leave an agent behind on purpose.
+    // Kill the process group only on failure: a successful command may leave an agent running on purpose.
     if !matches!((&output, child.try_wait()), (Ok(Ok(_)), Ok(Some(status))) if status.success()) {
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         let _ = child.kill();
@@ -147,7 +147,7 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Reads keys of 32 bytes, one after the other; or lines of 64 hexadecimal digits or base64, the first of which may be `none`.
+/// Parses concatenated raw 32-byte keys, or text with one key per line in hexadecimal or base64. In text, the first line may be `none`, and
 /// `#` begins a comment.
 pub fn parse_keys(content: &[u8]) -> Option<KeyList> {
     let (keys, rest) = content.as_chunks();

@@ -98,7 +98,7 @@ struct RealFile(std::fs::File);
 
 impl Drop for RealFile {
     fn drop(&mut self) {
-        // After a failure the lock still ends with the last descriptor of the file.
+        // If this fails, the lock is still released when the file's last descriptor is closed.
         let _ = sys::unlock_segment(&self.0);
     }
 }

@@ -1,7 +1,6 @@
-//! Writes of the log past the page cache: for a few records, they take less CPU than a write and a sync.
+//! Direct I/O for the log. For a few records, a direct write takes less CPU than a buffered write and a sync.
 //!
-//! They consist of whole blocks. So the last block of the log, which is only partly filled, stays in the buffer of the
-//! writer, and the next write begins with it:
+//! Direct writes consist of whole blocks. So the log's last, partial block stays in the writer's buffer, and the next write begins with it:
 //!
 //! ```text
 //! file      ████████████████ ██████░░░░░░░░░░ ░░░░░░░░░░░░░░░░     records, then zeros
@@ -9,27 +8,27 @@
 //! write                      ██████▒▒▒▒▒▒▒▒▒▒ ▒▒▒▒▒░░░░░░░░░░░
 //! ```
 //!
-//! What is relied on: a crash leaves each sector of such a write as it was or as it was to be. Both have the same bytes
-//! of older records, so none is lost. The page cache relies on the same, since it writes the same blocks.
+//! This assumes atomic sector writes: after a crash each sector has its old or its new content. Older records are the same in both, so none
+//! is lost. Buffered writes assume the same, since the page cache rewrites the same blocks.
 
 use std::io;
 use std::path::Path;
 
 use crate::fs::{DirectFile, Fs};
 
-/// More bytes are written through the page cache, which is as fast from here on and later faster.
+/// Larger writes go through the page cache, which is as fast at this size and faster above it.
 const BYTES_MAX: usize = 8 << 10;
 
-/// The last segment, open for writes past the page cache.
+/// The last segment, open for direct I/O.
 #[derive(Debug)]
 pub(super) struct DirectSegment {
     file: Box<dyn DirectFile>,
-    /// What is written begins here at the first multiple of the block size.
+    /// The write buffer, with an extra block so that the data can start at a block-aligned address.
     memory: Vec<u8>,
 }
 
 impl DirectSegment {
-    /// `None` where the file system has no such writes.
+    /// Returns `None` if direct I/O is not available for the file.
     pub(super) fn open(fs: &dyn Fs, path: &Path) -> Option<Self> {
         let file = fs.open_direct(path).ok().filter(|file| file.block_bytes() <= BYTES_MAX)?;
         let memory = vec![0; BYTES_MAX + file.block_bytes()];
@@ -40,7 +39,7 @@ impl DirectSegment {
         self.file.block_bytes()
     }
 
-    /// Overwrites blocks durably. `false`: they are too many, and nothing was written.
+    /// Overwrites blocks durably. Returns false, without writing, if they exceed [`BYTES_MAX`].
     pub(super) fn write(&mut self, blocks: &[u8], offset: u64) -> io::Result<bool> {
         let start = self.memory.as_ptr().align_offset(self.file.block_bytes());
         let aligned = self.memory.get_mut(start..).and_then(|rest| rest.get_mut(..blocks.len()));

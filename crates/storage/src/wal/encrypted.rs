@@ -1,4 +1,4 @@
-//! Encrypted entries: their data is a mark and an [envelope](crate::encryption) for their type, term and index.
+//! Encrypted entries: their data is a marker, then an [envelope](crate::encryption) bound to their type, term and index.
 //!
 //! All entries of a segment have the same key, or none. So the first one with data tells which key a segment needs.
 
@@ -13,7 +13,7 @@ use super::segment::{self, SegmentName};
 use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
 use crate::fs::Fs;
 
-/// No protobuf message begins with a zero.
+/// The prefix of encrypted data. No protobuf message begins with a zero byte.
 const MARK: &[u8] = b"\0\xe7C\x01";
 
 /// The segments of a log, oldest first, with their keys: `None` for one without data.
@@ -27,7 +27,7 @@ fn segment_keys(fs: &dyn Fs, dir: &Path) -> Vec<(SegmentName, Result<Option<KeyI
     names.into_iter().map(|name| (name, key_of_segment(name))).collect()
 }
 
-/// Checks that the keys of all segments are there, without changing anything. Returns these keys.
+/// Checks that `keys` has the encryption keys of all segments, without changing the log. Returns their IDs.
 ///
 /// # Errors
 /// [`Error::MissingKey`].
@@ -47,12 +47,12 @@ pub enum FormerKeys {
     None(u64),
     /// The segments can be removed once the log has a snapshot at this index or later.
     BeforeSnapshot(u64),
-    /// The segments wait for the next segment, or hold entries that are needed.
+    /// The segments cannot be removed yet: one is still being written, or their entries are still needed.
     Kept,
 }
 
-/// Removes the segments with other keys than `current`, as far as the log has released them, and none with entries after
-/// `dispensable`.
+/// Removes the segments up to the last one whose key is not `current`, stopping at one that the writer still locks. Removes nothing unless
+/// the segment after them starts at or before index `dispensable`.
 ///
 /// # Errors
 /// As [`purge`](super::purge).
@@ -122,7 +122,7 @@ pub(super) fn encrypt(sealer: &mut Sealer, entry: &EntryRef<'_>, out: &mut Vec<u
     sealer.seal(&place(entry), entry.data, out);
 }
 
-/// An entry as it was appended.
+/// Decrypts a stored entry. An unencrypted entry is returned unchanged.
 pub(super) fn decrypt(keys: &Keys, stored: Entry) -> Result<Entry, OpenError> {
     let Some(envelope) = stored.data.strip_prefix(MARK) else { return Ok(stored) };
     let mut data = Vec::new();

@@ -1,4 +1,4 @@
-//! Errors of the write-ahead log. Each stops the member, but for a shortage; none is sent to a client.
+//! Errors of the write-ahead log. Every error except a shortage stops the member; none is sent to a client.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -72,7 +72,7 @@ pub enum Error {
     #[error("wal: a snapshot record of index {index} needs a conf state")]
     SnapshotWithoutConfState { index: u64 },
 
-    /// The reader would take it for a damaged record: a bug of the caller.
+    /// The caller tried to append a record that the reader would reject as damaged. This is a bug.
     #[error("wal: {what} cannot be written to a log")]
     Unwritable { what: String },
 

@@ -1,8 +1,8 @@
 //! Excerpt of a log: old entries that are read again while the log is being written.
 //!
-//! The files also have entries that were replaced later, by other entries or by a snapshot. So they are first scanned to their end,
-//! for the terms of the entries that lead without a gap to one that the caller knows to be right. An index and a term identify an
-//! entry, so each excerpt is then read without a look at the rest of the log.
+//! The files also contain entries that were later overwritten by other entries or by a snapshot. So a first pass scans to the end of the
+//! log and collects the terms of the final gap-free run of entries, which must include an entry that the caller knows is valid. Index and
+//! term identify an entry, so each excerpt can then be read without scanning the rest of the log.
 
 use std::path::PathBuf;
 
@@ -23,14 +23,14 @@ pub struct Excerpt {
     pub entries: Vec<Entry>,
 }
 
-/// Reads excerpts of one log. Consecutive excerpts read the files twice in all, however many there are.
+/// Reads excerpts of one log. Any number of consecutive excerpts takes two passes over the files in total.
 #[derive(Debug)]
 pub struct ExcerptReader {
     dir: PathBuf,
     keys: Keys,
     bytes_max: usize,
     scan: Option<Scan>,
-    /// The last excerpt, which is sent again while a slow link delays it, and the position after it.
+    /// The last excerpt, cached because it is resent over a slow link, and a reader positioned after it.
     last: Option<(Excerpt, Reader)>,
 }
 
@@ -48,8 +48,8 @@ impl ExcerptReader {
         ExcerptReader { dir, keys, bytes_max, scan: None, last: None }
     }
 
-    /// Reads the entries after `after`, or after the oldest one that the files have, and none after the entry whose index and
-    /// term are `until`. `None` if the files do not have that one.
+    /// Reads the entries after index `after`, or after the oldest entry on disk if that is later, at most up to `until` (index, term).
+    /// Returns `None` if the log does not contain `until`.
     ///
     /// # Errors
     /// See [`Error`]. A write or a purge at the same time may cause one, too.

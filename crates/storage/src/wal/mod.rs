@@ -17,7 +17,7 @@
 //! Writing
 //! - [`Wal::append`] encodes into one buffer; [`Wal::flush`] writes it with one `pwrite` and, if requested, one
 //!   `fdatasync`. Nothing is durable before `flush(true)` has returned.
-//! - Small batches are written past the page cache where the file system can do it, and need no separate sync (`direct`).
+//! - Small batches use direct I/O if the file system supports it, and need no separate sync (`direct`).
 //! - A background thread fills the next segment with zeros in advance, so that a sync writes only data, and needs
 //!   neither an allocation nor a journal commit.
 //! - On a full disk the log goes on in its last segment, as long as anything fits. A write that does not fit leaves no

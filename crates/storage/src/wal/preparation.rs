@@ -16,8 +16,8 @@ use super::error::{Error, Operation};
 use super::segment;
 use crate::fs::{self, Access, File, Fs};
 
-/// Zeros written between two syncs. Few, since a sync of real data may have to wait for one.
-const AT_ONCE_BYTES: u64 = 4 << 20;
+/// Bytes of zeros written per sync. Kept small, since a sync of the log may have to wait for such a sync.
+const BYTES_PER_SYNC: u64 = 4 << 20;
 /// On a small disk the segment size is halved at most this many times.
 const HALVINGS_MAX: u32 = 4;
 /// The retry interval while the disk is full.
@@ -64,7 +64,7 @@ struct Shared {
     is_cancelled: AtomicBool,
 }
 
-/// Handle of the thread. Dropped, it ends the thread and removes the file if nobody has taken it.
+/// The handle of the preparing thread. Dropping it stops the thread, and removes the file unless it was taken.
 #[derive(Debug)]
 pub(super) struct Preparation {
     fs: Arc<dyn Fs>,
@@ -171,7 +171,7 @@ pub(super) fn prepare(
             Ok(Some(file))
         }
         Err(error) if error.is_shortage() => {
-            // The partial file wastes space. The next try replaces a file that stays.
+            // The partial file wastes space. If the removal fails, the next attempt replaces it.
             let _ = fs.remove(path);
             let is_disk_full =
                 !matches!(&error, Error::Io { source, .. } if fs::lacks_descriptors(source));
@@ -182,7 +182,7 @@ pub(super) fn prepare(
     }
 }
 
-/// The size of a segment that leaves as much free space for the database as it takes.
+/// Halves `full_bytes` until the segment leaves half of the free space for the database. `None` if even the smallest size does not.
 pub(super) fn fitting(full_bytes: u64, free_bytes: u64) -> Option<u64> {
     (0..=HALVINGS_MAX).map(|halvings| full_bytes >> halvings).find(|size| free_bytes / 2 >= *size)
 }
@@ -201,7 +201,7 @@ pub(super) fn create(
     let file = segment::open_locked(fs, path, Access::Replace)?;
     let mut offset = 0;
     while offset < size_bytes && !is_cancelled.load(Ordering::Relaxed) {
-        let end = (offset + AT_ONCE_BYTES).min(size_bytes);
+        let end = (offset + BYTES_PER_SYNC).min(size_bytes);
         fs::write_zeros(file.as_ref(), offset, end).map_err(failed(offset))?;
         file.sync().map_err(|error| Error::io(Operation::Sync, path, offset, error))?;
         offset = end;

@@ -31,7 +31,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// Records at the start of every segment: crc, metadata.
 const HEADER_RECORDS: u64 = 2;
 
-/// Data of applied entries that is kept, for members that lag.
+/// Replay keeps at most this many bytes of applied entries' data, for lagging members.
 const APPLIED_BYTES_MAX: usize = 16 << 20;
 
 /// Content of a log after a snapshot.
@@ -39,9 +39,9 @@ const APPLIED_BYTES_MAX: usize = 16 << 20;
 pub struct Replayed {
     /// Encoded `etcdserverpb.Metadata`: ids of the member and the cluster.
     pub metadata: Bytes,
-    /// The last one saved; all zero when there is none.
+    /// The last saved hard state; all zero if there is none.
     pub hard_state: HardState,
-    /// With indexes from that of the snapshot + 1, without gaps. Those above `hard_state.commit` may yet be replaced.
+    /// Consecutive entries from the snapshot's index + 1. Those above `hard_state.commit` may still be overwritten.
     pub entries: Vec<Entry>,
     /// This many leading entries are applied, and their data was dropped: see
     /// [`Options::applied_index`](super::Options::applied_index).
@@ -63,7 +63,7 @@ pub struct Tail {
 /// Reads a log without changing or locking it, from the snapshot on (index 0: from its first entry).
 ///
 /// # Errors
-/// See [`Error`]; a torn tail is none.
+/// See [`Error`]. A torn tail is not an error.
 pub fn read(
     fs: &dyn Fs,
     dir: &Path,
@@ -76,11 +76,11 @@ pub fn read(
 
 /// The snapshot records whose index is committed, oldest first: a `.snap` file counts only when it is among them.
 ///
-/// `applied`: the last entry in the member's database, 0 if unknown. A power failure may take the commit index from the
-/// log, but what is applied was committed.
+/// `applied`: the applied index of the member's database, 0 if unknown. A power failure may lose the log's latest commit index, but applied
+/// entries are known to be committed.
 ///
 /// # Errors
-/// See [`Error`]; a torn tail is none.
+/// See [`Error`]. A torn tail is not an error.
 pub fn valid_snapshots(
     fs: &dyn Fs,
     dir: &Path,
@@ -518,7 +518,7 @@ struct Fold<'a> {
     entries: Vec<Entry>,
     last_index: u64,
     applied: u64,
-    /// The first entries, which have no data any more.
+    /// The number of leading entries whose data was dropped.
     forgotten: usize,
     /// The data size of the remaining entries.
     data_bytes: usize,
@@ -585,7 +585,7 @@ impl<'a> Fold<'a> {
         self.forgotten = self.forgotten.min(len);
     }
 
-    /// Drops the data of the oldest entries that are applied, while there is too much.
+    /// Drops the data of the oldest applied entries while the total exceeds [`APPLIED_BYTES_MAX`].
     fn forget(&mut self) {
         while self.data_bytes > APPLIED_BYTES_MAX
             && let Some(entry) = self.entries.get_mut(self.forgotten)

@@ -192,7 +192,7 @@ pub(super) struct FrameLength {
 }
 
 impl FrameLength {
-    /// With length field and padding.
+    /// The size of the frame, including length field and padding.
     pub(super) fn whole(self) -> u64 {
         LENGTH_BYTES + self.record + self.padding
     }
@@ -345,7 +345,7 @@ impl<'a> Fields<'a> {
         (len == self.bytes.len()).then_some(self.bytes)
     }
 
-    /// All of a record up to its data, whose length is returned.
+    /// Consumes a record's header, and returns the length of its data.
     fn head(&mut self) -> Option<u64> {
         RecordType::from_number(self.number(1)?)?;
         self.optional_number(2)?;

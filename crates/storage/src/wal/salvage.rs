@@ -25,7 +25,7 @@ const LENGTH_FIELD: usize = 8;
 /// Entries without a gap; at least one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fragment {
-    /// Term and index in front of the first entry, where the log names them. `(0, 0)` proves that the cluster began without data.
+    /// Term and index of the entry before the first one, if known. `(0, 0)` proves that the cluster was bootstrapped without data.
     pub before: Option<(u64, u64)>,
     pub entries: Vec<Entry>,
 }
@@ -53,7 +53,7 @@ pub struct Salvaged {
     /// The last hard state.
     pub hard_state: HardState,
     pub fragments: Vec<Fragment>,
-    /// Why a member would not start on it.
+    /// The error that would keep a member from starting on this log.
     pub damage: Option<Error>,
     /// Entries after the last one may be lost: the last segment is cut short, has a hole or ends with a damaged record.
     pub is_end_lost: bool,
@@ -71,7 +71,7 @@ pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64, keys: &Keys) -> Result<Salvag
     for name in names {
         salvage.salvaged.is_end_lost = match salvage.segment(&read_file(fs, &name.path(dir))?) {
             End::Zeros => false,
-            // A member takes it for a torn write, unless it has found damage.
+            // A member treats this as a torn write, which loses nothing, unless its reader reports damage.
             End::BadRecord => salvage.salvaged.damage.is_some(),
             End::Abrupt => true,
         };
@@ -80,7 +80,7 @@ pub fn salvage(fs: &dyn Fs, dir: &Path, from: u64, keys: &Keys) -> Result<Salvag
     Ok(salvage.salvaged)
 }
 
-/// Reads it as a member does.
+/// Reads the log with a member's strict reader, and returns the first error.
 fn first_damage(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<(), Error> {
     let mut reader = Reader::open(fs, dir)?;
     while let Some(item) = reader.next_item()? {
@@ -124,7 +124,7 @@ struct Salvage {
 impl Salvage {
     fn segment(&mut self, bytes: &Bytes) -> End {
         self.segment_key = None;
-        // A segment names the sum that it continues from.
+        // The segment's first record supplies the running CRC.
         let mut crc = None;
         let mut before = None;
         let mut at = 0;
@@ -152,8 +152,8 @@ impl Salvage {
                 None => record.kind == RecordType::Crc,
                 Some(crc) => crc32c::crc32c_append(crc, data) == record.crc,
             };
-            // The sum goes on from what is written, whether it fits or not. It does not cover the kind: elsewhere, metadata is another
-            // record with a flipped bit.
+            // Continue from the stored CRC even after a mismatch. The CRC does not cover the record type, so a metadata record that does
+            // not follow a CRC record is another record with a flipped bit.
             crc = Some(record.crc);
             let is_misplaced =
                 record.kind == RecordType::Metadata && before != Some(RecordType::Crc);
@@ -184,8 +184,8 @@ impl Salvage {
                 let snapshot = walpb::Snapshot::decode(data).ok()?;
                 let is_known =
                     self.entries.last().is_some_and(|entry| entry.index >= snapshot.index);
-                // A restore writes the first entries, and then a snapshot of them: its data is in no entry.
-                let is_restore = snapshot.index > 0 && self.has_only_first_entries();
+                // A restore writes the bootstrap entries and then a snapshot record. The restored data is in no entry.
+                let is_restore = snapshot.index > 0 && self.has_only_bootstrap_entries();
                 if !is_known || is_restore {
                     self.end_fragment();
                     self.before = Some((snapshot.term, snapshot.index));
@@ -216,14 +216,14 @@ impl Salvage {
         self.entries.push(entry);
     }
 
-    /// Whether the fragment ends with the entries that add the first members. Those of the first leader have a later term.
-    fn has_only_first_entries(&self) -> bool {
+    /// Whether the fragment has only bootstrap entries, which add the initial members in term 1. The first leader has a later term.
+    fn has_only_bootstrap_entries(&self) -> bool {
         self.entries.last().is_some_and(|entry| entry.term == 1)
     }
 
     fn end_fragment(&mut self) {
-        if self.before == Some((0, 0)) && self.has_only_first_entries() {
-            // The record of a restore may be the next one.
+        if self.before == Some((0, 0)) && self.has_only_bootstrap_entries() {
+            // The next record may be a restore's snapshot, so it is not proven that the cluster began empty.
             self.before = None;
         }
         let (before, entries) = (self.before.take(), std::mem::take(&mut self.entries));

@@ -34,8 +34,8 @@ pub struct Options {
     /// Whether a background thread prepares the next segment. Otherwise the flush that needs it does: for simulations,
     /// which need a fixed order of events.
     pub prepares_in_background: bool,
-    /// When the log is opened: the last entry that the state machine has applied durably, if that is known. Data of
-    /// entries up to it is dropped at once, but for the newest, so that a long log of large entries fits into memory.
+    /// The state machine's durable applied index, 0 if unknown. Opening the log drops the data of all but the newest entries up to this
+    /// index, so that a long log of large entries fits into memory.
     pub applied_index: u64,
     /// When the current key changes, a new segment starts.
     pub keys: Keys,
@@ -79,15 +79,15 @@ pub struct Wal {
     /// The size at which the last segment is full. It is smaller on a small disk.
     full_at: u64,
     encoder: Encoder,
-    /// Has the key of the last segment.
+    /// Encrypts with the last segment's key; `None` if that segment is unencrypted.
     sealer: Option<Sealer>,
     /// Whether that segment has an entry with data, which fixes its key.
     has_data: bool,
     /// The data of an entry, encrypted.
     sealed: Vec<u8>,
-    /// The batch. In front of it, if there are direct writes: the bytes of its first block that are in the file already.
+    /// The encoded batch. With direct I/O, it is preceded by the part of its first block that is already in the file.
     buffer: Vec<u8>,
-    /// The number of these bytes.
+    /// The number of leading bytes of `buffer` that are already in the file.
     written: usize,
     /// Whether the last segment has bytes that were written but not synced.
     is_dirty: bool,
@@ -142,8 +142,8 @@ impl Wal {
         wal.encoder.crc(&mut wal.buffer);
         wal.encoder.metadata(&mut wal.buffer, metadata);
         wal.encoder.snapshot(&mut wal.buffer, &walpb::Snapshot::default());
-        let (path, go_on) = (temporary_path(dir, 0), AtomicBool::new(false));
-        let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &go_on)
+        let (path, cancel) = (temporary_path(dir, 0), AtomicBool::new(false));
+        let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &cancel)
             .inspect_err(|_| {
             // The first error is returned.
             let _ = wal.fs.remove(&path);
@@ -210,7 +210,7 @@ impl Wal {
             wal.cut_torn_tail()?;
         }
         wal.clear_tail()?;
-        // What was read may be in the system's memory only, if the process before was killed. It is about to count as durable.
+        // If the previous process was killed, the replayed records may be only in the page cache. Sync before treating them as durable.
         wal.sync()?;
         wal.open_direct()?;
         wal.remove_leftovers()?;
@@ -346,7 +346,7 @@ impl Wal {
         if self.is_poisoned { Err(Error::Poisoned { dir: self.dir.clone() }) } else { Ok(()) }
     }
 
-    /// Closes the log, since a part of the batch is in the buffer already.
+    /// Rejects an append and poisons the log, since part of the batch is already in the buffer.
     fn refuse(&mut self, what: String) -> Result<(), Error> {
         self.is_poisoned = true;
         Err(Error::Unwritable { what })
@@ -375,12 +375,12 @@ impl Wal {
         (self.buffer.len() - self.written) as u64
     }
 
-    /// Writes the batch. If the write itself was durable, returns its time: then a sync has nothing left to do.
+    /// Writes the batch. Returns the duration of a direct write, which needs no sync, or zero for a buffered write.
     fn write_batch(&mut self, sync: bool) -> Result<Duration, Error> {
         let bytes = self.batch_bytes();
         let is_direct = sync && !self.is_dirty;
-        // Also after a failure, since `remove_rest` writes through the page cache. So whatever has failed, a repetition
-        // writes and syncs all of the batch.
+        // The flag stays set after a failure, since `undo_partial_write` writes through the page cache. So a retry always writes and syncs the
+        // whole batch.
         self.is_dirty = true;
         let start = Instant::now();
         match self.write_blocks(is_direct) {
@@ -388,7 +388,7 @@ impl Wal {
             Err(error) => {
                 let error = Error::io(Operation::Write, &self.tail().path, self.offset, error);
                 if error.is_shortage() {
-                    self.remove_rest();
+                    self.undo_partial_write();
                 }
                 return Err(error);
             }
@@ -399,8 +399,8 @@ impl Wal {
         Ok(if self.is_dirty { Duration::ZERO } else { start.elapsed() })
     }
 
-    /// Writes the buffer, filled up with the zeros that the file has behind it: the page cache need not read a block that
-    /// is written as a whole. Returns whether it is durable, which needs `is_direct`.
+    /// Writes the buffer, zero-padded to whole blocks if they are preallocated, so that the kernel need not read the last block first.
+    /// Returns true if the write is durable, which requires `is_direct`.
     fn write_blocks(&mut self, is_direct: bool) -> std::io::Result<bool> {
         let start = self.offset - self.written as u64;
         let len = self.buffer.len();
@@ -427,7 +427,7 @@ impl Wal {
         Ok(false)
     }
 
-    /// Removes the batch from the buffer, but for the last block of the log if there are direct writes.
+    /// Clears the buffer. With direct I/O, keeps the log's last partial block.
     fn keep_last_block(&mut self) {
         let len = self.buffer.len();
         self.written = len % self.block_bytes();
@@ -443,9 +443,8 @@ impl Wal {
 
     /// Undoes a partial write after the disk ran full, and releases its space.
     ///
-    /// If this fails, the rest does no harm: the next write begins with the same bytes, and a start takes it for a torn
-    /// tail.
-    fn remove_rest(&self) {
+    /// A failure is harmless: the next write begins with the same bytes, and a restart treats the leftover as a torn tail.
+    fn undo_partial_write(&self) {
         let tail = self.tail();
         let end = (self.offset + self.batch_bytes()).min(self.allocated);
         let _ = fs::write_zeros(tail.file.as_ref(), self.offset, end);
@@ -544,8 +543,8 @@ impl Wal {
     fn take_next(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some(preparation) = &mut self.next else {
             let path = temporary_path(&self.dir, self.tail().name.sequence + 1);
-            let (size, go_on) = (self.options.segment_bytes, AtomicBool::new(false));
-            return preparation::prepare(self.fs.as_ref(), &path, size, &go_on, &self.shortage);
+            let (size, cancel) = (self.options.segment_bytes, AtomicBool::new(false));
+            return preparation::prepare(self.fs.as_ref(), &path, size, &cancel, &self.shortage);
         };
         let file = preparation.take()?;
         if file.is_some() {
@@ -564,7 +563,7 @@ impl Wal {
         match copy(self.fs.as_ref(), tail, &broken) {
             Err(error) if error.is_shortage() => {
                 tracing::warn!(%error, "the torn tail is not kept");
-                // An incomplete copy is of no use. If this fails, the next one replaces it.
+                // Remove the incomplete copy. If this fails, the next copy replaces it.
                 let _ = self.fs.remove(&broken);
             }
             copied => copied?,
