@@ -24,7 +24,7 @@ use crate::{Role, convert};
 
 /// An arbiter steps down after this many election timeouts in which no follower makes progress.
 const IDLE_TIMEOUTS_MAX: usize = 3;
-/// Maximum of in-flight appends to an arbiter. Each takes up to a megabyte of the arbiter's memory.
+/// Maximum number of in-flight appends to an arbiter. Each takes up to a megabyte of the arbiter's memory.
 const INFLIGHT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
@@ -40,11 +40,11 @@ pub(crate) struct Arbiter {
     has_given_up: bool,
 }
 
-/// Entries that a member needs, and that this arbiter has only on its disk.
+/// Entries that a member needs and that this arbiter has only in its WAL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingEntries {
     pub member: u64,
-    /// The member has the entries up to this one.
+    /// The member has all entries up to this index.
     pub after: u64,
     /// Index and term of the last entry that is not in memory.
     pub until: (u64, u64),
@@ -80,7 +80,7 @@ impl Node {
         }
     }
 
-    /// Sends entries of this member's log. `before`: index and term of the preceding entry.
+    /// Sends entries read from the WAL, if this arbiter still leads in that term. `before`: index and term of the preceding entry.
     pub fn send_missing(
         &mut self,
         missing: MissingEntries,
@@ -121,7 +121,7 @@ impl Node {
         }
     }
 
-    /// Transfers the leadership to a full voter that has all entries of this arbiter.
+    /// If this member is a leading arbiter, transfers the leadership to an active full voter that is caught up.
     pub(crate) fn hand_over(&mut self) {
         if !self.is_arbiter() || !self.is_leader() || self.transferee().is_some() {
             return;
@@ -130,11 +130,11 @@ impl Node {
             let progress = self.library.members().get(*id);
             progress.is_some_and(|peer| peer.recent_active && peer.matched == self.last_index())
         };
-        let fit: Vec<u64> = self.other_full_voters().filter(has_all).collect();
-        if let Some(arbiter) = self.arbiter.as_mut().filter(|_| !fit.is_empty()) {
+        let ready: Vec<u64> = self.other_full_voters().filter(has_all).collect();
+        if let Some(arbiter) = self.arbiter.as_mut().filter(|_| !ready.is_empty()) {
             // Round robin, because a member may be unable to campaign.
             arbiter.transfers += 1;
-            self.library.transfer_leader(fit[arbiter.transfers % fit.len()]);
+            self.library.transfer_leader(ready[arbiter.transfers % ready.len()]);
         }
     }
 

@@ -100,7 +100,7 @@ fn snapshot(message: &Message) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether the library accepts a configuration: every member is there once, and there are voters, or no members yet.
+/// Whether a configuration is valid: it is not joint, its IDs are unique and non-zero, and it has a voter unless it is empty.
 pub(crate) fn is_possible(members: &ConfState) -> bool {
     let ids: Vec<_> = members.voters.iter().chain(&members.learners).collect();
     let distinct: BTreeSet<_> = ids.iter().copied().filter(|&&id| id != 0).collect();

@@ -27,7 +27,7 @@ pub enum Audience {
 pub(crate) struct CommitNotices {
     /// The highest commit index that was sent to each follower.
     sent: BTreeMap<u64, u64>,
-    /// For forwarded proposals that are not committed: the follower, and the index of its last entry. Indexes ascend.
+    /// Uncommitted forwarded proposals, by ascending index: the sender, and the index of the proposal's last entry.
     awaited: Vec<(u64, u64)>,
     /// Followers that have watchers.
     watched: BTreeSet<u64>,
@@ -79,7 +79,7 @@ impl Node {
         let committed = self.commit_index();
         let due = self.notices.awaited.partition_point(|(_, index)| *index <= committed);
         let waiting = self.notices.awaited.drain(..due);
-        let waiting: Vec<_> = waiting.map(|(sender, _)| self.relay.informant(sender)).collect();
+        let waiting: Vec<_> = waiting.map(|(sender, _)| self.relay.notice_recipient(sender)).collect();
         let mut uninformed = self.uninformed(committed);
         if uninformed.is_empty() {
             return false;

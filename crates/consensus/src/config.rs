@@ -6,7 +6,7 @@ use retcd_mutants::{Mutant, is_on};
 
 use crate::Error;
 
-/// Maximum of committed entries in one [`Output`](crate::Output), in bytes (a single entry may be larger).
+/// Maximum bytes of committed entries in one [`Output`](crate::Output). A single entry may be larger.
 ///
 /// Limits how long one batch of applies delays the next disk sync, and the memory of a long replay at start.
 const COMMITTED_BYTES_PER_OUTPUT: u64 = 4 << 20;
@@ -25,9 +25,9 @@ pub struct Config {
     /// A leader without responses from a quorum for an election timeout steps down; members with an active leader
     /// refuse to vote.
     pub check_quorum: bool,
-    /// Entries in one append message, in bytes; a larger entry is sent alone.
+    /// Maximum bytes of entries in one append; a larger entry is sent alone.
     pub max_message_bytes: u64,
-    /// Maximum of in-flight appends per peer. They stay in memory while the peer does not read them.
+    /// Maximum number of in-flight appends per peer. They stay in memory until the peer reads them.
     pub max_inflight: usize,
     /// Payload bytes a leader accepts beyond what is committed; `u64::MAX` for no limit.
     pub max_uncommitted_bytes: u64,

@@ -44,7 +44,7 @@ pub(crate) fn message_to_raft(message: raftpb::Message) -> Result<eraftpb::Messa
         context: message.context,
         ..eraftpb::Message::default()
     };
-    // Older Go members put an empty snapshot into every message.
+    // Older etcd members put an empty snapshot into every message.
     if let Some(snapshot) = message.snapshot.filter(|snapshot| snapshot_index(snapshot) != 0) {
         converted.set_snapshot(snapshot_to_raft(snapshot));
     }
@@ -132,12 +132,12 @@ fn proposal_to_raft(entry: raftpb::Entry) -> Result<eraftpb::Entry, Error> {
     })
 }
 
-/// A normal entry of a proposal: the leader fills in term and index.
+/// Builds a normal entry for a proposal. The leader fills in term and index.
 pub(crate) fn proposal(data: Bytes) -> eraftpb::Entry {
     eraftpb::Entry { data, ..eraftpb::Entry::default() }
 }
 
-/// A membership change of a proposal, with its bytes in `context`.
+/// Builds the entry for a proposed membership change, with the encoded change in `context` (see the module comment).
 pub(crate) fn conf_change_proposal(data: Bytes) -> eraftpb::Entry {
     let entry_type = eraftpb::EntryType::EntryConfChange;
     eraftpb::Entry { entry_type, context: data, ..eraftpb::Entry::default() }

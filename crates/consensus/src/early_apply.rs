@@ -1,8 +1,8 @@
 //! Early apply: entries that a quorum has committed are output while this member's own disk is still writing them.
 //!
-//! The library outputs a committed entry only when it is durable here, too, so one slow disk would delay every client of its
-//! member. A caller that takes outputs while earlier ones are being written gets such entries at once. The library outputs
-//! them again later, which is filtered out, and only then learns that they are applied.
+//! The library outputs a committed entry only when it is also durable locally, so one slow disk would delay every client of its
+//! member. A caller that takes outputs while earlier ones are being written gets such entries at once. When the library outputs
+//! them later, the duplicates are dropped; only then may the library's applied index advance over them.
 //!
 //! ```text
 //!   … applied, as the library knows it ≤ logged ≤ output as committed ≤ commit index ≤ last entry
@@ -15,7 +15,7 @@ use retcd_api::raftpb::{Entry, EntryType};
 
 use crate::node::Node;
 
-/// The last entries that were output as committed.
+/// The highest index output as committed: by the library to the node, and by the node to its caller. Early apply puts the latter ahead.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommittedOutput {
     pub(crate) by_library: u64,

@@ -8,7 +8,7 @@ pub enum Error {
     /// The state on disk is inconsistent.
     #[error("invalid raft state on disk: {0}")]
     InvalidState(String),
-    /// A peer sent a message type that only a member's own node may use.
+    /// A peer sent a node-local message type, such as `MsgHup`.
     #[error("raft message type {0} is local to a member")]
     LocalMessage(i32),
     /// A response from an id that is not a member, or not any more.

@@ -1,7 +1,7 @@
 //! retcd's extensions of Raft's messages. No other file reads or writes their fields.
 //!
 //! etcd leaves these fields empty and ignores them. They are part of the protocol between releases, so a meaning never changes;
-//! `tests/scripts/message_extensions` fixes their bytes.
+//! `tests/scripts/message_extensions` pins their encoding.
 //!
 //! | message | field | meaning |
 //! |---|---|---|
@@ -113,7 +113,7 @@ impl Subscribe {
     }
 }
 
-/// Whether a message has entries that a follower passes on to an observer.
+/// Whether this is a relay message from a source to its observer.
 pub fn is_relayed(message: &raftpb::Message) -> bool {
     message.r#type == RELAYED
 }

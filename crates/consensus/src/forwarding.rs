@@ -52,7 +52,7 @@ impl Node {
         self.forwarding.received.len()
     }
 
-    /// Whether a forwarded proposal is accepted: it names no term, or the term in which this member leads.
+    /// Whether a forwarded proposal is accepted: it carries no term, or the term in which this member leads.
     pub(crate) fn is_for_this_term(&self, message: &eraftpb::Message) -> bool {
         let term = extensions::senders_term(message);
         term == 0 || self.is_leader() && term == self.term() || is_on(Mutant::AcceptLateProposals)
@@ -62,7 +62,7 @@ impl Node {
     pub(crate) fn may_group(&self, message: &eraftpb::Message) -> bool {
         let is_normal =
             |entry: &eraftpb::Entry| entry.entry_type == eraftpb::EntryType::EntryNormal;
-        let may_wait = self.is_write_soon_over() || self.is_transferring();
+        let may_wait = self.is_disk_idle_or_fast() || self.is_transferring();
         self.is_leader() && may_wait && message.entries.iter().all(is_normal)
     }
 

@@ -16,7 +16,7 @@ use crate::{Error, check, convert};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct InitialState {
     pub hard_state: HardState,
-    /// Raft's configuration as of `applied`; changes in later entries are committed entries of the first outputs.
+    /// Raft's configuration as of `applied`. Later membership changes are replayed as committed entries.
     pub conf_state: ConfState,
     /// The last entry that is covered by the snapshot, 0 without one.
     pub snapshot_index: u64,
@@ -31,7 +31,7 @@ pub struct InitialState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstMember {
     pub id: u64,
-    /// The context of its entry: etcd's member object as JSON.
+    /// The context of the `ConfChange` that adds this member: etcd's member object as JSON.
     pub context: Bytes,
 }
 
@@ -152,7 +152,7 @@ impl InitialState {
         Ok(())
     }
 
-    /// Makes the log in memory of a checked state.
+    /// Builds the in-memory log. The state must have passed [`checked`](Self::checked).
     pub(crate) fn into_log(self) -> Log {
         let initial = RaftState::new(
             convert::hard_state_to_raft(self.hard_state),

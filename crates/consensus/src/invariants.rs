@@ -39,7 +39,7 @@ impl Node {
         }
     }
 
-    /// `before`: the last entry that earlier outputs had as committed.
+    /// Checks a new output. `before` is the index of the last committed entry in earlier outputs.
     pub(crate) fn check_output(&self, output: &Output, before: u64) {
         let indexes = output.committed.iter().map(|entry| entry.index);
         let last = self.committed_output.to_caller;

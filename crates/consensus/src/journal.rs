@@ -15,7 +15,7 @@ use crate::{Status, convert};
 #[derive(Debug, Clone)]
 pub struct Record {
     pub call: Call,
-    /// Has the library's configuration, which is that of a received snapshot as soon as the snapshot is accepted.
+    /// Its `conf_state` is the library's, which switches to a received snapshot's configuration before the snapshot is applied.
     pub status: Status,
     pub last_term: u64,
     /// The entries that the call appended to a leader's log. At the start, the whole log in memory.
@@ -42,7 +42,7 @@ pub(crate) struct Journal {
     records: Sender<Record>,
     /// The call that is running.
     call: Call,
-    /// The end of the log, and the number of the library's messages, as of the last record.
+    /// The last log index and the length of the library's outbox, as of the previous record.
     last_index: u64,
     message_count: usize,
 }
@@ -60,7 +60,7 @@ impl Node {
         self.write_journal();
     }
 
-    /// Names the call of the next record.
+    /// Sets the call for the next record.
     #[inline]
     pub(crate) fn journal_call(&mut self, call: Call) {
         if let Some(journal) = self.journal() {

@@ -10,7 +10,7 @@
 //!   persisted(number), applied(index)─▶└──────┘ ─▶ take_output     by the one thread that writes the log
 //! ```
 //!
-//! The caller has the node behind a lock that is free while the disk syncs:
+//! The caller keeps the node behind a lock, which it releases during disk syncs:
 //!
 //! ```text
 //!   lock    output = node.take_output()
@@ -24,8 +24,8 @@
 //! Meanwhile other threads may step messages and ticks, and send the messages of [`Node::take_messages`]: heartbeats,
 //! appends of a leader and responses to pre-votes never wait for a disk.
 //!
-//! The algorithm is that of the `raft` crate, whose types are used only inside this crate: the interface has the types
-//! of [`raftpb`](retcd_api::raftpb), and `convert.rs` converts between the two. `library.rs` owns the crate's node.
+//! The algorithm comes from the `raft` crate, called "the library" here. Its types stay private: the interface uses
+//! [`raftpb`](retcd_api::raftpb), and `convert.rs` converts between the two. `library.rs` owns the library's `RawNode`.
 //!
 //! Invariants
 //! - an entry is output as committed only when it is durable on a quorum; and on this member, too, unless outputs are taken

@@ -1,4 +1,4 @@
-//! [`Library`]: the only user of the `raft` crate's node.
+//! [`Library`]: the wrapper around the `raft` crate's `RawNode`, which no other file accesses.
 //!
 //! Several methods use fields that the crate exposes but does not document as stable. So its version is pinned, and each such
 //! method states the behaviour that it relies on. Review this file before an upgrade.
@@ -81,7 +81,7 @@ impl Node {
         self.library.0.raft.lead_transferee
     }
 
-    /// The index that a leader must apply before it accepts a membership change. A new leader assumes that its last entry is one.
+    /// The index that a leader must apply before it accepts a membership change. A new leader assumes that its last entry is a change.
     pub(crate) fn pending_change(&self) -> Option<u64> {
         Some(self.library.0.raft.pending_conf_index).filter(|index| *index > self.applied_index())
     }
@@ -193,7 +193,7 @@ impl Library {
         self.0.mut_store()
     }
 
-    /// The entries following `after` up to `last`, including those that no output has had yet. `None` if some are compacted.
+    /// The entries in `(after, last]`, including unstable ones, limited to `bytes_max`. `None` if any are compacted.
     pub(crate) fn entries(
         &self,
         after: u64,
@@ -234,7 +234,7 @@ impl Library {
         self.0.raft.send_append(to);
     }
 
-    /// The library restores its default whenever it re-creates a member's progress.
+    /// Limits in-flight appends to a member. Must be repeated: the library resets the limit when it re-creates the member's progress.
     pub(crate) fn limit_inflight(&mut self, to: u64, appends: usize) {
         self.0.raft.adjust_max_inflight_msgs(to, appends);
     }

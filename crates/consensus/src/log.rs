@@ -35,7 +35,7 @@ pub(crate) struct Log {
     /// Metadata for a snapshot of the applied state.
     applied: raftpb::SnapshotMetadata,
     /// False for an arbiter, whose state no other member can use.
-    pub(crate) gives_snapshots: bool,
+    pub(crate) sends_snapshots: bool,
 }
 
 impl Log {
@@ -52,7 +52,7 @@ impl Log {
             entries: VecDeque::new(),
             initial,
             applied,
-            gives_snapshots: true,
+            sends_snapshots: true,
         };
         log.append(entries);
         log
@@ -118,7 +118,7 @@ impl Log {
     }
 }
 
-/// An offset into the entries. They are in memory, so it fits.
+/// Converts an offset into `entries` to `usize`. The entries are in memory, so it cannot overflow.
 fn position(offset: u64) -> usize {
     usize::try_from(offset).expect("the log is in memory")
 }
@@ -177,7 +177,7 @@ impl Storage for Log {
 
     /// A snapshot of the applied state, with metadata only; the caller sends the database itself.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<eraftpb::Snapshot> {
-        if !self.gives_snapshots || self.applied.index == 0 || self.applied.index < request_index {
+        if !self.sends_snapshots || self.applied.index == 0 || self.applied.index < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         Ok(convert::snapshot_to_raft(raftpb::Snapshot {

@@ -1,7 +1,7 @@
 //! Logger of the `raft` crate, which writes to `tracing`.
 //!
-//! The library reports every message and vote at its `info`; for operators that is `debug`. Changes of role and leader
-//! are reported by the node itself at `info`.
+//! The library logs every message and vote at `info`, which is too verbose for operators and is mapped to `debug`. The node
+//! itself logs changes of role and leader at `info`.
 
 use std::fmt::{self, Write as _};
 

@@ -56,7 +56,7 @@ impl Node {
         Ok(self.conf_state().clone())
     }
 
-    /// Sets which members are observers and which are arbiters, by the applied state.
+    /// Sets which members are observers and which are arbiters, according to the applied state.
     pub fn set_kinds(&mut self, observers: Vec<u64>, arbiters: Vec<u64>) {
         (self.observers, self.arbiters) = (observers, arbiters);
     }
@@ -77,8 +77,8 @@ impl Node {
 
     /// Starts an election now instead of at the end of the election timeout; with pre-vote on, a pre-vote.
     ///
-    /// Does nothing on a leader, a learner, an arbiter, or a member whose first changes are not applied. While entries are
-    /// being written the election is delayed until the first tick after that.
+    /// Does nothing on a leader, a learner, an arbiter, or a member that has not applied its bootstrap membership changes. If
+    /// entries are being written, the election starts at the first tick after they are durable.
     pub fn campaign(&mut self) {
         if !self.is_arbiter() {
             self.start_election();
@@ -103,7 +103,7 @@ impl Node {
     }
 
     /// Steps a request for a vote or a pre-vote.
-    pub(crate) fn step_candidacy(&mut self, mut message: eraftpb::Message) -> raft::Result<()> {
+    pub(crate) fn step_vote_request(&mut self, mut message: eraftpb::Message) -> raft::Result<()> {
         if self.is_arbiter() && is_on(Mutant::ArbiterVotesForAny) {
             message.log_term = message.term;
         }
@@ -120,7 +120,7 @@ impl Node {
     /// Forgets the leader, after the caller has detected that the leader's process has exited.
     ///
     /// A follower with an active leader refuses to vote for an election timeout; after this call it votes at once. If
-    /// the leader is still active, its next message sets it again. Safety does not depend on this.
+    /// the leader is still alive, its next message restores it as the known leader. Safety does not depend on this.
     pub fn forget_leader(&mut self) {
         if self.role() == Role::Follower {
             self.library.forget_leader();

@@ -1,7 +1,7 @@
 //! Raft node: takes messages and ticks, and returns outputs.
 //!
-//! The `raft` crate goes on while its caller writes to disk: it takes messages and ticks, and has more to send. This
-//! driver makes that safe and deterministic for its callers:
+//! The `raft` crate keeps processing messages and ticks, and producing messages, while its caller writes to disk. [`Node`]
+//! makes that safe and deterministic:
 //!
 //! - **Only messages that depend on the disk wait for it.** The library decides this by role alone; here it is decided
 //!   per message (see [`needs_no_sync`]). So a follower's response to a heartbeat does not wait, but a single voter's
@@ -32,10 +32,10 @@ use crate::relay::Relay;
 use crate::reports::Reports;
 use crate::{Config, Error, InitialState, Output, ReadState, Refusal, Role, check, convert};
 
-/// One member of the cluster. See the crate's description for how it is driven.
+/// The Raft node of one member. See the crate documentation for how to drive it.
 pub struct Node {
     pub(crate) library: Library,
-    /// Read requests that wait for this leader's first commit, or for the next round.
+    /// Read requests that wait for this leader's first commit, or for the next heartbeat round.
     pub(crate) waiting_reads: Vec<Message>,
     /// The number of read rounds that this process has started.
     pub(crate) read_rounds: u64,
@@ -73,10 +73,9 @@ pub struct Node {
     pub(crate) conf_state: raftpb::ConfState,
     /// The snapshot that was output and is not applied yet. The library already uses its configuration.
     restored: Option<raftpb::SnapshotMetadata>,
-    /// The last entry that this member has acknowledged to a leader, when its log does not reach it: the disk has lost entries.
-    /// Until the log has them again the member neither votes nor campaigns, since it could elect a leader without entries that
-    /// are committed.
-    lost_to: u64,
+    /// The highest index that this member is known to have acknowledged and then lost from its disk. Until its log reaches that
+    /// index again, the member neither votes nor campaigns, since it could elect a leader that lacks committed entries.
+    lost_index: u64,
     /// The commit index at the last check of the invariants.
     pub(crate) checked_commit: u64,
     pub(crate) journal: Option<Box<Journal>>,
@@ -115,7 +114,7 @@ impl Node {
         let conf_state = initial.conf_state.clone();
         let committed_output = CommittedOutput::at(initial.applied);
         let mut log = initial.into_log();
-        log.gives_snapshots = !config.is_arbiter || is_on(Mutant::ArbiterSendsDatabase);
+        log.sends_snapshots = !config.is_arbiter || is_on(Mutant::ArbiterSendsDatabase);
         let mut random = Random::new(config.seed);
         let election_timeout = random.in_range(config.election_timeouts());
         let mut node = Self {
@@ -145,7 +144,7 @@ impl Node {
             committed_output,
             conf_state,
             restored: None,
-            lost_to: 0,
+            lost_index: 0,
             checked_commit: 0,
             journal: None,
         };
@@ -167,14 +166,14 @@ impl Node {
         }
         self.confirmed = None;
         if !self.in_flight.is_empty() && self.forwarded_count() > 0 {
-            // The write takes longer than expected. Refused proposals are dropped, except during a leader transfer.
+            // The write is slow, so stop batching forwarded proposals. Refused ones are dropped, except during a leader transfer.
             let _ = self.propose(Vec::new());
         }
         self.library.tick();
         self.update();
     }
 
-    /// Takes a message from another member.
+    /// Steps a message from another member.
     ///
     /// A forwarded proposal that is refused is dropped, as if the message were lost.
     ///
@@ -194,14 +193,14 @@ impl Node {
         let from = message.from;
         let mut result = Ok(());
         match message.msg_type {
-            // See `lost_to`.
+            // See `lost_index`.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
                 if self.has_lost_entries() =>
             {
                 return Ok(());
             }
-            // A forwarded request of this member that came back: a follower had sent it to the previous leader, which
-            // forwarded it again. A leader serves it as its own; otherwise two members might forward it forever.
+            // This member's own request has come back: it went to the previous leader, which forwarded it here. Only a leader
+            // serves it; otherwise two members might forward it to each other forever.
             _ if from == self.id() && !self.is_leader() => return Ok(()),
             // The message is stale: a leader transfers only to a member that has acknowledged the whole log.
             MessageType::MsgTimeoutNow if !self.may_campaign() => return Ok(()),
@@ -318,8 +317,8 @@ impl Node {
     /// Takes only the messages that need no sync: heartbeats, a leader's appends, responses that depend on no durable
     /// state.
     ///
-    /// For threads that step messages or ticks while the commit thread waits for the disk. Messages between observers and
-    /// their sources leave only here.
+    /// For threads that step messages or ticks while the commit thread waits for the disk. Relay messages are returned only by
+    /// this method, never in an output.
     pub fn take_messages(&mut self) -> Vec<raftpb::Message> {
         let mut relayed = self.take_relayed();
         if self.library.outbox().is_empty() {
@@ -372,7 +371,7 @@ impl Node {
 
     /// Drops entries up to `to_index` from memory, but none above the applied index.
     ///
-    /// Peers that still need them get a snapshot, so keep some thousands below the applied index (etcd keeps 5000).
+    /// Peers that still need them get a snapshot, so keep a few thousand entries below the applied index (etcd keeps 5000).
     pub fn compact_log(&mut self, to_index: u64) {
         let to_index = to_index.min(self.applied_index());
         self.library.log_mut().compact(to_index);
@@ -405,7 +404,7 @@ impl Node {
         self.library.log().applied()
     }
 
-    /// An entry that was persisted, if the log in memory has it.
+    /// The entry at `index`, if it is in the in-memory log. Entries get there when their output is taken, so it may not be durable yet.
     pub fn entry(&self, index: u64) -> Option<&raftpb::Entry> {
         self.library.log().entry(index)
     }
@@ -453,8 +452,8 @@ impl Node {
             MessageType::MsgHeartbeat
                 if message.commit > last_index && message.term >= self.term() =>
             {
-                if message.commit > self.lost_to {
-                    self.lost_to = message.commit;
+                if message.commit > self.lost_index {
+                    self.lost_index = message.commit;
                     tracing::error!(
                         member_id = format_args!("{:x}", self.id()),
                         last_index,
@@ -481,11 +480,11 @@ impl Node {
     }
 
     pub fn has_lost_entries(&self) -> bool {
-        self.lost_to > self.last_index()
+        self.lost_index > self.last_index()
     }
 
     /// Whether no write is in flight, or writes are fast.
-    pub(crate) fn is_write_soon_over(&self) -> bool {
+    pub(crate) fn is_disk_idle_or_fast(&self) -> bool {
         self.in_flight.is_empty() || self.writes_fast
     }
 
@@ -508,7 +507,7 @@ impl Node {
             MessageType::MsgAppend => return self.step_append(message),
             MessageType::MsgHeartbeat => return self.step_heartbeat(message),
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                return self.step_candidacy(message);
+                return self.step_vote_request(message);
             }
             _ if !self.is_leader() => {}
             MessageType::MsgAppendResponse => {
@@ -594,7 +593,7 @@ impl Node {
         self.write_journal();
     }
 
-    /// The messages are those of etcd's Raft library, which runbooks and alerts search for.
+    /// Logs a change of role, term or leader in the wording of etcd's Raft library, which runbooks and alerts search for.
     fn log_change(&self, now: ElectionState) {
         let (id, term, before) = (self.id(), now.term, self.last_state);
         if matches!(now.role, Role::PreCandidate | Role::Candidate) && before.role == Role::Follower

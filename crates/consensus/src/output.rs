@@ -13,8 +13,7 @@ pub struct Output {
     /// To be sent at once, before `persist` is written.
     pub messages: Vec<Message>,
     pub persist: Persist,
-    /// Messages that are true only once `persist` is durable: to be sent after `persisted(number)` was called, never
-    /// earlier.
+    /// Messages that depend on `persist` being durable. They must not be sent before `persisted(number)` is called.
     pub messages_after_persist: Vec<Message>,
     /// Committed by a quorum: safe to apply before `persist` is written. In log order, without gaps, each entry once per
     /// start of the node. They are durable on this member, too, if all earlier outputs were written before this was taken.
@@ -27,9 +26,9 @@ pub struct Output {
 
 /// State to be written to disk, in this order: snapshot, entries, hard state.
 ///
-/// The order matters for a torn write: a commit index must not become durable before the entries up to it, and entries
-/// not before a hard state that commits the snapshot they follow. So with both, the hard state is written twice: before
-/// the entries with the snapshot's index as its commit index, and after them as it is.
+/// The order matters for a torn write. A commit index must not become durable before the entries that it covers. Entries after
+/// a snapshot must not become durable before a hard state that commits the snapshot. So with a snapshot and entries, the hard
+/// state is written twice: before the entries with the snapshot's index as its commit index, and unchanged after them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Persist {
     /// Replaces the whole log; the entries below begin right after it.

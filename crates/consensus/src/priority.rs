@@ -8,7 +8,7 @@ use crate::node::Node;
 #[derive(Debug)]
 pub(crate) struct Priorities {
     pub(crate) own: u32,
-    /// A commit index of this member, and for how many ticks it has not been applied.
+    /// An earlier commit index of this member, and the number of ticks for which it has been unapplied.
     unapplied: (u64, usize),
     has_backlog: bool,
     /// The priorities that followers have reported.

@@ -21,7 +21,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `range`, which must not be empty. The bias of the remainder is far below one tick.
+    /// A number in `range`, which must not be empty. The modulo bias is negligible.
     pub(crate) fn in_range(&mut self, range: Range<usize>) -> usize {
         let width = (range.end - range.start) as u64;
         let offset = usize::try_from(self.next() % width).expect("smaller than a usize range");

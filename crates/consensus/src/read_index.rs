@@ -4,9 +4,9 @@
 //! the index. A follower forwards the request. A new leader knows its commit index only after an entry of its own term
 //! is committed; the library drops reads until then, here they wait for that (as in etcd).
 //!
-//! Requests that arrive during a round share the next one. The library would start a round for each, though one more
-//! heartbeat confirms all that came before it. The heartbeats carry the number of the round and not the context of a request:
-//! etcd members repeat a request with the same context, and a late response to an earlier round must not confirm a later one.
+//! Requests that arrive during a round share the next round. The library would start one per request, although a round confirms
+//! all earlier requests. The heartbeats carry the round number instead of a request's context: etcd members retry a request
+//! with the same context, and a late response to an earlier round must not confirm a later one.
 //!
 //! A follower's request is itself a confirmation, because it carries the follower's term. If leader and follower form a quorum,
 //! as among three voters, no later leader was elected before the request was sent, and no round is needed. etcd members send no
@@ -26,7 +26,7 @@ const WAITING_READS_MAX: usize = 1024;
 /// The prefix of the context in a round's heartbeats.
 const ROUND: &str = "round ";
 
-/// The results of the library, without those that only end a round.
+/// Converts the library's read states, and drops those of the internal requests that start rounds.
 pub(crate) fn read_states(states: Vec<raft::ReadState>) -> Vec<ReadState> {
     let requested =
         states.into_iter().filter(|state| !state.request_ctx.starts_with(ROUND.as_bytes()));
@@ -125,7 +125,7 @@ impl Node {
             for message in waiting {
                 self.library.queue_read(message);
             }
-            // The heartbeats of the last request confirm all before it.
+            // One internal request starts the round. Its heartbeats confirm all reads queued before it.
             self.read_rounds += 1;
             let _ = self.library.step(request(format!("{ROUND}{}", self.read_rounds).into()));
         }

@@ -22,7 +22,7 @@ pub(crate) struct Reports {
     /// The first entry known to be in the WAL. Older entries may exist, but finding them needs a scan.
     log_start: u64,
     is_damaged: bool,
-    /// The highest commit index that a leader has named.
+    /// The highest commit index received from a leader.
     leaders_commit: u64,
     /// An earlier value of `leaders_commit`, and the number of ticks for which it has been unapplied.
     unapplied: (u64, usize),
@@ -36,7 +36,7 @@ impl Reports {
 }
 
 impl Node {
-    /// Notes that the log on the disk has no entries before `index` any more.
+    /// Records that the WAL no longer has entries before `index`.
     pub fn note_log_start(&mut self, index: u64) {
         self.reports.log_start = self.reports.log_start.max(index);
     }

@@ -70,7 +70,7 @@ pub struct Status {
 pub struct PeerProgress {
     pub id: u64,
     pub is_learner: bool,
-    /// The last entry known to be durable there and equal to the leader's.
+    /// The match index: the member's durable log is known to match the leader's up to here.
     pub matched: u64,
     /// The next entry to send.
     pub next: u64,

@@ -8,7 +8,7 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use tokio::time::timeout;
 
-/// How long the next piece of a body may take. Pieces follow each other without a round trip.
+/// Timeout for each frame of a body. Frames follow each other without a round trip, so latency does not matter.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a body was not read.

@@ -20,22 +20,21 @@ use super::chunks::{ChunkSender, Chunks};
 use super::joining::{Application, Denial};
 use super::wire::own::{Open, Opened, Row};
 
-/// The future of a method in a trait that is used as an object.
+/// A boxed future, for async methods of trait objects.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The member's implementations.
+/// The member's implementations of the callback traits.
 #[derive(Clone)]
 pub struct Callbacks {
     pub inbox: Arc<dyn Inbox>,
     pub requests: Arc<dyn PeerRequests>,
     pub snapshot_source: Arc<dyn SnapshotSource>,
     pub snapshot_receiver: Arc<dyn SnapshotReceiver>,
-    /// `None`: databases travel in etcd's form only.
+    /// `None` disables raw file transfers: databases are then sent only as bbolt files, as in etcd.
     pub database_files: Option<Arc<dyn DatabaseFiles>>,
 }
 
-/// Raft messages and connection events. Called on the background runtime, with none of the transport's locks held; a
-/// call must not wait.
+/// Receives Raft messages and connection events. Called on the background runtime with no transport lock held; must not block.
 pub trait Inbox: Send + Sync + 'static {
     /// A message for Raft, addressed to this member by a member that was not removed.
     fn step(&self, message: Message);
@@ -43,30 +42,30 @@ pub trait Inbox: Send + Sync + 'static {
     /// All messages that arrived together have been stepped: Raft's output can be taken.
     fn stepped(&self) {}
 
-    /// Messages to this member were lost.
+    /// Messages to member `id` were lost.
     fn report_unreachable(&self, id: u64);
 
     /// A snapshot was delivered to the member, or failed.
     fn report_snapshot(&self, id: u64, delivered: bool);
 
-    /// Whether the member was removed from the cluster, for good.
+    /// Whether member `id` was permanently removed from the cluster.
     fn is_removed(&self, id: u64) -> bool;
 
     /// The member's process has exited, most likely: its streams broke and its port refuses connections. Called once per loss.
     fn peer_died(&self, id: u64);
 
-    /// Another member answers that this one was removed from the cluster. May be called more than once.
+    /// A peer reports that this member was removed from the cluster. May be called more than once.
     fn local_removed(&self);
 }
 
-/// Requests of other members that are not Raft's.
+/// Handlers for non-Raft requests from other members.
 pub trait PeerRequests: Send + Sync + 'static {
-    /// The members as this one knows them, ascending by id.
+    /// This member's view of the membership, by ascending ID.
     fn members(&self) -> Vec<Member>;
 
     fn versions(&self) -> Versions;
 
-    /// Takes reads that another member has answered, with their revisions. Returns the topics that this one wants to know of.
+    /// Handles read notices: the topics and revisions of reads that a peer has served. Returns the topics that this member watches.
     fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic>;
 
     /// Makes a learner a voter, for a caller with this auth token. Returns the members afterwards.
@@ -101,10 +100,10 @@ pub trait PeerRequests: Send + Sync + 'static {
         keys: bool,
     ) -> BoxFuture<Result<pb::LeaseTimeToLiveResponse, LeaseError>>;
 
-    /// The hash at a revision that was compacted or is current; 0 for the current one.
+    /// The hash of the key-value store at `revision`; 0 means the current revision.
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>>;
 
-    /// What this member tells about itself.
+    /// This member's state, for `GET /retcd/state`.
     fn state(&self) -> BoxFuture<MemberState>;
 
     /// Whether a downgrade is enabled, by a linearizable read.
@@ -118,7 +117,7 @@ pub struct Follower {
     pub term: u64,
 }
 
-/// Versions that the cluster has agreed on, if it has.
+/// The cluster and storage versions; `None` while undecided.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Versions {
     pub cluster: Option<String>,
@@ -139,7 +138,7 @@ pub enum LeaseError {
 /// How a database is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// etcd's database file, which every member takes.
+    /// etcd's database file, which every member accepts.
     Bbolt,
     /// A record stream, in which values stay compressed.
     Records,
@@ -147,14 +146,14 @@ pub enum Encoding {
 
 /// Opens the database that is sent with a snapshot message.
 pub trait SnapshotSource: Send + Sync + 'static {
-    /// Opens the database for another member. `message` is Raft's; the returned one is sent.
+    /// Opens the database for Raft's snapshot `message`. The message in the result is sent in its place.
     fn open(&self, message: Message, encoding: Encoding)
     -> BoxFuture<io::Result<OutgoingSnapshot>>;
 }
 
-/// A database on its way to another member.
+/// A database to send to another member.
 pub struct OutgoingSnapshot {
-    /// With index, term and members of exactly what the database holds.
+    /// The snapshot message, whose index, term and membership match the database exactly.
     pub message: Message,
     /// The length of the file.
     pub bytes: u64,
@@ -167,7 +166,7 @@ pub trait SnapshotReceiver: Send + Sync + 'static {
     /// Makes the database durable. Afterwards the message is given to Raft by [`Inbox::step`](Inbox::step).
     ///
     /// # Errors
-    /// The disk's, or the error among the chunks; nothing is saved then.
+    /// A disk error, or an error from `chunks`. Nothing is saved in either case.
     fn receive(&self, snapshot: IncomingSnapshot) -> BoxFuture<io::Result<()>>;
 }
 
@@ -184,41 +183,41 @@ pub trait DatabaseFiles: Send + Sync + 'static {
     /// Starts a transfer in which a member fetches a database for this leader's snapshot `message`.
     fn lead(&self, message: &Message) -> Box<dyn Lead>;
 
-    /// Pins this member's file, or returns the one that was pinned for the same receiver before, if that still fits.
+    /// Pins this member's database file for reading. Reuses the file already pinned for the same receiver if it is still usable.
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>>;
 
     fn read(&self, id: u64, offset: u64, len: usize) -> BoxFuture<io::Result<Bytes>>;
 
     fn close(&self, id: u64);
 
-    /// The newest file format that this member takes.
+    /// The newest file format that this member supports.
     fn format_max(&self) -> u32;
 
-    /// The key that a file must have to be taken; 0 for none.
+    /// The ID of the key with which a received file must be encrypted; 0 for none.
     fn key_id(&self) -> u32;
 
     /// False for an arbiter, which gets [rows](Row) instead of a file.
     fn holds_keys(&self) -> bool;
 
-    /// Makes a database of these rows, durably, for the snapshot at `index`.
+    /// Creates a durable database from `rows`, for the snapshot at `index`.
     fn save_rows(&self, rows: Vec<Row>, index: u64) -> BoxFuture<io::Result<()>>;
 
     /// Starts or resumes the download of a file of size `bytes`, for the snapshot at `index`.
     fn download(&self, id: u64, bytes: u64, index: u64) -> BoxFuture<io::Result<Download>>;
 }
 
-/// A leader's part in a transfer. Its log keeps the entries that the receiver needs next as long as this exists.
+/// The leader's handle for a transfer. Until it is dropped, the leader's log retains the entries that the receiver needs next.
 pub trait Lead: Send + Sync {
     /// A unique ID of this transfer.
     fn id(&self) -> u64;
 
-    /// The followers that are caught up, the furthest first.
+    /// The followers that are caught up and store keys, by descending match index.
     fn followers(&self) -> Vec<u64>;
 
-    /// Whether this member still leads in the term of the message.
+    /// Whether this member still leads in the term of the snapshot message.
     fn goes_on(&self) -> bool;
 
-    /// The receiver has the database.
+    /// Reports that the receiver has the database.
     fn complete(self: Box<Self>);
 }
 
@@ -226,8 +225,8 @@ pub trait Lead: Send + Sync {
 pub struct Download {
     /// The number of bytes that are already saved.
     pub offset: u64,
-    /// Takes the remaining bytes. If it is dropped before the end, what was sent stays for the next download of the same file.
+    /// Accepts the remaining bytes. If it is dropped early, the partial file is kept so that the next download can resume.
     pub sender: ChunkSender,
-    /// Ends when the file is checked and durable; with [`io::ErrorKind::InvalidData`] if it is damaged.
+    /// Resolves when the file is verified and durable. Fails with [`io::ErrorKind::InvalidData`] if the file is corrupt.
     pub saved: BoxFuture<io::Result<()>>,
 }

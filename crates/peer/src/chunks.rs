@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-/// Pieces that wait: enough to keep both sides busy.
+/// The queue's capacity: enough to keep both sides busy.
 const CHUNKS_MAX: usize = 4;
 
 enum Piece {
@@ -24,7 +24,7 @@ pub fn chunks() -> (ChunkSender, Chunks) {
     (ChunkSender(sender), Chunks { receiver, is_over: false })
 }
 
-/// The receiver has gone.
+/// The receiver was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the receiver of the database has gone")]
 pub struct Closed;
@@ -49,7 +49,7 @@ impl ChunkSender {
         self.push(Piece::End).await
     }
 
-    /// Marks the database as broken.
+    /// Aborts the transfer: the receiver gets `error`.
     pub async fn fail(self, error: io::Error) {
         let _ = self.push(Piece::Broken(error)).await;
     }
@@ -84,7 +84,7 @@ impl Chunks {
     /// The next piece; `None` when the database is complete.
     ///
     /// # Errors
-    /// The database is broken. Nothing comes after it.
+    /// The sender failed or was dropped. No more pieces follow.
     #[cfg(test)]
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         std::future::poll_fn(|context| self.poll_next(context)).await

@@ -1,7 +1,6 @@
-//! The client for another member's peer port: requests that are not Raft's, which [`requests`](super::requests)
-//! answers.
+//! The client for non-Raft requests to another member's peer port. [`requests`](super::requests) is the server side.
 //!
-//! Most are rare, so each has a connection of its own. Those about leases are [kept](KeptConnections).
+//! Most requests are rare, so each opens its own connection. Lease requests use a [connection pool](KeptConnections).
 
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ pub struct Membership {
     pub members: Vec<Member>,
 }
 
-/// Requests to one member at one of its peer URLs. Each may take `limit`, with its connection.
+/// A client for one peer URL. `limit` is the timeout of each request, including the time to connect.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
     pub dialer: &'a Dialer,
@@ -78,7 +77,7 @@ impl Client<'_> {
         self.parse(&self.expect_ok(answer)?)
     }
 
-    /// What the member tells about itself.
+    /// `GET /retcd/state`.
     pub async fn state(&self) -> Result<MemberState, Error> {
         let answer = self.call(Method::GET, STATE, None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
@@ -96,7 +95,7 @@ impl Client<'_> {
         &self,
         application: &Application,
     ) -> Result<Option<Result<(), Denial>>, Error> {
-        self.ask_own(ADMISSION, application).await
+        self.post_json(ADMISSION, application).await
     }
 
     /// Whether an etcd member says that authentication is enabled. Unlike all other requests, this one goes to a client URL.
@@ -104,22 +103,22 @@ impl Client<'_> {
         let answer =
             self.call(Method::POST, "/v3/auth/status", None, Bytes::from_static(b"{}")).await?;
         let status: serde_json::Value = self.parse(&answer)?;
-        // Newer releases tell the status only to root.
+        // Newer etcd releases reveal the status only to root, so this error also means that authentication is enabled.
         Ok(status["enabled"] == true || status["message"] == *RpcError::UserEmpty.message())
     }
 
     /// Asks which member a joining member replaces. `None` if the peer does not support the request.
     pub async fn place(&self, request: VacancyRequest) -> Result<Option<Vacancy>, Error> {
-        self.ask_own(PLACE, &request).await
+        self.post_json(PLACE, &request).await
     }
 
     /// The state of the voters. `None` if the peer does not support the request, and `Some(None)` if the member does not lead
     /// or cannot tell yet.
     pub async fn redundancy(&self) -> Result<Option<Option<Redundancy>>, Error> {
-        self.ask_own(REDUNDANCY, &()).await
+        self.post_json(REDUNDANCY, &()).await
     }
 
-    async fn ask_own<T: serde::de::DeserializeOwned>(
+    async fn post_json<T: serde::de::DeserializeOwned>(
         &self,
         path: &str,
         request: &impl serde::Serialize,
@@ -242,7 +241,7 @@ impl Client<'_> {
         let header = Some((CLUSTER_ID, headers::id_value(cluster_id)));
         let answer = self.call(Method::GET, "/members/hashkv", header, request.into()).await?;
         let text = String::from_utf8_lossy(answer.body());
-        // Between members the texts have no prefix.
+        // Errors between members lack the "etcdserver: " prefix.
         let says =
             |error: &RpcError| text.contains(error.message().trim_start_matches("etcdserver: "));
         let reasons: &[RpcError] = match answer.status() {
@@ -315,7 +314,7 @@ impl Client<'_> {
         Ok(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
     }
 
-    /// The request may arrive twice.
+    /// Sends a request on a pooled connection, and retries if a reused connection fails. So the request may arrive more than once.
     async fn send_on_kept(
         &self,
         request: impl Fn() -> Request<RequestBody>,
@@ -328,7 +327,7 @@ impl Client<'_> {
                     None => (self.open().await?, false),
                 };
                 match connection.call(request()).await {
-                    // The peer may have closed it.
+                    // The peer may have closed the idle connection; retry.
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
                     Ok(answer) => {

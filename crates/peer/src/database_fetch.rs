@@ -1,15 +1,14 @@
-//! A member fetches the database that its leader has [offered](super::database_offer), as the file in which it is stored.
+//! Database fetch: a member downloads the raw database file that its leader has [offered](super::database_offer).
 //!
 //! ```text
 //!   leader ── offer, again and again ──► receiver ── open, read, read …, close ──► a follower, or else the leader
 //! ```
 //!
-//! Nothing is converted, so this is as fast as disk and network are, and the leader has no work with it. A source keeps the file
-//! pinned for a while after the last read, and the receiver keeps what it has: after a break it opens the file again and goes on
-//! from there. If no source delivers, for example because the files are not encrypted with the receiver's key, the leader sends
-//! a record stream.
+//! Nothing is converted, so the transfer runs at disk and network speed, and a follower as the source takes the load off the leader. A
+//! source keeps the file pinned for a while after the last read, and the receiver keeps its partial file, so an interrupted download
+//! resumes. If no source delivers, for example because no file is encrypted with the receiver's key, the leader sends a record stream.
 //!
-//! An arbiter gets no file: the answer to "open" has all that it keeps.
+//! An arbiter gets no file: the response to "open" contains all rows that it stores.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,27 +30,27 @@ use super::chunks::ChunkSender;
 use super::own_requests::{Caller, PIECE_BYTES, decoded, encoded, successful};
 use super::server::forbidden;
 use super::shared::Shared;
-use super::snapshot_stream::{Receipt, ReceiveError, snapshot_index};
+use super::snapshot_stream::{IncomingTransfer, ReceiveError, snapshot_index};
 use super::urls::{UrlPicker, parse_urls};
 use super::wire::own::{self, Stage};
 
-/// How long the answer to an offer waits for progress. The leader adds it to its timeout.
+/// How long the response to an offer waits for the fetch to end (a long poll). The leader adds this to its request timeout.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// For a piece of 1 MiB, beyond the timeout of a request: it allows for a link of 50 KiB/s per read.
+/// Added to the request timeout for reading a piece of 1 MiB. Allows for a link of 50 KiB/s per read.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of concurrent reads, so that neither disk waits for the network.
 const READS_MAX: usize = 3;
-/// How long a source that has delivered a part is tried before the download restarts from the next source. It covers a restart
-/// of the source, and ends no request that is under way.
-const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long all sources together are tried. Running requests are not aborted, and the leader then makes a new offer.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long after the last received piece the source of a partial download is retried, before the download restarts from the
+/// next source. Long enough for the source to restart. In-flight requests are not aborted.
+const SOURCE_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Retries stop after this long without a piece from any source; the leader then sends the database. In-flight requests are not aborted.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a fetch has failed on a damaged file, which the leader would offer again at once.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(2);
 
-/// The latest offer.
+/// The fetch for the latest offer. Dropping it cancels the download.
 pub(crate) struct Fetch {
     id: u64,
     term: u64,
@@ -71,7 +70,7 @@ pub(crate) async fn answer(
     if let Err(refusal) = shared.check_received(&offer.message) {
         return forbidden(refusal, headers);
     }
-    let Some(mut progress) = join(shared, offer) else {
+    let Some(mut progress) = start_or_subscribe(shared, offer) else {
         return error(StatusCode::CONFLICT, "a later leader has offered a database");
     };
     let has_ended = |progress: &Result<own::Progress, String>| {
@@ -87,7 +86,7 @@ pub(crate) async fn answer(
     }
 }
 
-fn join(
+fn start_or_subscribe(
     shared: &Arc<Shared>,
     offer: own::Offer,
 ) -> Option<watch::Receiver<Result<own::Progress, String>>> {
@@ -107,15 +106,15 @@ fn join(
     Some(progress)
 }
 
-/// Why a source has not delivered.
+/// Why a fetch from one source failed.
 enum Failed {
     /// A connection error; a retry may succeed.
     Connection(String),
     /// The source has no usable database.
     Source(String),
-    /// The whole file has come, and its checksums are wrong.
+    /// The file was downloaded completely, but its checksums are wrong.
     Damaged(String),
-    /// Another source would not help.
+    /// A failure on this member; another source would not help.
     Local(io::Error),
 }
 
@@ -123,21 +122,21 @@ struct Task {
     shared: Arc<Shared>,
     files: Arc<dyn DatabaseFiles>,
     progress: watch::Sender<Result<own::Progress, String>>,
-    /// When the last piece came.
+    /// When the last piece arrived; initially, when the fetch started.
     delivered: Instant,
 }
 
 impl Task {
     async fn run(mut self, offer: own::Offer) {
         let shared = self.shared.clone();
-        let receipt = Receipt::begin(&shared, &offer.message);
+        let transfer = IncomingTransfer::begin(&shared, &offer.message);
         let stage = match self.fetch_from_any(&offer).await {
-            Ok(Some((message, bytes))) => receipt.saved(message, bytes).map(|()| Stage::Done),
+            Ok(Some((message, bytes))) => transfer.saved(message, bytes).map(|()| Stage::Done),
             Ok(None) if self.files.holds_keys() => Ok(Stage::Unavailable),
             Ok(None) => {
-                Err(receipt.failed(io::Error::other("no member has a state for an arbiter")))
+                Err(transfer.failed(io::Error::other("no member has a state for an arbiter")))
             }
-            Err(error) => Err(receipt.failed(error)),
+            Err(error) => Err(transfer.failed(error)),
         };
         self.progress.send_modify(|progress| match stage {
             Ok(stage) => progress.iter_mut().for_each(|progress| progress.set_stage(stage)),
@@ -145,14 +144,14 @@ impl Task {
         });
     }
 
-    /// Returns the message for Raft, and the length of its database, which is durable. `None`: no source has delivered.
+    /// Returns the snapshot message for Raft and the size of the database, which is now durable. `None` if no source delivered one.
     async fn fetch_from_any(&mut self, offer: &own::Offer) -> io::Result<Option<(Message, u64)>> {
         let usable = |source: &own::Source| {
             let urls = parse_urls(source.id, &source.urls);
             (!urls.is_empty()).then(|| (source.id, UrlPicker::new(urls)))
         };
         let mut sources: VecDeque<_> = offer.sources.iter().filter_map(usable).collect();
-        // Failures are logged once after each piece that has come.
+        // Only the first connection failure since the last received piece is logged.
         let mut reported = None;
         let (mut was_refused, mut pause) = (false, Duration::ZERO);
         while let Some((source, urls)) = sources.pop_front() {
@@ -183,7 +182,7 @@ impl Task {
                         );
                     }
                     let waited = self.delivered.elapsed();
-                    if waited > PATIENCE {
+                    if waited > STALL_TIMEOUT {
                         break;
                     }
                     urls.avoid(&url);
@@ -192,8 +191,8 @@ impl Task {
                         .borrow()
                         .as_ref()
                         .is_ok_and(|progress| progress.source == source);
-                    // Once a source has refused, one that has never answered is not retried: the leader exports instead.
-                    if has_begun && waited < SOURCE_PATIENCE {
+                    // Once any source has refused, only the source of a partial download is retried: the leader can export instead.
+                    if has_begun && waited < SOURCE_RETRY_TIMEOUT {
                         sources.push_front((source, urls));
                     } else if has_begun || !was_refused {
                         sources.push_back((source, urls));
@@ -220,7 +219,7 @@ impl Task {
             without_keys,
             key_id: self.files.key_id(),
         };
-        // A source writes its newest changes first.
+        // The source flushes its applied changes to the file before it responds, so the timeout must allow for a disk write.
         let limit = self.shared.settings.request_timeout();
         let answer = caller.call(&self.shared, (url, own::OPEN), &open, limit).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! The leader's side of a database that a member [fetches](super::database_fetch): offers it, and asks until that has ended.
+//! Database offer: the leader asks a member to [fetch](super::database_fetch) a database, and polls until the fetch ends.
 
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,13 @@ use super::shared::{Peer, Shared};
 use super::snapshot_stream::Transfer;
 use super::wire::own::{self, Stage};
 
-/// How long a receiver that has begun may be unreachable. It resumes its download, even after a restart. Running requests are
-/// not aborted.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long after its last response an unreachable receiver is retried. It resumes its download, even after a restart.
+/// In-flight requests are not aborted.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// If the member cannot fetch a database, returns the encoding in which to send one. `transfer` learns what it is fetching.
+/// Returns `None` once the peer has fetched a database, or else the encoding in which to send one. Records index and size in `transfer`.
 pub(crate) async fn offer(
     shared: &Shared,
     files: &dyn DatabaseFiles,
@@ -44,7 +44,7 @@ pub(crate) async fn offer(
             Ok(answer) => answer,
             Err(error) => {
                 peer.urls.avoid(&url);
-                if answered.is_none_or(|at| at.elapsed() > PATIENCE) || !lead.goes_on() {
+                if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.goes_on() {
                     return Err(error.into());
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -59,7 +59,7 @@ pub(crate) async fn offer(
             return pipeline::check_answer(&url, &answer, true).map(|()| Some(Encoding::Bbolt));
         };
         if progress.bytes > 0 {
-            transfer.begins(progress.index, progress.bytes, progress.source);
+            transfer.log_start(progress.index, progress.bytes, progress.source);
         }
         match progress.stage() {
             Stage::Running if lead.goes_on() => {}

@@ -30,9 +30,9 @@ pub(crate) const ADMISSION: &str = "/retcd/admission";
 /// `POST` [`VacancyRequest`](retcd_replica::VacancyRequest) → [`Vacancy`](retcd_state_machine::cluster::Vacancy)
 pub(crate) const PLACE: &str = "/retcd/place";
 
-/// The maximum of concurrent connections while a host waits. Further connections stay in the listen backlog.
+/// Maximum number of concurrent connections while a host waits. Further connections stay in the listen backlog.
 const CONNECTIONS_MAX: usize = 64;
-/// Peer URLs of callers that a waiting host remembers. It ignores further ones.
+/// Maximum number of callers' peer URLs that a waiting host records. Further URLs are ignored.
 const CALLER_URLS_MAX: usize = 32;
 
 /// A host that has no data and waits for a cluster.
@@ -48,7 +48,7 @@ pub struct Applicant {
     pub sign_of_cluster: Option<String>,
 }
 
-/// What a waiting host answers, and what it learns from the members that call it. Clones share both.
+/// The state of a host that waits for a cluster: its [`Applicant`] response, and the URLs of members that contacted it. Clones share it.
 #[derive(Debug, Clone)]
 pub struct WaitingHost(Arc<Mutex<Observed>>);
 
@@ -67,17 +67,17 @@ impl WaitingHost {
         self.0.lock().applicant.clone()
     }
 
-    /// Adds a sign of an existing cluster, unless there is one.
+    /// Records evidence of an existing cluster, unless some is already recorded.
     pub fn note_sign(&self, sign: String) {
         self.0.lock().applicant.sign_of_cluster.get_or_insert(sign);
     }
 
-    /// The peer URLs of the members that have called, as they state them.
+    /// The advertised peer URLs of the members that have contacted this host.
     pub fn caller_urls(&self) -> BTreeSet<String> {
         self.0.lock().caller_urls.clone()
     }
 
-    /// Only members name a cluster in their requests; other waiting hosts do not.
+    /// Records a request from a member as evidence of a cluster. Only members send a cluster ID; other waiting hosts do not.
     fn note_request(&self, headers: &HeaderMap) {
         let cluster = headers::text(headers, &CLUSTER_ID).and_then(headers::parse_id);
         let (Some(cluster), Some((member, urls))) = (cluster, headers::sender(headers)) else {
@@ -113,8 +113,8 @@ pub enum Denial {
     OtherProgram(String),
 }
 
-/// Answers every caller that this host is no member yet, and what `host` says, until the future is dropped. A
-/// connection may last for `limit`.
+/// Serves the peer port of a host that is not a member yet, until the future is dropped. `/retcd/applicant` is answered from
+/// `host`, if given; all other requests get 503. Each connection is closed after `limit` at the latest.
 pub async fn answer_as(
     host: Option<WaitingHost>,
     listener: Listener,

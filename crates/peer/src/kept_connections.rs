@@ -1,4 +1,4 @@
-//! Connections that are kept for the next request, for requests that come often.
+//! Connection pool for frequent requests to peers.
 
 use std::thread::{self, ThreadId};
 
@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use retcd_net::http_connection::Connection;
 use retcd_net::url::Url;
 
-/// The maximum of idle connections. The oldest is closed first.
+/// Maximum number of idle connections. The oldest is closed first.
 const IDLE_MAX: usize = 64;
 
-/// Connections on which no request is under way.
+/// A pool of idle connections.
 #[derive(Default)]
 pub struct KeptConnections(Mutex<Vec<Idle>>);
 
@@ -21,7 +21,7 @@ struct Idle {
 }
 
 impl KeptConnections {
-    /// The connection to `url` that was used last on this thread.
+    /// Takes this thread's most recently used connection to `url` out of the pool.
     pub(crate) fn take(&self, url: &Url) -> Option<Connection> {
         let thread = thread::current().id();
         let mut idle = self.0.lock();
@@ -29,7 +29,7 @@ impl KeptConnections {
         Some(idle.remove(position).connection)
     }
 
-    /// Keeps a connection that was opened on this thread, unless it has ended.
+    /// Returns a connection to the pool if it is still usable. It must have been opened on this thread.
     pub(crate) fn keep(&self, url: &Url, connection: Connection) {
         if !connection.is_usable() {
             return;

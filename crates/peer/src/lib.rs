@@ -16,15 +16,14 @@
 //! The receiver dials: each member opens both streams at every peer and reads the endless responses, so two members
 //! have four streams.
 //!
-//! Between Raft and a stream's socket there are no other tasks: a thread switch costs more than everything else that is
-//! done for a small message. The thread that sends a message writes it to the socket, and a reader decodes messages in
-//! the buffer that it has read from the socket. Only what a full socket does not take waits in the outbox for the
-//! background runtime. Hyper serves all other requests; it gives the socket away when a stream is requested.
+//! There is no task between Raft and a stream's socket: a thread switch costs more than all other work for a small message. The sending
+//! thread writes directly to the socket, and a reader decodes messages in its read buffer. Messages wait in the outbox for the background
+//! runtime only when the socket is full. Hyper serves all other requests, and hands over the socket for a stream.
 //!
 //! Three rules keep network problems away from the rest of the member:
-//! - [`Network::send`] never waits and never calls back; dropped messages are reported to Raft later, from the runtime.
-//! - Every queue is bounded in messages and bytes. A full one drops and reports: Raft sends again.
-//! - Every wait for a peer has a timeout; a stream that brings nothing for five seconds is closed.
+//! - [`Network::send`] never blocks and never calls back; dropped messages are reported to Raft later, from the runtime.
+//! - Every queue is bounded in messages and bytes. A full queue drops messages and reports the loss, and Raft retransmits.
+//! - Every wait for a peer has a timeout; a stream that is silent for five seconds is closed.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -35,10 +34,10 @@
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
 //! | [`client`], `kept_connections` | the client for these requests |
-//! | [`joining`] | requests of hosts that join by themselves |
+//! | [`joining`] | requests of hosts that use `--join` |
 //! | `own_requests` | requests that only retcd's members exchange |
-//! | `database_offer`, `database_fetch` | by these: a database that travels as the file in which it is stored |
-//! | `read_notices` | by these: reads after which watchers at other members want progress |
+//! | `database_offer`, `database_fetch` | retcd only: transfers of raw database files |
+//! | `read_notices` | retcd only: notices of reads, which trigger watch progress notifications on other members |
 //! | `callbacks` | the traits by which the transport calls the member |
 //! | `wire/` | formats |
 

@@ -52,7 +52,7 @@ impl Network {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Starts everything that dials and sends, on the runtime of the caller.
+    /// Starts the transport's background tasks on the caller's runtime.
     ///
     /// # Panics
     /// When called twice or outside of a tokio runtime.
@@ -71,10 +71,10 @@ impl Network {
         self.shared.spawn(&self.shared.stop, notify_senders(self.shared.clone()));
     }
 
-    /// Sends messages to their members; those without a known one are dropped, as are those that find a queue full.
+    /// Sends messages to their recipients. A message is dropped if its recipient is unknown or its queue is full.
     ///
-    /// Messages for open streams are written to their sockets before this returns. It never waits and never calls back,
-    /// so any lock may be held meanwhile.
+    /// Messages for open streams are written directly to their sockets, as far as possible. Never blocks and never calls back,
+    /// so the caller may hold any lock.
     pub fn send(&self, mut messages: Vec<Message>) {
         if messages.is_empty() {
             return;
@@ -165,7 +165,7 @@ impl Network {
         );
     }
 
-    /// Tells the members that want to know of it that a read has returned `revision`. Never waits.
+    /// Notifies the members that watch `topic` that a read has returned `revision`. Never blocks.
     pub fn announce_read(&self, topic: Topic, revision: i64) {
         if self.shared.runtime.get().is_some() {
             for peer in self.shared.peers.read().members.values() {
@@ -174,7 +174,7 @@ impl Network {
         }
     }
 
-    /// The messages that wait for all peers together.
+    /// The number and size of queued messages, summed over all peers.
     pub fn waiting(&self) -> Waiting {
         let mut waiting = Waiting::default();
         for peer in self.shared.peers.read().all() {
@@ -183,7 +183,7 @@ impl Network {
         waiting
     }
 
-    /// Since when messages pass between this member and the other; none when they do not, or it is unknown.
+    /// Since when member `id` has been connected; `None` if it is disconnected or unknown.
     pub fn active_since(&self, id: u64) -> Option<Instant> {
         self.shared.member(id)?.status.active_since()
     }
@@ -207,13 +207,13 @@ impl Network {
         since.filter(|since| since.elapsed() >= lasting).count()
     }
 
-    /// The one of these members that has been connected for the longest time.
+    /// The candidate that has been connected the longest.
     pub fn longest_connected(&self, candidates: &[u64]) -> Option<u64> {
         let since = candidates.iter().filter_map(|id| Some((self.active_since(*id)?, *id)));
         since.min().map(|(_, id)| id)
     }
 
-    /// Whether the member reads both streams of this one.
+    /// Whether both outgoing streams to member `id` are open.
     #[cfg(test)]
     pub fn has_streams_to(&self, id: u64) -> bool {
         use super::wire::stream_kind::StreamKind;
@@ -246,8 +246,8 @@ impl Network {
         self.shared.tasks.wait().await;
     }
 
-    /// Drops the callbacks, which may own this transport: otherwise neither is ever freed. To be called when the runtime of
-    /// the start is gone.
+    /// Drops the callbacks, which may own this transport, to break the reference cycle. Call this after the runtime on which
+    /// [`start`](Self::start) ran has shut down.
     pub fn release(&self) {
         let callbacks = self.shared.callbacks.write().take();
         drop(callbacks);
@@ -259,7 +259,7 @@ impl Network {
     }
 }
 
-/// Wakes the tasks that send what has no stream, and reports losses to Raft.
+/// Wakes the pipeline workers and snapshot senders that have work, and reports lost messages to Raft.
 async fn notify_senders(shared: Arc<Shared>) {
     loop {
         shared.has_work.notified().await;
@@ -276,7 +276,7 @@ async fn notify_senders(shared: Arc<Shared>) {
                     "dropped internal Raft message since sending buffer is full"
                 );
             }
-            if losses.is_lossy {
+            if losses.has_loss {
                 lossy.push(peer.id);
             }
         }

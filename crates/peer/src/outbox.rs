@@ -1,16 +1,15 @@
-//! The outbox of a peer: where its messages go, and the queues of those that wait.
+//! The outbox of a peer: chooses a channel for each message, and queues messages that cannot be sent yet.
 //!
 //! ```text
-//!   MsgSnap ─► snapshot sender        MsgApp ─► append stream, if it is up
-//!                                     others and the rest ─► message stream, if it is up ─► else pipeline
+//!   MsgSnap ─► snapshot sender        MsgApp ─► the first that is up of: append stream, message stream, pipeline
+//!                                     others ─► the first that is up of: message stream, pipeline
 //! ```
 //!
-//! [`Outbox::send`] runs on the thread that has called Raft. It takes one short lock, under which it writes to the
-//! stream's socket. Only if the socket is full, the messages wait for the stream's task. For the other channels the
-//! background runtime calls [`Outbox::notify`], which wakes their tasks.
+//! [`Outbox::send`] runs on the thread that has called Raft. It takes one short lock, under which it writes to the stream's
+//! socket. If the socket is full, messages are queued for the stream's task. For the other channels the background runtime
+//! calls [`Outbox::notify`], which wakes their tasks.
 //!
-//! Messages that overflow a queue, or wait for a stream that breaks, are dropped; the next `notify` returns that, to be
-//! reported to Raft.
+//! Messages are dropped when a queue overflows or its stream breaks. The next `notify` returns the loss, to be reported to Raft.
 
 use std::collections::VecDeque;
 use std::io;
@@ -26,11 +25,11 @@ use tokio::sync::Notify;
 use super::stream_writer::Writer;
 use super::wire::stream_kind::StreamKind;
 
-/// Messages that may wait for a stream: what a busy leader sends in a few heartbeats' time.
+/// Maximum number of queued messages per stream: about what a busy leader sends in a few heartbeat intervals.
 const STREAM_MESSAGES_MAX: usize = 4096;
-/// Bytes that may wait for one channel. A peer this far behind is better served by Raft's own flow control.
+/// Maximum queued bytes per channel. A peer this far behind is better served by Raft's own flow control.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Messages that may wait for the pipeline, which only bridges the time until the streams are open.
+/// Maximum number of queued messages for the pipeline, which is used only until the streams are open.
 const PIPELINE_MESSAGES_MAX: usize = 64;
 /// Memory of a message besides its payloads.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
@@ -48,7 +47,7 @@ pub(crate) struct Outbox {
     /// Wakes the snapshot sender.
     pub snapshot_ready: Notify,
     /// Messages were lost, and Raft was not told yet.
-    is_lossy: AtomicBool,
+    has_loss: AtomicBool,
     /// Messages that overflowed since the last [`notify`](Self::notify).
     overflowed: AtomicU64,
 }
@@ -62,13 +61,12 @@ impl Outbox {
             snapshot: Mutex::default(),
             pipeline_ready: Notify::new(),
             snapshot_ready: Notify::new(),
-            is_lossy: AtomicBool::new(false),
+            has_loss: AtomicBool::new(false),
             overflowed: AtomicU64::new(0),
         }
     }
 
-    /// Sends messages of one kind over the best channel that is up. Returns whether the background runtime has something
-    /// to do, for which [`notify`](Self::notify) must be called there.
+    /// Sends messages of one kind over the best open channel. Returns true if the background runtime must call [`notify`](Self::notify).
     pub(crate) fn send(&self, kind: MessageKind, messages: &mut [Message]) -> bool {
         let overflowed = match kind {
             MessageKind::Snapshot => {
@@ -93,8 +91,8 @@ impl Outbox {
         true
     }
 
-    /// Wakes the tasks that send what has no stream, and returns what was lost since the last call. Called on the
-    /// background runtime.
+    /// Wakes the pipeline workers and the snapshot sender if they have work. Returns the losses since the last call. Called on
+    /// the background runtime.
     pub(crate) fn notify(&self) -> Losses {
         for _ in 0..self.pipeline.lock().messages.len() {
             self.pipeline_ready.notify_one();
@@ -103,7 +101,7 @@ impl Outbox {
             self.snapshot_ready.notify_one();
         }
         Losses {
-            is_lossy: self.is_lossy.swap(false, Ordering::Relaxed),
+            has_loss: self.has_loss.swap(false, Ordering::Relaxed),
             overflowed: self.overflowed.swap(0, Ordering::Relaxed),
         }
     }
@@ -130,12 +128,12 @@ impl Outbox {
         self.stream(kind).has_reader()
     }
 
-    /// Messages that a channel had taken did not arrive.
+    /// Records that messages may have been lost, for the next [`notify`](Self::notify).
     pub(crate) fn note_loss(&self) {
-        self.is_lossy.store(true, Ordering::Relaxed);
+        self.has_loss.store(true, Ordering::Relaxed);
     }
 
-    /// The messages that wait, on all channels but the snapshot's.
+    /// The number and size of queued messages, excluding a pending snapshot.
     pub(crate) fn waiting(&self) -> Waiting {
         let mut waiting = self.pipeline.lock().waiting();
         for kind in StreamKind::BOTH {
@@ -154,7 +152,7 @@ impl Outbox {
     }
 }
 
-/// The kinds of messages that differ in their channel.
+/// The class of a message, which determines its channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MessageKind {
     Append,
@@ -175,9 +173,9 @@ impl MessageKind {
 /// Messages to a peer that were lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Losses {
-    /// Any were lost since the last call.
-    pub is_lossy: bool,
-    /// How many of them because a queue was full.
+    /// Whether any message was lost since the last [`Outbox::notify`].
+    pub has_loss: bool,
+    /// The number of messages dropped because a queue was full.
     pub overflowed: u64,
 }
 
@@ -261,16 +259,16 @@ struct StreamState {
 struct OpenStream {
     ticket: Ticket,
     writer: Writer,
-    /// What has to wait because the socket is full.
+    /// Messages not yet passed to the writer, because the socket or the last batch was full.
     queue: Queue,
 }
 
-/// Identifies one of the successive readers of a stream.
+/// Identifies one connection of a stream, so that the task of a replaced connection cannot affect its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ticket(u64);
 
 impl StreamQueue {
-    /// Adds a reader, which replaces the current reader. Returns its ticket and whether there was one.
+    /// Attaches a new connection and ends the current one. Returns the new ticket, and whether a connection was replaced.
     pub(crate) fn attach(&self, writer: Writer) -> (Ticket, bool) {
         let mut state = self.state.lock();
         state.last_ticket += 1;
@@ -285,14 +283,13 @@ impl StreamQueue {
         (ticket, replaces)
     }
 
-    /// Removes a reader. Returns false when another one has replaced it before.
+    /// Detaches the connection of `ticket`. Returns false if it was already replaced or closed.
     pub(crate) fn detach(&self, ticket: Ticket) -> bool {
         let ended = self.state.lock().open.take_if(|open| open.ticket == ticket);
         ended.is_some()
     }
 
-    /// Writes what waits when the socket takes data again. Ready when the stream of this ticket has ended. Called by its
-    /// task, which is woken for it.
+    /// Writes queued messages when the socket is writable. Ready when the connection of `ticket` has ended. Polled by the stream's task.
     pub(crate) fn poll(&self, context: &mut Context<'_>, ticket: Ticket) -> Poll<io::Result<()>> {
         match self.state.lock().of(ticket) {
             Some(open) => open.poll(context),
@@ -300,10 +297,10 @@ impl StreamQueue {
         }
     }
 
-    /// Sends a link heartbeat if nothing else waits.
+    /// Sends a link heartbeat unless the writer is stalled.
     ///
     /// # Errors
-    /// The peer has taken nothing for `limit`.
+    /// The socket has accepted no data for `limit`.
     pub(crate) fn check(&self, ticket: Ticket, limit: Duration) -> io::Result<()> {
         self.state.lock().of(ticket).map_or(Ok(()), |open| open.writer.check(limit))
     }
@@ -361,7 +358,7 @@ impl OpenStream {
         Poll::Pending
     }
 
-    /// One call writes one batch, so that no thread holds the lock for long: the stream's task writes the next.
+    /// Wakes the stream's task if messages remain. A thread writes only one batch at a time, so that none holds the lock for long.
     fn continue_later(&mut self) {
         if !self.queue.messages.is_empty() && !self.writer.is_stalled() {
             self.writer.continue_later();
@@ -446,7 +443,7 @@ mod tests {
             assert_eq!(outbox.take_snapshot(), Some(message(MessageType::MsgSnap)));
             assert_eq!(outbox.pop_for_pipeline(), None);
             assert_eq!(outbox.waiting(), Waiting::default());
-            assert_eq!(outbox.notify(), Losses { is_lossy: false, overflowed: 0 });
+            assert_eq!(outbox.notify(), Losses { has_loss: false, overflowed: 0 });
         });
     }
 
@@ -456,13 +453,13 @@ mod tests {
         for _ in 0..PIPELINE_MESSAGES_MAX + 3 {
             send(&outbox, message(MessageType::MsgHeartbeat));
         }
-        assert_eq!(outbox.notify(), Losses { is_lossy: true, overflowed: 3 });
-        assert_eq!(outbox.notify(), Losses { is_lossy: false, overflowed: 0 });
+        assert_eq!(outbox.notify(), Losses { has_loss: true, overflowed: 3 });
+        assert_eq!(outbox.notify(), Losses { has_loss: false, overflowed: 0 });
         assert_eq!(std::iter::from_fn(|| outbox.pop_for_pipeline()).count(), PIPELINE_MESSAGES_MAX);
     }
 
     #[test]
-    fn what_the_socket_does_not_take_follows_in_order() {
+    fn messages_queued_for_a_full_socket_arrive_in_order() {
         run(async {
             let outbox = Outbox::new();
             let (ticket, mut peer) = open(&outbox, StreamKind::Message);
@@ -499,8 +496,8 @@ mod tests {
             for index in 0..100 {
                 send(&outbox, heartbeat(index, 1 << 20));
             }
-            let Losses { is_lossy, overflowed } = outbox.notify();
-            assert!(is_lossy && (30..40).contains(&overflowed), "{overflowed}");
+            let Losses { has_loss, overflowed } = outbox.notify();
+            assert!(has_loss && (30..40).contains(&overflowed), "{overflowed}");
             assert!(outbox.waiting().bytes <= QUEUE_BYTES_MAX + (2 << 20));
             queue.check(ticket, Duration::from_secs(3600)).unwrap();
             let stalled = queue.check(ticket, Duration::ZERO).unwrap_err();

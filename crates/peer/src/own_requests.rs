@@ -1,4 +1,4 @@
-//! Sends and answers the requests of [`wire::own`](super::wire::own).
+//! Client and server for the retcd-only requests of [`wire::own`](super::wire::own).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use super::shared::Shared;
 use super::wire::{headers, own};
 use super::{body, database_fetch};
 
-/// The largest is a message with all members.
+/// Maximum size of a request body. The largest request has a snapshot message that lists all members.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// The most bytes of a database in one response.
+/// Maximum bytes of a database file in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
 
 pub(crate) const PATHS: [&str; 6] =
     [own::READS, own::LEASES, own::OFFER, own::OPEN, own::READ, own::CLOSE];
 
-/// Makes requests to one member, one after the other, on a connection that it keeps.
+/// Sends sequential requests to one member over a persistent connection.
 #[derive(Default)]
 pub(crate) struct Caller(Option<(Url, Connection)>);
 
 impl Caller {
-    /// The request may arrive twice.
+    /// Sends a request, and retries if the reused connection fails. So the request may arrive twice.
     pub(crate) async fn call(
         &mut self,
         shared: &Shared,
@@ -51,7 +51,7 @@ impl Caller {
                 };
                 let body = connection::full_body(body.clone());
                 match connection.call(pipeline::post_request(shared, path, PROTOBUF, body)).await {
-                    // The peer may have closed it.
+                    // The peer may have closed the idle connection; retry.
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
                     Ok(answer) => {
@@ -65,12 +65,12 @@ impl Caller {
     }
 }
 
-/// The message in a response, or the reason why there is none.
+/// Decodes the body of a 200 response. Any other status is an error.
 pub(crate) fn decoded<M: prost::Message + Default>(answer: &Response<Bytes>) -> Result<M, String> {
     M::decode(successful(answer)?).map_err(|error| error.to_string())
 }
 
-/// The body of a response, or the reason for a refusal.
+/// Returns the body of a 200 response, or else the status and text as an error.
 pub(crate) fn successful(answer: &Response<Bytes>) -> Result<Bytes, String> {
     if answer.status() == StatusCode::OK {
         return Ok(answer.body().clone());

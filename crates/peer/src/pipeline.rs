@@ -1,5 +1,5 @@
-//! The pipeline: Raft messages by single POSTs while no stream is open, such as the first votes after a start and
-//! answers to a member that is not known yet.
+//! The pipeline: sends each Raft message in its own POST while no stream is open, for example the first votes after startup, or
+//! responses to a member that is not known yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::shared::{Peer, Shared};
 use super::wire::headers::{Mismatch, Removed};
 
-/// POSTs to one peer at the same time.
+/// The number of concurrent POSTs per peer.
 pub(crate) const WORKERS: usize = 4;
 
 /// Why a message did not arrive.
@@ -126,7 +126,7 @@ pub(crate) async fn dial(
     opened.map_err(|source| connection::Error::Dial { url: url.to_string(), source })
 }
 
-/// A POST from this member.
+/// Builds a POST with this member's identity headers.
 pub(crate) fn post_request(
     shared: &Shared,
     path: &'static str,
@@ -142,13 +142,13 @@ pub(crate) fn post_request(
     request
 }
 
-/// Whether a peer has accepted a message. A refusal because its author was removed concerns this member only if it is
-/// the author (`is_own`), and has not just forwarded the message.
+/// Checks that a peer has accepted a message. A "removed member" refusal refers to the original sender, so it means that this
+/// member was removed only if the message is its own (`is_own`) and not a forwarded one.
 pub(crate) fn check_answer(url: &Url, answer: &Response<Bytes>, is_own: bool) -> Result<(), Error> {
     let text = String::from_utf8_lossy(answer.body());
     match answer.status() {
         StatusCode::NO_CONTENT => Ok(()),
-        // The other reason for this status is a message to another member.
+        // etcd also returns 403 for a message that is addressed to another member.
         StatusCode::FORBIDDEN if is_own && !text.contains("mismatch") => Err(Removed.into()),
         status => {
             let reason = Mismatch::from_text(&text);

@@ -16,13 +16,13 @@ use super::pipeline;
 use super::shared::{Peer, Shared};
 
 const PATH: &str = "/raft/probing";
-/// Shorter than the time after which an idle connection is closed.
+/// The probe interval. Shorter than the idle timeout, so that the connection is reused.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// How often the local status of the peer is checked before the first probe.
 const ACTIVE_POLL: Duration = Duration::from_millis(100);
 /// A larger drift is logged.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
-/// A condition that lasts is logged this often.
+/// Minimum interval between warnings about one peer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// The name of the probe in etcd's logs.
 const NAME: &str = "ROUND_TRIPPER_RAFT_MESSAGE";
@@ -55,13 +55,13 @@ enum Error {
 
 struct Measured {
     round_trip: Duration,
-    /// The difference of both clocks.
+    /// The absolute offset between the peer's clock and the local clock.
     drift: Duration,
 }
 
 /// Probes a peer until it is removed or the transport stops.
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
-    // The peer may be starting. Once it is connected, elections need its round-trip time.
+    // The peer may still be starting. Probe as soon as it connects, because elections need its round-trip time.
     let began = Instant::now();
     while !peer.status.is_active() && began.elapsed() < INTERVAL {
         tokio::time::sleep(ACTIVE_POLL).await;

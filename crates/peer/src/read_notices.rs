@@ -1,7 +1,7 @@
-//! Read notices: tell another member of reads after which its watchers want progress (see [`Topic`]).
+//! Read notices: report linearizable reads to other members, so that their watchers of the same [`Topic`] get progress notifications.
 //!
-//! Each response says which topics the member wants. Others are sent only to learn that again, once in a [`REFRESH`]. A notice
-//! that is lost costs time and nothing else, so none is repeated.
+//! Each response lists the topics that the peer watches. A read of any other topic is sent only to refresh that list, at most
+//! once per [`REFRESH_INTERVAL`]. A lost notice only delays a progress notification, so notices are not retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,27 +14,27 @@ use super::shared::{Peer, Shared};
 use super::wire::own;
 
 /// How often a member's topics are refreshed. Stale topics only delay progress notifications.
-const REFRESH: Duration = Duration::from_secs(1);
-/// The pause between two requests to a member. Reads collect meanwhile.
-const PAUSE: Duration = Duration::from_millis(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between two requests to a member. Reads are batched meanwhile.
+const SEND_INTERVAL: Duration = Duration::from_millis(2);
 
-/// For one peer.
+/// The read notice state for one peer.
 #[derive(Default)]
 pub(crate) struct ReadNotices {
     wanted: BTreeSet<Topic>,
-    /// When the last request left.
+    /// When the last request was sent.
     asked: Option<Instant>,
-    /// The highest revision of each topic.
+    /// Unsent notices: the highest revision read for each topic.
     waiting: BTreeMap<Topic, i64>,
     is_sending: bool,
-    /// While nothing is being sent.
+    /// Holds the connection while no send task runs.
     caller: Caller,
 }
 
-/// Never waits.
+/// Queues a notice if `peer` watches `topic` or its topic list is stale, and starts a send task if none runs. Never blocks.
 pub(crate) fn announce(shared: &Arc<Shared>, peer: &Arc<Peer>, topic: Topic, revision: i64) {
     let mut notices = peer.read_notices.lock();
-    let is_stale = || notices.asked.is_none_or(|asked| asked.elapsed() >= REFRESH);
+    let is_stale = || notices.asked.is_none_or(|asked| asked.elapsed() >= REFRESH_INTERVAL);
     if !(notices.wanted.contains(&topic) || !notices.is_sending && is_stale()) {
         return;
     }
@@ -58,7 +58,7 @@ async fn send(shared: Arc<Shared>, peer: Arc<Peer>, mut caller: Caller) {
             notices.asked = Some(Instant::now());
             std::mem::take(&mut notices.waiting)
         };
-        let next = tokio::time::Instant::now() + PAUSE;
+        let next = tokio::time::Instant::now() + SEND_INTERVAL;
         let (topics, revisions) =
             waiting.iter().map(|(topic, revision)| (topic.0, *revision)).unzip();
         let reads = own::Reads { topics, revisions };

@@ -1,5 +1,4 @@
-//! Requests between members besides Raft: the member list, versions, lease renewals and promotions for the leader,
-//! hashes.
+//! Non-Raft requests between members: member list, versions, hashes, and lease renewals and promotions forwarded to the leader.
 //!
 //! This is the HTTP side: paths, parsing, statuses and bodies. The member answers through [`PeerRequests`].
 
@@ -31,7 +30,7 @@ pub const STATE: &str = "/retcd/state";
 /// `POST` → the [`Redundancy`](retcd_replica::redundancy::Redundancy) as JSON; `null` if this member cannot tell.
 pub(crate) const REDUNDANCY: &str = "/retcd/redundancy";
 
-/// Answers a request that is not Raft's.
+/// Serves a non-Raft request.
 pub async fn answer(
     requests: &dyn PeerRequests,
     cluster_id: u64,
@@ -117,7 +116,7 @@ async fn promote(
     headers::with_cluster_id(cluster_id, answer)
 }
 
-/// Texts by which the member that has forwarded the call recognizes the reason.
+/// Error texts that the forwarding member matches to recognize why a promotion was refused.
 pub const PROMOTE_UNKNOWN: &str = "membership: ID not found";
 pub const PROMOTE_VOTER: &str = "membership: can only promote a learner member";
 
@@ -214,7 +213,7 @@ pub struct HashRequest {
     pub revision: i64,
 }
 
-/// The answer, in the JSON form of etcd's Go struct: numbers are numbers, zeros are absent.
+/// The response to a [`HashRequest`], as Go encodes etcd's struct: integers are unquoted, and zero fields are omitted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashAnswer {
     #[serde(default)]
@@ -274,7 +273,7 @@ async fn hash_kv(
         }
         Err(error) => {
             tracing::warn!(requested_revision = request.revision, %error, "failed to get hashKV");
-            // Between members the texts have no prefix.
+            // Errors between members lack the "etcdserver: " prefix.
             let text = error.message();
             http_response::error(
                 StatusCode::BAD_REQUEST,
@@ -308,7 +307,7 @@ fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain data has a JSON form").into()
 }
 
-/// As Go's encoder writes it to a response: with a newline.
+/// A JSON response with a trailing newline, as Go's `json.Encoder` writes it.
 pub(crate) fn json_line(value: &impl Serialize) -> Response<Bytes> {
     let mut line = serde_json::to_vec(value).expect("plain data has a JSON form");
     line.push(b'\n');

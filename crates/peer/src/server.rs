@@ -34,7 +34,7 @@ use super::wire::headers::{self, CLUSTER_ID, RAFT_TO, SERVER_VERSION, with_clust
 use super::wire::stream_kind::StreamKind;
 use super::{body, own_requests, probe, requests, stream_writer, tasks};
 
-/// How long a connection may be idle between two requests, and a request's head may take. A round trip is negligible beside it.
+/// Timeout for reading a request's headers, including the idle time since the previous request. Far longer than any round trip.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Accepts and serves connections until the transport stops.
@@ -126,11 +126,11 @@ async fn serve_requests(
         requested.lock().take().map_or(Poll::Pending, |stream| Poll::Ready(Ok(Some(stream))))
     });
     let stream = stream.await?;
-    // Hyper's buffers are empty: the peer has read the responses before, and sends nothing after this request.
+    // Hyper's buffers are empty: the peer has read all earlier responses, and sends nothing after this request.
     Ok(stream.map(|stream| (connection.into_parts().io.into_inner().into_inner(), stream)))
 }
 
-/// The head of the response in which a peer reads a stream.
+/// The status line and headers of a stream response.
 fn stream_head(cluster: u64) -> Vec<u8> {
     let mut response = with_cluster_id(cluster, Response::new(()));
     let headers = response.headers_mut();
@@ -188,7 +188,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
     Answer::Response(response)
 }
 
-/// The refusal of a request that has the wrong method or comes from another cluster.
+/// Returns an error response if the request has the wrong method, or comes from another cluster or an incompatible version.
 fn check(
     shared: &Shared,
     method: &Method,
@@ -210,7 +210,7 @@ fn check(
     Some(error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string()))
 }
 
-/// Like [`check`], for requests with a message, whose senders are added as peers that can be answered.
+/// Like [`check`], but also adds an unknown sender as a remote, so that Raft can respond to it.
 fn check_sender(
     shared: &Arc<Shared>,
     method: &Method,
@@ -303,7 +303,7 @@ async fn snapshot(
     }
 }
 
-/// Checks a request for a stream, or refuses it.
+/// Validates a stream request. Returns the stream to serve, or an error response.
 fn stream(shared: &Arc<Shared>, path: &str, head: &Parts) -> Answer {
     let headers = &head.headers;
     let refusal = |status, text| Answer::Response(error(status, text));
@@ -347,7 +347,7 @@ fn stream(shared: &Arc<Shared>, path: &str, head: &Parts) -> Answer {
         return refusal(StatusCode::PRECONDITION_FAILED, "to field mismatch");
     }
     if head.version != Version::HTTP_11 {
-        // An older client does not know chunks.
+        // Chunked transfer encoding requires HTTP/1.1.
         return refusal(StatusCode::HTTP_VERSION_NOT_SUPPORTED, "HTTP Version Not Supported");
     }
     Answer::Stream(StreamRequest { peer, kind })

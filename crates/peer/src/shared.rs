@@ -25,7 +25,7 @@ use super::wire::headers::Identity;
 /// Why a Raft message is not accepted, in etcd's words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    /// With the id of its author; another member may have forwarded it.
+    /// The original sender, with this ID, was removed. Another member may have forwarded the message.
     #[error("cannot process message from removed member")]
     Removed(u64),
     #[error("cannot process message to mismatch member")]
@@ -39,19 +39,19 @@ pub(crate) enum Refusal {
 pub struct Settings {
     pub member_id: u64,
     pub cluster_id: u64,
-    /// This member's URLs for other members.
+    /// This member's advertised peer URLs.
     pub peer_urls: Vec<String>,
     pub dialer: Dialer,
-    /// In etcd a second and an election timeout.
+    /// Timeout for connecting to a peer. etcd uses one second plus the election timeout.
     pub dial_timeout: Duration,
-    /// How long a peer's stream or response may bring nothing: at least three of its link heartbeats.
+    /// How long a peer's stream or response may be silent: at least three link heartbeat intervals.
     pub read_timeout: Duration,
     /// How long a socket may accept no data.
     pub write_timeout: Duration,
 }
 
 impl Settings {
-    /// How long a request may take that needs a new connection, and makes the peer wait for its disk.
+    /// Timeout for a request that may need a new connection and disk IO on the peer.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.dial_timeout + self.read_timeout
     }
@@ -65,9 +65,9 @@ pub(crate) struct Shared {
     pub(super) peers: RwLock<Peers>,
     /// Wakes [`notify_senders`](super::network::notify_senders).
     pub(super) has_work: Notify,
-    /// Set at the start.
+    /// Set by [`Network::start`](super::Network::start).
     pub(super) runtime: OnceLock<Handle>,
-    /// From the start until [`Network::release`](super::Network::release).
+    /// `Some` from [`Network::start`](super::Network::start) until [`Network::release`](super::Network::release).
     pub(super) callbacks: RwLock<Option<Arc<Callbacks>>>,
     pub(super) fetch: Mutex<Option<Fetch>>,
     pub(super) stop: CancellationToken,
@@ -77,9 +77,9 @@ pub(crate) struct Shared {
 #[derive(Default)]
 pub(super) struct Peers {
     pub(super) members: BTreeMap<u64, Arc<Peer>>,
-    /// Senders that this member does not know as members; they get answers by POST only.
+    /// Senders that are not known as members. Messages to them use only the pipeline.
     pub(super) remotes: BTreeMap<u64, Arc<Peer>>,
-    /// Former members with this member's address. Their messages arrive here until they are removed.
+    /// Former members with this member's address. Messages addressed to them arrive here until they are removed.
     pub(super) predecessors: BTreeSet<u64>,
 }
 
@@ -137,7 +137,7 @@ impl Shared {
         self.step_received(message)
     }
 
-    /// Hands any message to Raft; the database of a snapshot was received.
+    /// Like [`step`](Self::step), but also accepts a snapshot message, whose database must already be saved.
     pub(crate) fn step_received(&self, message: Message) -> Result<(), Refusal> {
         self.check_received(&message)?;
         self.inbox().step(message);
@@ -213,8 +213,8 @@ impl Shared {
         self.tasks.spawn_on(task, self.runtime());
     }
 
-    /// As [`spawn`](Self::spawn), for a task that is woken for each message: `stop` ends it from outside, so that it need
-    /// not look at it each time. It must not end by itself.
+    /// Like [`spawn`](Self::spawn), for a task that is woken for each message. A second task aborts it on `stop`, which avoids
+    /// polling the token on every wake-up. `task` must never return.
     pub(crate) fn spawn_endless(
         &self,
         stop: &CancellationToken,

@@ -34,9 +34,9 @@ use super::pipeline::{self, Error};
 use super::shared::{Peer, Refusal, Shared};
 use super::wire::frame::{self, Item, SNAPSHOT_HEAD_BYTES_MAX};
 
-/// How long either side may make no progress: its disk may be busy. Any byte counts as progress, at any distance.
-const STALL: Duration = Duration::from_secs(30);
-/// How long the receiver may take to make the file durable after its last byte. A round trip is negligible beside it.
+/// How long either side may make no progress; allows for a busy disk. Any byte counts as progress, so latency does not matter.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the receiver may take to make the file durable after its last byte. Far longer than any round trip.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The length of the database, so that the receiver can check its free space. etcd neither sends nor reads this header.
@@ -127,23 +127,23 @@ async fn deliver(
     let opened = shared.callbacks().snapshot_source.open(message, encoding).await;
     let snapshot = opened.map_err(SendError::Open)?;
     let bytes = snapshot.bytes;
-    transfer.begins(snapshot_index(&snapshot.message), bytes, shared.identity.member);
+    transfer.log_start(snapshot_index(&snapshot.message), bytes, shared.identity.member);
     post(shared, peer, snapshot).await?;
     peer.metrics.sent_bytes.add(bytes);
     Ok(())
 }
 
-/// The database that is on its way to a peer, for the log.
+/// An outgoing database transfer, for logging.
 pub(crate) struct Transfer {
     to: String,
     index: u64,
-    /// 0 while there is none.
+    /// The size of the database; 0 until it is opened.
     bytes: u64,
 }
 
 impl Transfer {
     /// Logs the start of a transfer, unless it was already logged. `source` is the member that has the database.
-    pub(crate) fn begins(&mut self, index: u64, bytes: u64, source: u64) {
+    pub(crate) fn log_start(&mut self, index: u64, bytes: u64, source: u64) {
         if (self.index, self.bytes) == (index, bytes) {
             return;
         }
@@ -168,7 +168,7 @@ async fn post(shared: &Shared, peer: &Peer, snapshot: OutgoingSnapshot) -> Resul
     let body =
         SnapshotBody { head: Some(head.freeze()), chunks: snapshot.chunks, sent: sent.clone() };
     let answer = async {
-        let mut connection = pipeline::dial(shared, &url, STALL).await?;
+        let mut connection = pipeline::dial(shared, &url, STALL_TIMEOUT).await?;
         let mut request = pipeline::post_request(shared, "/raft/snapshot", OCTETS, Box::pin(body));
         request.headers_mut().insert(BYTES_HEADER, snapshot.bytes.into());
         connection.call(request).await
@@ -190,7 +190,7 @@ async fn post(shared: &Shared, peer: &Peer, snapshot: OutgoingSnapshot) -> Resul
 struct SnapshotBody {
     head: Option<Bytes>,
     chunks: Chunks,
-    /// Triggered at the end.
+    /// Cancelled at the end of the body, which starts [`ANSWER_TIMEOUT`].
     sent: CancellationToken,
 }
 
@@ -228,8 +228,7 @@ pub(crate) enum ReceiveError {
 
 /// Receives a snapshot from the body of a request.
 ///
-/// It runs as a task of its own: when the connection breaks, the future that serves the request is dropped, but writing
-/// the file has to end in order.
+/// Runs in its own task: the request's future is dropped when the connection breaks, but the file write must end cleanly.
 pub(crate) async fn receive(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
@@ -241,7 +240,7 @@ pub(crate) async fn receive(
     let task = {
         let shared = shared.clone();
         async move {
-            // Without the connection nothing waits for the result.
+            // The receiver is gone if the connection broke.
             let _ = result.send(take(&shared, bytes, PieceReader { body }).await);
         }
     };
@@ -262,18 +261,18 @@ async fn take(
             .with(["UNKNOWN_SNAPSHOT_SENDER"])
             .increment();
     })?;
-    let receipt = Receipt::begin(shared, &message);
+    let transfer = IncomingTransfer::begin(shared, &message);
     let (sender, chunks) = chunks();
     let incoming = IncomingSnapshot { message: message.clone(), bytes, chunks };
     let callbacks = shared.callbacks();
     let saved = callbacks.snapshot_receiver.receive(incoming);
     match tokio::join!(forward(rest, &mut body, sender), saved) {
-        (bytes, Ok(())) => receipt.saved(message, bytes),
-        (_, Err(error)) => Err(receipt.failed(error)),
+        (bytes, Ok(())) => transfer.saved(message, bytes),
+        (_, Err(error)) => Err(transfer.failed(error)),
     }
 }
 
-/// Reads the message in front of the database. Returns it with the bytes of the database that were read with it.
+/// Reads the snapshot message that precedes the database. Also returns any database bytes that were read past it.
 async fn read_head(body: &mut PieceReader) -> Result<(Message, Bytes), ReceiveError> {
     let failed = |error: &dyn std::fmt::Display| ReceiveError::Decode(error.to_string());
     let mut buffer = BytesMut::new();
@@ -293,8 +292,8 @@ async fn read_head(body: &mut PieceReader) -> Result<(Message, Bytes), ReceiveEr
     }
 }
 
-/// A database that this member is receiving, for log and metrics.
-pub(crate) struct Receipt<'a> {
+/// An incoming database transfer, for logging and metrics.
+pub(crate) struct IncomingTransfer<'a> {
     shared: &'a Shared,
     started: Instant,
     local_member_id: String,
@@ -302,7 +301,7 @@ pub(crate) struct Receipt<'a> {
     index: u64,
 }
 
-impl<'a> Receipt<'a> {
+impl<'a> IncomingTransfer<'a> {
     pub(crate) fn begin(shared: &'a Shared, message: &Message) -> Self {
         let local_member_id = format!("{:x}", shared.identity.member);
         let (sender_id, index) = (format!("{:x}", message.from), snapshot_index(message));
@@ -313,7 +312,7 @@ impl<'a> Receipt<'a> {
             incoming_snapshot_index = index,
             "receiving database snapshot"
         );
-        Receipt { shared, started: Instant::now(), local_member_id, sender_id, index }
+        IncomingTransfer { shared, started: Instant::now(), local_member_id, sender_id, index }
     }
 
     pub(crate) fn failed(self, error: io::Error) -> ReceiveError {
@@ -328,7 +327,7 @@ impl<'a> Receipt<'a> {
         ReceiveError::Save(error)
     }
 
-    /// The database of this message is durable: Raft gets the message.
+    /// Steps the snapshot message into Raft and records the result. The database must be durable.
     pub(crate) fn saved(self, message: Message, bytes: u64) -> Result<(), ReceiveError> {
         let (metrics, from) = (&self.shared.metrics, [self.sender_id.as_str()]);
         metrics.network_peer_received_bytes_total.with(from).add(bytes);
@@ -352,14 +351,14 @@ impl<'a> Receipt<'a> {
     }
 }
 
-impl Drop for Receipt<'_> {
+impl Drop for IncomingTransfer<'_> {
     fn drop(&mut self) {
         let in_flight = &self.shared.metrics.network_snapshot_receive_inflights_total;
         in_flight.with([&self.sender_id]).decrement();
     }
 }
 
-/// Passes the pieces of the body on. Returns their bytes.
+/// Forwards `rest` and then the remaining body to `sender`. Returns the number of bytes read.
 async fn forward(rest: Bytes, body: &mut PieceReader, sender: ChunkSender) -> u64 {
     let mut bytes = 0;
     let mut piece = Some(Ok(rest));
@@ -385,7 +384,7 @@ async fn forward(rest: Bytes, body: &mut PieceReader, sender: ChunkSender) -> u6
     }
 }
 
-/// Reads a body piece by piece, each within [`STALL`].
+/// Reads a body piece by piece, each within [`STALL_TIMEOUT`].
 struct PieceReader {
     body: Incoming,
 }
@@ -395,7 +394,7 @@ impl PieceReader {
         loop {
             let body = &mut self.body;
             let frame = std::future::poll_fn(|context| Pin::new(&mut *body).poll_frame(context));
-            match timeout(STALL, frame).await {
+            match timeout(STALL_TIMEOUT, frame).await {
                 Ok(None) => return None,
                 Ok(Some(Ok(frame))) => {
                     if let Ok(data) = frame.into_data() {

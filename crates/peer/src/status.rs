@@ -19,7 +19,7 @@ pub(crate) struct Status {
     streams: AtomicUsize,
     /// The last measured round trip in microseconds; 0 if there is none.
     round_trip: AtomicU64,
-    /// Streams were open, and the end of the peer's process was not reported since.
+    /// Set when a stream opens and cleared when the peer's exit is reported, so that each exit is reported once.
     may_have_died: Mutex<bool>,
 }
 
@@ -55,7 +55,7 @@ impl Status {
         (micros > 0 && self.is_active()).then(|| Duration::from_micros(micros))
     }
 
-    /// Data was sent to the peer or received from it.
+    /// Marks the peer as active, after data was sent to it or received from it.
     pub(crate) fn activate(&self) {
         let mut since = self.active_since.lock();
         if since.is_none() {
@@ -65,7 +65,7 @@ impl Status {
         }
     }
 
-    /// Sending or receiving failed: `action` on the channel `source`.
+    /// Marks the peer as inactive, after `action` (such as "read") failed on the channel `source`.
     pub(crate) fn deactivate(&self, source: &str, action: &str, error: &dyn Display) {
         let peer_id = format!("{:x}", self.peer);
         let mut since = self.active_since.lock();

@@ -1,8 +1,8 @@
 //! Stream readers: the streams that this member opens at its peers.
 //!
-//! A reader dials, decodes messages, steps them into Raft, and dials again when the stream breaks. The first attempts
-//! after a loss follow each other closely: if the port refuses connections then, the peer's process has ended, and Raft
-//! may start an election at once instead of waiting for its timeout. A port that does not answer proves nothing.
+//! A reader dials, decodes messages, steps them into Raft, and redials when the stream breaks. The first redials come in quick
+//! succession: if the port refuses connections, the peer's process has exited, and Raft may start an election without waiting
+//! for its timeout. A dial that times out proves nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ const PAUSES_AFTER_LOSS: [Duration; 4] = [
     Duration::from_millis(10),
     Duration::from_millis(25),
 ];
-/// After a stream that lasted shorter than this, all attempts have the normal pause.
-const STEADY: Duration = Duration::from_secs(1);
+/// Only a stream that lasted this long is redialed with [`PAUSES_AFTER_LOSS`]; others use [`REDIAL_PAUSE`].
+const STEADY_AFTER: Duration = Duration::from_secs(1);
 
-/// Checks of a stream in its timeout. One timer runs all the time, instead of a new one for each message.
+/// How many times per read timeout a stream is checked for silence. One periodic timer is cheaper than a new timer for each message.
 const SILENCE_CHECKS: u32 = 4;
 
 /// Why a stream could not be opened, or ended.
@@ -80,7 +80,7 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) 
                 pauses = if was_steady { PAUSES_AFTER_LOSS.iter() } else { [].iter() };
             }
             Err(error) => {
-                // A cause that lasts is logged once, not ten times a second.
+                // A persistent failure is logged once, not ten times a second.
                 let failure = Some(std::mem::discriminant(&error));
                 reader.note_failure(&error, failure != last_failure);
                 last_failure = failure;
@@ -136,7 +136,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads a stream to its end. Returns whether it has lasted for [`STEADY`].
+    /// Reads a stream to its end. Returns whether it has lasted for [`STEADY_AFTER`].
     async fn serve(&self, stream: StreamResponse) -> bool {
         let since = Instant::now();
         self.peer.status.activate();
@@ -168,7 +168,7 @@ impl Reader<'_> {
             self.peer.metrics.receive_failures.increment();
             self.peer.status.deactivate(self.kind.name(), "read", &error);
         }
-        since.elapsed() >= STEADY
+        since.elapsed() >= STEADY_AFTER
     }
 
     /// Steps the messages until the stream ends. Returns why it ended.
@@ -258,7 +258,7 @@ impl Reader<'_> {
         self.peer.status.deactivate(self.kind.name(), "dial", error);
     }
 
-    /// All URLs of the peer refuse connections: reports once that its process has ended.
+    /// Called when all URLs of the peer refuse connections. Reports the exit of its process, at most once per loss.
     fn note_refusal(&self) {
         if self.peer.status.detect_death() {
             tracing::info!(

@@ -1,6 +1,6 @@
-//! The response to the request for a stream, read from the socket into the buffer that the messages are decoded from.
+//! A minimal HTTP/1.1 client for streams: reads the response from the socket directly into the buffer from which messages are decoded.
 //!
-//! There is no HTTP client in between: each layer would cost more than the decoding of a small message.
+//! It bypasses hyper, because each layer would cost more than decoding a small message.
 
 use std::io;
 
@@ -21,7 +21,7 @@ const BUFFER_BYTES_KEPT: usize = 1 << 20;
 /// The limit for the head of a response.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 const HEADERS_MAX: usize = 100;
-/// The limit for a refusal's text.
+/// The size limit for the body of an error response.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// A response whose body is still being received.
@@ -30,9 +30,9 @@ pub(crate) struct StreamResponse {
     pub status: StatusCode,
     socket: Stream,
     body: InPlace,
-    /// The body has neither chunks nor a length.
+    /// The body is not chunked and has no `Content-Length`.
     ends_at_close: bool,
-    /// Data of the body that was not decoded yet.
+    /// Body data without HTTP framing, not yet parsed into messages.
     pub buffer: BytesMut,
 }
 
@@ -68,7 +68,7 @@ impl StreamResponse {
         }
     }
 
-    /// Waits for more of the body, and adds it to the buffer. Returns its bytes, 0 at the body's end. Cancel-safe.
+    /// Appends more of the body to `buffer`. Returns the number of bytes added, 0 at the end of the body. Cancel-safe.
     pub(crate) async fn receive(&mut self) -> io::Result<usize> {
         loop {
             if self.body.decoder.is_finished() {
@@ -77,7 +77,7 @@ impl StreamResponse {
             if self.buffer.is_empty() && self.buffer.capacity() > BUFFER_BYTES_KEPT {
                 self.buffer = BytesMut::new();
             }
-            // An empty buffer begins at its front again, so that it stays in the CPU's cache.
+            // `reserve` rewinds an empty buffer to the start of its allocation, which keeps it in the CPU cache.
             self.buffer.reserve(READ_BYTES);
             let before = self.buffer.len();
             if self.socket.read_buf(&mut self.buffer).await? == 0 {
@@ -91,7 +91,7 @@ impl StreamResponse {
         }
     }
 
-    /// The whole body as a text.
+    /// Reads the body as text, stopping once [`TEXT_BYTES_MAX`] is reached.
     pub(crate) async fn into_text(mut self) -> io::Result<String> {
         while self.buffer.len() < TEXT_BYTES_MAX && self.receive().await? > 0 {}
         Ok(String::from_utf8_lossy(&self.buffer).into_owned())
@@ -102,7 +102,7 @@ impl StreamResponse {
         decoded.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "invalid chunk"))
     }
 
-    /// The peer has closed the connection.
+    /// Handles EOF on the socket, which is an error unless the body is delimited by the close.
     fn end(&self) -> io::Result<()> {
         match self.body.decoder {
             _ if self.ends_at_close => Ok(()),
@@ -172,8 +172,7 @@ mod tests {
 
     use super::*;
 
-    /// The response that consists of these pieces, after which the connection ends: status, and the body or why there is
-    /// none.
+    /// Runs a GET against a peer that writes `pieces` and closes the connection. Returns the status and body, or the error.
     fn get(pieces: &[&[u8]]) -> Result<(u16, String), String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -188,7 +187,7 @@ mod tests {
                     *b"GET /a HTTP/1.1\r\nhost: [::1]:7\r\nx-raft-to: 1\r\n\r\n"
                 );
                 for piece in pieces {
-                    // The other side may have seen enough.
+                    // The client may already have closed the connection.
                     let _ = theirs.write_all(piece).await;
                     tokio::task::yield_now().await;
                 }
@@ -230,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_off_or_is_no_http_is_an_error() {
+    fn truncated_or_malformed_responses_are_errors() {
         let long = format!("HTTP/1.1 200 OK\r\nA: {}", "a".repeat(2 * HEAD_BYTES_MAX));
         for (response, error) in [
             ("", "connection closed before message completed"),

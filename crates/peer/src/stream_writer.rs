@@ -1,8 +1,8 @@
-//! The stream writer: the endless response in which a peer reads its messages.
+//! The stream writer: sends Raft messages to a peer in a long-lived HTTP response.
 //!
-//! Messages are encoded and written by the thread that sends them, one system call for all that are sent together. No task is
-//! woken for them. What the socket does not take waits, and the task of the stream, [`run`], writes it when the socket is
-//! writable again. So a slow peer delays only its own queue, and a fast one costs no thread switch.
+//! The sending thread encodes and writes messages itself, with one system call per batch and without waking a task. If the
+//! socket is full, the rest is buffered, and the stream's task, [`run`], writes it when the socket is writable again. So a slow
+//! peer delays only its own queue, and a fast peer costs no thread switch.
 
 use std::borrow::Borrow;
 use std::io;
@@ -23,9 +23,9 @@ use super::shared::{Peer, Shared};
 use super::wire::stream_kind::StreamKind;
 use super::wire::{append, chunked, frame};
 
-/// Interval of link heartbeats: three of them fit into the reader's timeout. The distance delays them all alike.
+/// Interval of link heartbeats: three fit into the reader's timeout. Latency delays them all equally, so it needs no allowance.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_666);
-/// A write begins when this much is encoded, although more messages wait.
+/// Batch size: a write starts once this many bytes are encoded, even if more messages are queued.
 const WRITE_BYTES: usize = 256 << 10;
 /// A buffer that has grown larger than this is freed when it is empty.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
@@ -64,19 +64,19 @@ impl Encoder {
 pub(crate) struct Writer {
     socket: Stream,
     encoder: Encoder,
-    /// Encoded, but not taken by the socket yet.
+    /// Encoded bytes not yet written to the socket.
     unsent: BytesMut,
-    /// The waker of the stream's task, which continues when the socket takes data again, whichever thread has filled it.
+    /// The waker of the stream's task. Writes from any thread register it, so that the task resumes when the socket is writable.
     task: Waker,
-    /// Since when the socket has taken nothing of what waits; none while nothing waits.
+    /// Since when pending data has made no progress; `None` if nothing is pending.
     stalled_since: Option<Instant>,
-    /// Why a write failed. The stream's task ends with it.
+    /// A write error, which the stream's task returns at its next poll.
     failure: Option<io::Error>,
     sent_bytes: Arc<Counter>,
 }
 
 impl Writer {
-    /// `head`: of the response, which is written first.
+    /// `head` is the response's status line and headers, which are written first.
     pub(crate) fn new(
         socket: Stream,
         kind: StreamKind,
@@ -136,7 +136,7 @@ impl Writer {
         self.task.wake_by_ref();
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much as the socket accepts, and records a stall or an error.
     fn flush(&mut self) {
         let before = self.unsent.len();
         match self.poll_flush() {
@@ -154,8 +154,8 @@ impl Writer {
         }
     }
 
-    /// When the socket is full, it will wake the stream's task. So does tokio, if the caller is a task that has used up its
-    /// budget and should yield first.
+    /// On `Pending`, the stream's task is woken later, not the caller. `Pending` means that the socket is full, or that the
+    /// calling task has used up its cooperative scheduling budget in tokio.
     fn poll_flush(&mut self) -> Poll<io::Result<()>> {
         let mut context = Context::from_waker(&self.task);
         while !self.unsent.is_empty() {
@@ -173,12 +173,11 @@ impl Writer {
                 self.unsent.clear();
             }
         }
-        // TLS may still have records that the socket did not take.
+        // The TLS layer may still have buffered records.
         Pin::new(&mut self.socket).poll_flush(&mut context)
     }
 
-    /// Continues writing when the socket takes data again. Ready when the connection has ended. Called by the stream's
-    /// task.
+    /// Resumes writing when the socket is writable. Ready when the connection has ended. Polled by the stream's task.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.task.clone_from(context.waker());
         if let Some(failure) = self.failure.take() {
@@ -201,10 +200,10 @@ impl Writer {
         Poll::Pending
     }
 
-    /// Keeps an idle stream open.
+    /// Sends a link heartbeat to keep the stream open, unless the writer is stalled.
     ///
     /// # Errors
-    /// The peer has taken nothing for `limit`.
+    /// The socket has accepted no data for `limit`.
     pub(crate) fn check(&mut self, limit: Duration) -> io::Result<()> {
         match self.stalled_since {
             Some(since) if since.elapsed() >= limit => {
@@ -228,11 +227,10 @@ impl Writer {
     }
 }
 
-/// Serves a stream that a peer has opened: from now on it gets the messages. Returns when the connection has ended, or
-/// the peer has opened the stream again.
+/// Attaches a stream that a peer has opened to the peer's outbox, and serves it until the connection ends or the peer reopens the stream.
 ///
 /// # Errors
-/// The socket's, or that the peer takes no data.
+/// A socket error, or the socket has accepted no data for the write timeout.
 pub(crate) async fn run(
     shared: &Shared,
     peer: &Peer,
@@ -254,7 +252,7 @@ pub(crate) async fn run(
     }
 }
 
-/// A stream from the beginning to the end of its task, however that ends.
+/// A guard that detaches the stream from the outbox when its task returns or is cancelled.
 struct OpenStream<'a> {
     shared: &'a Shared,
     peer: &'a Peer,
@@ -288,7 +286,7 @@ impl<'a> OpenStream<'a> {
 }
 
 impl Drop for OpenStream<'_> {
-    /// Messages that the socket had taken may be lost, and those in the queue are.
+    /// Reports a loss: queued messages are dropped, and those already written to the socket may not have arrived.
     fn drop(&mut self) {
         let Self { shared, peer, kind, ticket } = *self;
         if peer.outbox.stream(kind).detach(ticket) {

@@ -8,10 +8,10 @@ use super::shared::{Peer, Shared};
 use super::wire::stream_kind::StreamKind;
 use super::{pipeline, probe, snapshot_stream, stream_reader};
 
-/// Senders that this member does not know as members. That happens while it lags behind, so there are only a few.
+/// Maximum number of remotes: senders that are not known as members. They appear only while this member lags, so there are few.
 const REMOTES_MAX: usize = 32;
 
-/// Starts everything that reads from a member and sends to it.
+/// Starts the tasks that read from a member and send to it.
 pub(super) fn start_member(shared: &Arc<Shared>, peer: &Arc<Peer>) {
     tracing::info!(remote_peer_id = %format!("{:x}", peer.id), "starting remote peer");
     start_pipeline(shared, peer);

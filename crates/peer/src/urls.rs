@@ -1,9 +1,9 @@
-//! The URLs of a peer, and the choice of the one that works.
+//! The URLs of a peer, and failover between them.
 
 use parking_lot::Mutex;
 use retcd_net::url::Url;
 
-/// The valid URLs; the others are logged.
+/// Parses a peer's URLs. Invalid ones are logged and skipped.
 pub(super) fn parse_urls(id: u64, urls: &[String]) -> Vec<Url> {
     let parse = |url: &String| {
         let parsed = Url::parse(url);
@@ -14,7 +14,7 @@ pub(super) fn parse_urls(id: u64, urls: &[String]) -> Vec<Url> {
     urls.iter().map(parse).filter_map(Result::ok).collect()
 }
 
-/// Chooses a URL: the next one when one fails.
+/// Picks the same URL until it fails, then moves to the next in round-robin order.
 #[derive(Debug)]
 pub(crate) struct UrlPicker {
     state: Mutex<(Vec<Url>, usize)>,
@@ -43,7 +43,7 @@ impl UrlPicker {
         urls[*picked].clone()
     }
 
-    /// Changes to the next URL, unless another task has done so before.
+    /// Moves to the next URL after `url` has failed, unless another task has already done so.
     pub(crate) fn avoid(&self, url: &Url) {
         let (urls, picked) = &mut *self.state.lock();
         if urls[*picked] == *url {
@@ -57,13 +57,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_take_turns() {
+    fn a_failed_url_fails_over_to_the_next() {
         let parse = |text| Url::parse(text).unwrap();
         let (a, b) = (parse("http://a:1"), parse("http://b:1"));
         let picker = UrlPicker::new(vec![a.clone(), b.clone()]);
         assert_eq!(picker.pick(), a);
         picker.avoid(&a);
-        // A second failure of the first says nothing about the second.
+        // A repeated failure of `a` must not move the picker off `b`.
         picker.avoid(&a);
         assert_eq!(picker.pick(), b);
         picker.avoid(&b);

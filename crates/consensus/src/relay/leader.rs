@@ -13,7 +13,7 @@ impl Relay {
     }
 
     /// The member to notify when a proposal of `proposer` commits: an observer's source, or else the proposer.
-    pub(crate) fn informant(&self, proposer: u64) -> u64 {
+    pub(crate) fn notice_recipient(&self, proposer: u64) -> u64 {
         self.sources.get(&proposer).copied().unwrap_or(proposer)
     }
 
@@ -23,7 +23,7 @@ impl Relay {
 }
 
 impl Node {
-    /// Records the source that an observer names in a heartbeat response of this term.
+    /// Records the source that an observer reports in a heartbeat response of this term, and pauses or resumes appends to the observer.
     pub(crate) fn note_source(&mut self, observer: u64, position: Option<usize>, commit: u64) {
         if !self.observers.contains(&observer) {
             return;

@@ -8,9 +8,8 @@
 //!      └──── heartbeat, with the commit index ────────────────────┘    the response names the source
 //! ```
 //!
-//! For Raft an observer is a learner. While it names a source, the leader sends it no entries. Without one (no follower answers, or
-//! has the next entry, or keeps up with the leader) it names none, and the leader treats it like any learner: with appends, or with a
-//! snapshot.
+//! For Raft an observer is a learner. While it reports a source, the leader sends it no entries. A source must respond, have
+//! the next entry and keep up with the leader. If no follower does, the leader sends appends or a snapshot, as to any learner.
 //!
 //! Invariants
 //! - **Only committed entries are relayed.** They are the same in every log, so it does not matter who sends them, in which
@@ -70,7 +69,7 @@ impl Node {
         }
     }
 
-    /// The messages of an observer or a source, with all that was committed since the last call.
+    /// Takes the pending relay messages. A source first adds messages for newly committed entries.
     pub(crate) fn take_relayed(&mut self) -> Vec<raftpb::Message> {
         if !self.relay.subscribers.is_empty() {
             self.relay_committed();

@@ -44,7 +44,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Appends an append message.
+    /// Encodes a `MsgApp` at the end of `buffer`.
     pub fn encode(&mut self, message: &Message, buffer: &mut BytesMut) {
         debug_assert_eq!(message.r#type(), MessageType::MsgApp, "only appends go over this stream");
         if self.position.is_continued_by(message) {
@@ -159,7 +159,7 @@ impl Decoder {
             let Some(entry) = frame::take_sized(buffer, 0, MESSAGE_BYTES_MAX, decode)? else {
                 return Ok(None);
             };
-            // An empty entry takes more memory than it has bytes.
+            // Count the struct too: an empty entry takes more bytes in memory than on the wire.
             partial.bytes += (bytes_before - buffer.len() + size_of::<Entry>()) as u64;
             if partial.bytes > MESSAGE_BYTES_MAX {
                 return Err(Error::TooLong { len: partial.bytes, max: MESSAGE_BYTES_MAX });
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn an_entry_in_etcds_full_form_decodes() {
-        // Type and data written although they are empty.
+        // etcd encodes the type and data fields even when they are empty.
         let bytes =
             b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x08\x08\0\x10\0\x18\x01\x22\0\0\0\0\0\0\0\0\x05";
         let mut buffer = BytesMut::from(&bytes[..]);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_end_with_the_numbers() {
+    fn the_decoders_index_does_not_overflow() {
         let (mut encoder, mut buffer) = (Encoder::default(), BytesMut::new());
         encoder.encode(&append(1, 1, u64::MAX, &[]), &mut buffer);
         encode_entries(
@@ -273,7 +273,7 @@ mod tests {
         assert!(matches!(decoder.decode(&mut buffer), Err(Error::UnknownType(3))));
         let mut buffer = BytesMut::from(&b"\x02\xff\xff\xff\xff\xff\xff\xff\xff"[..]);
         assert!(matches!(decoder.decode(&mut buffer), Err(Error::TooLong { .. })));
-        // A count of entries costs nothing by itself.
+        // A huge entry count alone allocates nothing.
         let mut buffer = BytesMut::from(&b"\x01\xff\xff\xff\xff\xff\xff\xff\xff"[..]);
         assert!(decoder.decode(&mut buffer).unwrap().is_none());
         assert!(!decoder.is_between_messages());
