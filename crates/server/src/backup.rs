@@ -38,7 +38,7 @@ pub(crate) struct Backup {
     thread: JoinHandle<()>,
 }
 
-/// How far the backup is, for metrics and the status of the member. Clones share it.
+/// The backup's progress, for metrics and the member's status. Clones share the state.
 #[derive(Clone)]
 pub(crate) struct BackupStatus {
     tail: Arc<Tail>,
@@ -70,7 +70,7 @@ impl Backup {
         let backup = (tail.clone(), status.clone(), stop.clone());
         let member = Arc::new(Member { config, location, node, reader, background });
         let run = move || {
-            // Only on Linux this is the niceness of the thread, and of those that it starts, not of the process.
+            // Niceness is per thread (and inherited by new threads) only on Linux. Elsewhere it would affect the whole process.
             if cfg!(target_os = "linux") {
                 let _ = rustix::process::nice(NICE);
             }
@@ -78,7 +78,7 @@ impl Backup {
                 Ok(runtime) => {
                     let writer = Writer::new(place, member, tail, status, settings);
                     runtime.block_on(writer.run(stop.cancelled()));
-                    // A network file system may hang.
+                    // Do not wait for blocking tasks: a network file system may hang.
                     runtime.shutdown_background();
                 }
                 Err(error) => {
@@ -138,7 +138,7 @@ struct Member {
     location: String,
     node: NodeHandle,
     reader: Reader,
-    /// Where this member's own requests wait for their answers.
+    /// The runtime for proposals and read barriers, since the backup thread has no mailbox for their answers.
     background: Handle,
 }
 
@@ -165,7 +165,7 @@ impl writer::Member for Member {
         let Export { state, chunks, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         let DurableState { index, term, .. } = state;
-        // The state is no later than this revision and this time.
+        // Read after the export, so both are upper bounds for the exported state.
         let (revision, time_ms) = (self.reader.revision(), writer::now_ms());
         Ok(Snapshot { index, term, revision, time_ms, file: Box::pin(File(chunks)) })
     }

@@ -137,16 +137,16 @@ impl Error {
     }
 }
 
-/// A member before its threads run.
+/// The result of [`boot`]: a member's state before its threads start.
 pub(crate) struct Boot {
     pub(crate) ids: Ids,
     pub(crate) wal: Wal,
     pub(crate) machine: StateMachine,
     pub(crate) raft: retcd_consensus::Node,
     pub(crate) snapshots: Snapshots,
-    /// The index of the newest snapshot that the log confirms.
+    /// The index of the newest snapshot that is recorded in the WAL.
     pub(crate) snapshot_index: u64,
-    /// Bytes of the log's entries after it.
+    /// The size of the WAL entries after that snapshot.
     pub(crate) log_bytes: u64,
     pub(crate) is_new: bool,
     /// Members of the cluster that the log does not contain yet.
@@ -158,16 +158,16 @@ struct Start {
     ids: Ids,
     wal: Wal,
     initial: InitialState,
-    /// The newest snapshot that the log confirms; the default for none.
+    /// The newest snapshot that is recorded in the WAL; the default value if there is none.
     snapshot: walpb::Snapshot,
-    /// Bytes of the entries after it.
+    /// The size of the WAL entries after that snapshot.
     log_bytes: u64,
     is_new: bool,
     peers: Vec<Member>,
 }
 
 impl Start {
-    /// The start of a member that others have added.
+    /// The state of a new member with an empty log.
     fn empty(ids: Ids, wal: Wal, peers: Vec<Member>) -> Self {
         Start {
             ids,
@@ -184,13 +184,13 @@ impl Start {
 /// How the member uses its disk.
 #[derive(Debug, Clone)]
 pub struct Files {
-    /// Writes the log and the snapshot files.
+    /// The file system for the WAL and the snapshot files.
     pub log: Arc<dyn Fs>,
-    /// Each segment of the log is filled with zeros before its use, which takes time and disk space.
+    /// The maximum size of a WAL segment. Each segment is zero-filled before use, which takes time and disk space.
     pub segment_bytes_max: u64,
-    /// The address space for the database.
+    /// The size of the database's memory map.
     pub map_bytes: usize,
-    /// Whether a data directory that is locked is waited for; otherwise it is an error.
+    /// Whether to wait for a locked data directory instead of failing.
     pub waits_for_lock: bool,
 }
 
@@ -258,7 +258,7 @@ impl StartContext<'_> {
 ///
 /// `open` opens the state machine, which must have applied at least the given snapshot, and belongs to the given log.
 ///
-/// `joined`: this member was added to a running cluster, and has nothing yet.
+/// `joined` is set if this member was just added to a running cluster.
 pub(crate) fn boot(
     config: &Config,
     data_dir: &DataDir,
@@ -361,7 +361,7 @@ pub(crate) struct Joined {
     pub(crate) members: Vec<Member>,
 }
 
-/// Creates an empty log: the others send everything.
+/// Creates the empty log of a joining member, which gets all data from the cluster.
 fn join(
     config: &Config,
     dir: &Path,
@@ -480,13 +480,13 @@ impl FirstMembers {
         Ok(initial)
     }
 
-    /// A member that has lost its data dir must not vote again in the cluster that it was part of.
+    /// Fails if the cluster knows this member as started: a member that has lost its data directory must not vote again.
     async fn check_not_bootstrapped(
         &self,
         config: &Config,
         context: &StartContext<'_>,
     ) -> Result<(), Error> {
-        // The members of a new cluster ask each other at the same time, and must not wait for the timeout.
+        // The members of a new cluster query each other concurrently. Respond meanwhile, or they would all wait for the timeout.
         let _answers = context.answer_as(None, config).map_err(Error::Listen)?;
         let Some(running) = next_members(&mut request_members(config, context.dialer)).await else {
             return Ok(());
@@ -560,7 +560,7 @@ fn find_own_member(
     Ok((Ids { member, cluster: cluster_id }, members))
 }
 
-/// An observer needs no flag, and any voter may be started as an arbiter.
+/// Checks the flags against the kind the cluster added. An observer needs no flag, and any voter may be started as an arbiter.
 fn check_kind(added: MemberKind, wanted: MemberKind) -> Result<(), Error> {
     match (added, wanted) {
         (MemberKind::Full | MemberKind::Arbiter, MemberKind::Observer)
@@ -574,7 +574,7 @@ fn check_kind(added: MemberKind, wanted: MemberKind) -> Result<(), Error> {
 
 type MemberRequests = JoinSet<Result<Membership, retcd_peer::client::Error>>;
 
-/// Asks all other members of `--initial-cluster` at once.
+/// Requests the member list from all other members of `--initial-cluster` concurrently.
 fn request_members(config: &Config, dialer: &Dialer) -> MemberRequests {
     let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut requests = JoinSet::new();
@@ -699,7 +699,7 @@ mod tests {
     }
 
     #[test]
-    fn removals_stand_behind_what_the_database_has_applied() {
+    fn removals_follow_the_applied_index() {
         for (applied, first_removal) in [(0, 4), (3, 4), (5, 6)] {
             let initial = forced(applied).unwrap();
             let removals: Vec<_> = initial
@@ -708,7 +708,7 @@ mod tests {
                 .filter(|entry| entry.r#type() == EntryType::EntryConfChange)
                 .map(|entry| (entry.index, ConfChange::decode(entry.data.clone()).unwrap().node_id))
                 .collect();
-            // The last one is only in the database.
+            // Member 7 is only in the database.
             let expected: Vec<_> = (first_removal..).zip([2, 3, 7]).collect();
             assert_eq!(removals, expected, "{applied} applied");
             assert_eq!(initial.hard_state.commit, first_removal + 2);

@@ -1,4 +1,4 @@
-//! [`Control`]: what a program can ask of its member without a client.
+//! [`Control`]: direct access to a running member for the program that hosts it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,14 @@
-//! Damage of this member's files: reports of it, and the note that the next start finds.
+//! Reports of damage to this member's files, and the damage note: a marker file that the next start reads.
 //!
 //! ```text
 //!  found by                                       then
 //!  ────────                                       ────
-//!  commits, reads, database, corruption checks ─► note, restart at once: an answer would need what is lost
-//!  exports to members and clients              ─► report ─► the others can go on ─► stop ─► note, restart
+//!  commits, reads, database, corruption checks ─► note, restart at once: answers depend on the damaged data
+//!  exports to members and clients              ─► report ─► wait until replaceable ─► stop ─► note, restart
 //!  the next start                              ─► reads note and files, and decides
 //! ```
 //!
-//! What the next start makes of the note is decided by [`server`](crate::server) and [`replacement`](crate::replacement).
+//! At the next start, [`server`](crate::server) and [`replacement`](crate::replacement) decide how to handle the note.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -47,7 +47,7 @@ impl Reporter {
         self.0.data_dir.is_some()
     }
 
-    /// Reports damage that no answer to a client depends on: the member serves until another one can lead. Only the
+    /// Reports damage that no answer to a client depends on: the member keeps serving until it can be replaced. Only the
     /// first report counts.
     pub(crate) fn report(&self, damage: String) {
         if !self.0.reported.initialized() {
@@ -76,7 +76,7 @@ impl Reporter {
     }
 }
 
-/// What an earlier run has noted.
+/// The damage note of an earlier run.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Note {
     /// Damage in the member's files, which may have been repaired since.
@@ -85,7 +85,7 @@ pub(crate) enum Note {
     OtherData(String),
 }
 
-/// The note of a member that has other data than a majority.
+/// The note's text if this member's data differ from a majority's.
 pub(crate) const OTHER_DATA: &str = "the data of this member differ from those of the others";
 
 /// Reads the note of an earlier run, even if the note itself is damaged.
@@ -95,7 +95,7 @@ pub(crate) fn read_note(layout: &Layout) -> Option<Note> {
     if !text.starts_with(OTHER_DATA) {
         return Some(Note::Files(text));
     }
-    // The database was put back since, and is compared again.
+    // Ignore the note if the database file was replaced since: its data will be compared again.
     let changed = |path: &Path| path.metadata().map_or(0, |found| found.ctime());
     let is_replaced = changed(&layout.backend_path()) > changed(&path) + REPLACED_SECS;
     (!is_replaced).then_some(Note::OtherData(text))

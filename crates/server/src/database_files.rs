@@ -29,7 +29,7 @@ use crate::storage_thread::{Hold, Importer, snapshot_of};
 
 /// How long a file stays pinned without a read: its receiver may be restarting. A round trip is negligible beside it.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Polls only local state.
+/// The polling interval while a source waits to apply the requested index. Polls only local state.
 const APPLY_POLL: Duration = Duration::from_millis(5);
 /// The maximum of concurrent receivers.
 const PINNED_MAX: usize = 16;

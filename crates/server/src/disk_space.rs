@@ -2,12 +2,12 @@
 //!
 //! Both the log and the database file preallocate space, so a full disk is known before anything fails:
 //!
-//! | | the disk is full, what is allocated lasts | nothing fits any more |
+//! | | disk full, preallocated space left | preallocated space used up |
 //! |---|---|---|
-//! | clients | writes that need space are refused; deletes, compactions, revocations go on | log: all writes are refused |
-//! | log | goes on in its last segment | the commit loop tries again until the entries fit |
+//! | clients | writes that need space are refused; deletes, compactions, revocations work | full log: all writes are refused |
+//! | log | continues in its last segment | the commit loop retries until the entries fit |
 //! | database file | is written from its reserve and its free pages | changes stay in memory and in the log |
-//! | cluster | a leader hands over; a follower goes on | a follower takes no entries, and catches up later |
+//! | cluster | a leader transfers the leadership; a follower continues | a follower accepts no entries, and catches up later |
 //!
 //! A full disk raises no NOSPACE alarm, which would stop the writes of the whole cluster. The member resumes once there is free
 //! space.
@@ -61,7 +61,7 @@ impl DiskSpace {
         self.shortage().map_or(Ok(()), |text| Err(RpcError::other(Code::ResourceExhausted, text)))
     }
 
-    /// What is wrong, for clients and operators.
+    /// The error message for clients and operators, if the log or the database is short of space.
     pub(crate) fn shortage(&self) -> Option<&'static str> {
         if self.is_log_short() {
             Some(LOG_IS_FULL)

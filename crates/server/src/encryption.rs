@@ -26,10 +26,10 @@ const FILE_INTERVAL: Duration = Duration::from_secs(1);
 const COMMAND_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a failed attempt to read the keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a start repeats a command that fails: the vault or its agent may be starting, too.
-const START_PATIENCE: Duration = Duration::from_secs(20);
+/// How long startup retries a failing key command: the vault or its agent may be starting, too.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why a member does not start. Nothing has changed then.
+/// Why the keys could not be loaded at startup. No file was modified.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -47,18 +47,18 @@ pub(crate) struct Encryption {
     source: Option<Source>,
     /// Why the last attempt to read the keys has failed.
     pub(crate) problem: Mutex<Option<String>>,
-    /// The keys other than the current one that files may have.
+    /// Former keys that files may still be encrypted with.
     former: Mutex<Vec<KeyId>>,
     /// The number of key changes, which also reveals a change back to an earlier key.
     changes: AtomicU64,
     /// Log segments use former keys, and can be removed only after newer entries are written.
     pub(crate) needs_entries: AtomicBool,
-    /// The log may lose the entries up to this one. An arbiter keeps what other members lack.
+    /// Key rotation may purge log entries up to this index. An arbiter must keep the entries that other members lack.
     pub(crate) dispensable_index: AtomicU64,
 }
 
 impl Encryption {
-    /// Reads the keys, and checks that they are all that the files need.
+    /// Reads the keys, and checks that none that the WAL or the database needs is missing.
     pub(crate) async fn load(
         config: &Config,
         profile: &MemberProfile,
@@ -174,7 +174,7 @@ async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyLi
             Err(error)
                 if error.is_transient
                     && first_failure.get_or_insert_with(Instant::now).elapsed()
-                        < START_PATIENCE =>
+                        < START_TIMEOUT =>
             {
                 let reason = format!("waiting for the encryption keys: {error}");
                 tracing::warn!("{reason}");
@@ -200,7 +200,7 @@ async fn read(source: &Source) -> Result<KeyList, SourceError> {
     }
 }
 
-/// Follows the source of the keys. Runs until it is dropped.
+/// Periodically reloads the keys from their file or command. Runs until it is dropped.
 pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
     let Some(source) = encryption.source.clone().filter(Source::can_be_read_again) else { return };
     let interval = if matches!(source, Source::File(_)) { FILE_INTERVAL } else { COMMAND_INTERVAL };

@@ -1,4 +1,4 @@
-//! Refusals of etcd members that retcd cannot work with: those of 3.4, and those with keys of the v2 API.
+//! Checks for incompatible etcd members: those that run 3.4 or older, and those with v2 API keys.
 
 use std::io;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) async fn find_old(
     requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version))
 }
 
-/// Receives databases, but ends the member before it accepts a snapshot with keys of the v2 API.
+/// Receives snapshots, but fails the member instead of accepting one that contains v2 API keys.
 pub(crate) struct CheckedReceiver {
     pub(crate) importer: Importer,
     pub(crate) node: NodeHandle,

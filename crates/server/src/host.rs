@@ -1,7 +1,7 @@
 //! [`Host`]: what a member gets from the program that runs it.
 //!
-//! A member touches nothing that belongs to the whole process. Signals, the log, locked memory, a restart and the exit are left to
-//! the program: to `etcd`, or to any other by the crate `retcd`.
+//! A member touches no process-wide state. Signals, logging, memory locking, restart and exit are left to the program: `etcd`, or
+//! one that embeds a member through the crate `retcd`.
 
 use std::io;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! [`server::run`] runs a member, in the program that is its [`host`].
 //! `services/` executes the calls that arrive at its [ports](retcd_ports), `node/` has the write
-//! path and linearizable reads, `storage_thread/` the database, `background/` what happens without a call.
+//! path and linearizable reads, `storage_thread/` the database, `background/` the background tasks.
 
 mod access_log;
 mod background;

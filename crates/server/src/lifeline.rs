@@ -1,4 +1,4 @@
-//! [`Lifeline`]: how the parts of a member learn of its end, and report a failure.
+//! [`Lifeline`]: the shutdown signals and the failure callback that a member's components share.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl Lifeline {
     }
 }
 
-/// Why a member that ran cannot go on.
+/// The fatal failure of a running member.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{reason}")]
 pub struct Failed {
@@ -34,7 +34,7 @@ pub struct Failed {
     pub is_noted: bool,
 }
 
-/// A stop or a halt came while the start waited for other members.
+/// Startup was cancelled by a stop or a halt while it was waiting.
 #[derive(Debug, thiserror::Error)]
 #[error("the member was stopped while it started")]
 pub struct GivenUp;

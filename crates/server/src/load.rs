@@ -1,7 +1,7 @@
-//! Load of the member since its start: some of its metrics, measured every few seconds and kept in little memory.
+//! Load history: selected metrics, sampled every few seconds since the member's start and kept in bounded memory.
 //!
-//! When the list is full, the older half is merged in pairs. So the last minutes are known in detail, and the beginning is
-//! never forgotten. Counters are stored as deltas, so merging adds them.
+//! When the list is full, the older half is downsampled by merging pairs. So recent samples keep full resolution, and the history
+//! still covers the whole uptime. Counters are stored as deltas, so merging adds them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -38,10 +38,10 @@ const GAUGES: [&str; 8] = [
     "open_files",
 ];
 
-/// The latencies, in the order in which a write meets them.
+/// The latency histograms: whole requests, then the stages of the write path in order.
 const HISTOGRAMS: [&str; 6] = ["put", "range", "queue", "log", "apply", "database_commit"];
 
-/// The measurements.
+/// The samples, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     samples: Mutex<Vec<Sample>>,
@@ -57,14 +57,14 @@ struct Sample {
     buckets: [Box<[u32]>; HISTOGRAMS.len()],
 }
 
-/// The totals at the measurement before.
+/// The cumulative counter and bucket values at one time. A sample is the difference between two of these.
 struct Totals {
     counts: [u64; COUNTERS.len()],
     buckets: [Vec<u64>; HISTOGRAMS.len()],
 }
 
 impl Load {
-    /// Measures for as long as it is polled. `sample` sets the gauges that are computed.
+    /// Takes samples until it is dropped. `sample` refreshes the computed gauges before each one.
     pub(crate) async fn measure(&self, metrics: &Metrics, sample: impl Fn()) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -96,7 +96,7 @@ impl Load {
         samples.push(sample);
     }
 
-    /// All measurements. `metrics` are those that were measured.
+    /// Returns all samples as time series. `metrics` must be the sampled metrics, and supplies the bucket bounds.
     pub(crate) fn report(&self, metrics: &Metrics) -> LoadResponse {
         let samples = self.samples.lock().clone();
         let series = |name: String, value: &dyn Fn(&Sample) -> f64| Series {
@@ -125,7 +125,7 @@ impl Load {
 }
 
 impl Sample {
-    /// Both samples as one.
+    /// Adds up the counts of both samples, and keeps the time and the gauges of `later`.
     fn merged(mut self, later: &Self) -> Self {
         for (count, more) in self.counts.iter_mut().zip(later.counts) {
             *count += more;

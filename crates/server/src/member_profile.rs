@@ -19,7 +19,7 @@ pub(crate) struct MemberProfile {
     pub(crate) holds_keys: bool,
     pub(crate) layout: Layout,
     pub(crate) segment_bytes: u64,
-    /// The bytes of the log that are kept for other members, if snapshots do not decide that.
+    /// WAL bytes that an arbiter keeps for lagging members. `None`: `--max-wals` applies.
     pub(crate) retained_log_bytes: Option<u64>,
     /// Applied entries that stay in memory for followers that lag.
     pub(crate) catch_up_entries: u64,
@@ -64,7 +64,7 @@ impl MemberProfile {
     }
 }
 
-/// The data directory has files of an arbiter, and the flags ask for another member, or the reverse.
+/// The data directory belongs to an arbiter but `--arbiter` is not set, or the reverse.
 #[derive(Debug, thiserror::Error)]
 pub enum OtherKind {
     #[error("{} has the files of an arbiter, which holds no keys: start it with --arbiter", .0.display())]
@@ -73,8 +73,8 @@ pub enum OtherKind {
     Member(PathBuf),
 }
 
-/// How many segments of the log in `dir` hold its newest `log_bytes`: counted by their sizes, since a large write makes one longer.
-/// 0 for all.
+/// How many WAL segments in `dir` hold the newest `log_bytes`. Uses the file sizes, since a large write extends a segment.
+/// Returns 0 (keep all) if `dir` cannot be read.
 pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
     let Ok(files) = std::fs::read_dir(dir) else { return 0 };
     let mut segments: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
@@ -86,7 +86,7 @@ pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
         bytes += path.metadata().map_or(0, |file| file.len());
         newer < log_bytes
     };
-    // The newest segment may be empty despite its size.
+    // The newest segment is preallocated and may be empty, so its size does not count.
     1 + segments.iter().rev().skip(1).take_while(is_needed).count()
 }
 

@@ -1,4 +1,4 @@
-//! [`Reminder`]: the pace at which a warning is repeated while its cause lasts.
+//! [`Reminder`]: rate-limits a warning that is repeated while its cause lasts.
 
 use std::time::{Duration, Instant};
 

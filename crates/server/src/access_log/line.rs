@@ -1,4 +1,4 @@
-//! [`Line`]: the JSON of one call. It is written by hand, since it is part of every put.
+//! [`Line`]: the JSON record of one call. Serialized by hand for speed, since every put produces one.
 
 use std::io::Write;
 use std::time::{Duration, Instant, SystemTime};
@@ -9,7 +9,7 @@ use retcd_telemetry::rpc::Rpc;
 
 use super::subject::Subject;
 
-/// Longer texts are cut, and end with `…`.
+/// Longer strings are truncated, and end with `…`.
 pub(super) const TEXT_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
@@ -29,28 +29,28 @@ pub(crate) struct Line<'a> {
 /// Formats the lines of calls that ended shortly before the formatter was created.
 pub(super) struct Formatter {
     /// The creation time, on the monotonic clock and on the wall clock.
-    made: Instant,
+    created: Instant,
     since_epoch: Duration,
-    /// The second of the last line, and what lines of that second begin with.
+    /// The Unix second of the last line, and the cached line prefix for that second.
     second: u64,
-    beginning: Vec<u8>,
+    prefix: Vec<u8>,
 }
 
 impl Formatter {
     pub(super) fn now() -> Self {
         let since_epoch =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Formatter { made: Instant::now(), since_epoch, second: u64::MAX, beginning: Vec::new() }
+        Formatter { created: Instant::now(), since_epoch, second: u64::MAX, prefix: Vec::new() }
     }
 
     pub(super) fn append(&mut self, line: &Line<'_>, out: &mut Vec<u8>) {
-        let ended = (self.since_epoch + line.took).saturating_sub(self.made - line.started);
+        let ended = (self.since_epoch + line.took).saturating_sub(self.created - line.started);
         if self.second != ended.as_secs() {
             self.second = ended.as_secs();
             let time = format_rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(self.second));
-            self.beginning = format!("{{\"time\":\"{}.", time.trim_end_matches('Z')).into_bytes();
+            self.prefix = format!("{{\"time\":\"{}.", time.trim_end_matches('Z')).into_bytes();
         }
-        out.extend_from_slice(&self.beginning);
+        out.extend_from_slice(&self.prefix);
         out.extend_from_slice(&eight_digits(ended.subsec_micros()).to_le_bytes()[2..]);
         line.append_rest(out);
     }
@@ -120,9 +120,9 @@ fn push_number(out: &mut Vec<u8>, number: u64) {
 
 const ZEROS: u64 = u64::from_le_bytes([b'0'; 8]);
 
-/// The characters of a number below 10⁸, the first one in the lowest byte.
+/// The eight ASCII digits of a number below 10⁸, the most significant digit in the lowest byte.
 fn eight_digits(number: u32) -> u64 {
-    // Two groups of four digits, four of two, eight of one. The products divide all groups at once, by 100 and by 10.
+    // SWAR: split into 2 lanes of 4 digits, then 4 of 2, then 8 of 1. Multiply and shift divides all lanes at once, by 100 and by 10.
     let fours = u64::from(number / 10_000) | (u64::from(number % 10_000) << 32);
     let high = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
     let pairs = high | ((fours - high * 100) << 16);
@@ -194,10 +194,10 @@ mod tests {
     fn text_of(key: &[u8], error: Option<(Code, &[u8])>) -> String {
         let subject = Subject::of_range(key, b"");
         let line = Line { error, ..Line::example(&subject) };
-        let made = line.started + line.took + Duration::from_secs(2);
+        let created = line.started + line.took + Duration::from_secs(2);
         let since_epoch = Duration::from_micros(86_402_000_042);
         let (mut formatter, mut text) =
-            (Formatter { made, since_epoch, ..Formatter::now() }, Vec::new());
+            (Formatter { created, since_epoch, ..Formatter::now() }, Vec::new());
         formatter.append(&Line { took: Duration::from_secs(1), ..line }, &mut Vec::new());
         formatter.append(&line, &mut text);
         String::from_utf8(text).unwrap()

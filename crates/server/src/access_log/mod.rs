@@ -1,6 +1,6 @@
 //! Access log: one JSON line per call.
 //!
-//! The thread that serves a call finds out what its request is about (`subject.rs`), and copies that (`calls.rs`) into a buffer
+//! The serving thread extracts a request's keys, names and ids (`subject.rs`), and copies them (`calls.rs`) into a buffer
 //! (`queue.rs`). Another thread formats the lines (`line.rs`) and writes them. So a call never waits for the disk: if the
 //! buffer is full, the line is dropped and counted.
 //!
@@ -38,7 +38,7 @@ impl AccessLog {
         Ok(AccessLog { settings: settings.clone(), queue: Arc::default(), output })
     }
 
-    /// Starts the thread that writes.
+    /// Starts the writer thread.
     pub(crate) fn start(&self) -> io::Result<()> {
         let Some(mut output) = self.output.lock().take() else { return Ok(()) };
         let queue = self.queue.clone();
@@ -51,7 +51,7 @@ impl AccessLog {
         self.queue.finish();
     }
 
-    /// Lines that were not written.
+    /// The number of lines lost to a full queue or a failed write.
     pub(crate) fn dropped(&self) -> u64 {
         self.queue.dropped()
     }

@@ -1,6 +1,6 @@
-//! A hint to the processor's cache.
+//! CPU cache prefetching.
 //!
-//! At the end of a call, its request and the end of the queue have left the cache. Waiting for them is a sixth of what a line costs.
+//! When a call ends, its request and the queue's tail are no longer cached. These cache misses are a sixth of the cost of a line.
 
 /// Prefetches the memory at `address`, which need not be valid. Does nothing except on x86-64.
 #[inline]

@@ -1,4 +1,4 @@
-//! [`Queue`]: calls on their way from the threads that serve them to the one that writes their lines.
+//! [`Queue`]: buffers finished calls between the serving threads and the writer thread.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,10 +12,10 @@ use super::line::{Formatter, Line};
 /// The queue's capacity: over half a second of calls at full load. Further lines are dropped.
 const BYTES_MAX: usize = 8 << 20;
 /// How long lines are buffered. A crash loses the lines of this period.
-const COLLECT: Duration = Duration::from_millis(100);
+const FLUSH_DELAY: Duration = Duration::from_millis(100);
 /// The size of one write, which is the unit of rotation and of counting lost lines.
 const PIECE_BYTES: usize = 128 << 10;
-/// How long a stop waits for an output that hangs.
+/// How long shutdown waits for a blocked output.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Queue {
         self.changed.wait_while_for(&mut state, |state| !state.is_finished, FINISH_TIMEOUT);
     }
 
-    /// Passes all lines on, until [`finish`](Self::finish).
+    /// The writer thread's loop: formats and writes the queued calls until [`finish`](Self::finish).
     pub(super) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
         let (mut calls, mut piece) = (Calls::default(), Vec::new());
         let (mut has_failed, mut reported) = (false, 0);
@@ -96,12 +96,12 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Waits for calls, and exchanges the buffers. Returns false at the end.
+    /// Waits for calls, and swaps the buffers. Returns false once the queue is finishing and empty.
     fn take(&self, calls: &mut Calls) -> bool {
         calls.clear();
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| state.calls.is_empty() && !state.is_finishing);
-        self.changed.wait_while_for(&mut state, |state| !state.is_finishing, COLLECT);
+        self.changed.wait_while_for(&mut state, |state| !state.is_finishing, FLUSH_DELAY);
         std::mem::swap(&mut state.calls, calls);
         !calls.is_empty()
     }

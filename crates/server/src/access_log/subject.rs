@@ -1,4 +1,4 @@
-//! [`Subject`]: what a call is about, read from its encoded request without copying anything.
+//! [`Subject`]: the keys, names and ids that a call refers to, borrowed from its encoded request.
 
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -22,7 +22,7 @@ pub(super) fn effect(rpc: Rpc, request: &Bytes) -> Effect {
     }
 }
 
-/// A key, and the end of its range as in requests.
+/// A request's `key` and `range_end`.
 type Range<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(crate) struct Subject<'a> {
     pub(super) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
     pub(super) succeeded: Option<bool>,
-    /// What a transaction does with each range: the number of its field in `RequestOp`.
+    /// A transaction's operation on each range, as a field number of `RequestOp`.
     pub(super) operations: Vec<u8>,
     /// How many ranges [`truncate`](Self::truncate) has removed.
     pub(super) omitted: u32,
@@ -142,7 +142,7 @@ impl<'a> Subject<'a> {
 
     /// Keeps the first range, and as many others as fit into `bytes_max`.
     pub(crate) fn truncate(&mut self, bytes_max: usize) {
-        /// Quotes, commas and the operation.
+        /// The JSON overhead per range: quotes, commas and the operation's name.
         const RANGE_BYTES: usize = 16;
         let mut bytes = 0;
         let is_over = |(key, end): &Range<'_>| {
@@ -188,7 +188,7 @@ enum Value<'a> {
     Other,
 }
 
-/// The fields of an encoded message, as far as it is well formed.
+/// Iterates over the fields of an encoded protobuf message, up to the first malformed field.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Iterator for Fields<'a> {
@@ -203,10 +203,10 @@ impl<'a> Iterator for Fields<'a> {
             [tag @ 8..128, low, high @ ..128, ref rest @ ..] => {
                 (tag, usize::from(low & 127) | usize::from(high) << 7, rest)
             }
-            _ => return self.next_of_any_form(),
+            _ => return self.next_slow(),
         };
         if tag & 7 != WireType::LengthDelimited as u8 {
-            return self.next_of_any_form();
+            return self.next_slow();
         }
         let (bytes, rest) = rest.split_at_checked(len)?;
         self.0 = rest;
@@ -215,7 +215,7 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn next_of_any_form(&mut self) -> Option<(u32, Value<'a>)> {
+    fn next_slow(&mut self) -> Option<(u32, Value<'a>)> {
         let (field, wire_type) = decode_key(&mut self.0).ok()?;
         let value = match wire_type {
             WireType::Varint => Value::Number(decode_varint(&mut self.0).ok()?),
@@ -300,14 +300,14 @@ mod tests {
     }
 
     #[test]
-    fn the_short_way_reads_a_field_as_the_long_one() {
+    fn the_fast_path_agrees_with_the_slow_path() {
         let mut message = vec![0; 700];
         for (tag, low) in (0..=255).flat_map(|tag| (0..=255).map(move |low| (tag, low))) {
             for high in [0, 1, 127, 128] {
                 message[..3].copy_from_slice(&[tag, low, high]);
                 let (mut short, mut long) = (Fields(&message), Fields(&message));
                 let field = short.next();
-                assert_eq!(field, long.next_of_any_form());
+                assert_eq!(field, long.next_slow());
                 assert!(field.is_none() || short.0.len() == long.0.len());
             }
         }

@@ -1,7 +1,7 @@
 //! Alarms of removed members, which can no longer disarm them.
 //!
-//! Corrupt data has left with its member. A full database has not, since the others have the same keys: [`space`](super::space) ends
-//! that alarm once they have free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
+//! CORRUPT is disarmed at once: the corrupt data left with the member. NOSPACE stays, since the others store the same keys, until
+//! [`space`](super::space) finds free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
 
 use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
@@ -12,13 +12,13 @@ use crate::node::{NodeHandle, Request};
 /// The alarms of removed members that this member may disarm. Only full voters may.
 pub(super) fn of_removed_members(node: &NodeHandle, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
-    let may_end = !node.is_learner() && node.kind() == MemberKind::Full;
-    alarms.retain(|alarm| may_end && reader.removed_members().contains(&alarm.member_id));
+    let may_disarm = !node.is_learner() && node.kind() == MemberKind::Full;
+    alarms.retain(|alarm| may_disarm && reader.removed_members().contains(&alarm.member_id));
     alarms
 }
 
-/// Runs until it is dropped.
-pub(super) async fn end_corrupt_alarms(node: NodeHandle, reader: Reader) {
+/// Disarms the CORRUPT alarms of removed members. Runs until it is dropped.
+pub(super) async fn disarm_corrupt(node: NodeHandle, reader: Reader) {
     loop {
         tokio::time::sleep(node.election_timeout()).await;
         for alarm in of_removed_members(&node, &reader) {

@@ -15,9 +15,9 @@ const EXCERPT_BYTES: usize = 512 << 10;
 const LEADING_POLL: Duration = Duration::from_millis(2);
 const FOLLOWING_POLL: Duration = Duration::from_millis(20);
 
-/// Reports where the log in `dir` begins once segments are deleted. Runs until it is dropped.
+/// Reports the first index of the WAL in `dir` to Raft, once segments have been purged. Runs until it is dropped.
 ///
-/// The oldest tenth does not count, since it may be deleted before a member needs it.
+/// The oldest tenth of the segments is excluded, since it may be purged before a member needs it.
 pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Duration) {
     loop {
         let dir = dir.clone();
@@ -25,14 +25,14 @@ pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Dur
         if let Ok(Ok(segments)) = listed
             && segments[0].sequence > 0
         {
-            // The first entry of a segment only tells the term that the next one follows.
+            // A segment's first entry cannot be sent: it only supplies the previous log term for the next entry.
             node.replica().raft().note_log_start(segments[segments.len() / 10].first_index + 1);
         }
         tokio::time::sleep(period).await;
     }
 }
 
-/// Gives members the entries that only the log in `dir` still has, while this arbiter leads. Runs until it is dropped.
+/// While this arbiter leads, sends lagging members the entries that remain only in the WAL in `dir`. Runs until it is dropped.
 pub(super) async fn send_missing_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
     let mut warned = None;
     let mut reader = None;

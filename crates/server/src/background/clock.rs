@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::node::NodeHandle;
 
-/// How long the first election may be brought forward. After that, only the election timeout starts it.
+/// How long `advance_ticks` waits for a quorum to connect. After that, the normal election timeout applies.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
 const PEERS_POLL: Duration = Duration::from_millis(10);
 

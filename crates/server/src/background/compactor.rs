@@ -59,7 +59,7 @@ impl Compactor {
         }
     }
 
-    /// Samples of one whole period.
+    /// The number of steps in one retention period.
     fn window(&self) -> usize {
         match self.retention {
             Retention::Periodic(period) => {

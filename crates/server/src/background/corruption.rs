@@ -28,7 +28,7 @@ use retcd_state_machine::mvcc::HashKv;
 use crate::damage;
 use crate::node::{NodeHandle, Request};
 
-/// Why a member does not start.
+/// Why the initial corruption check failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("{member:x} failed to fetch hash ({reason})")]
@@ -36,7 +36,7 @@ pub enum Error {
     #[error("{member:x} found data inconsistency with peers")]
     Inconsistent {
         member: u64,
-        /// A majority agrees on other data.
+        /// A majority of the voters agrees on a different hash.
         is_outvoted: bool,
     },
 }
@@ -50,7 +50,7 @@ struct PeerHash {
     answer: Result<HashAnswer, client::Error>,
 }
 
-/// Compares the data of a member that does not serve yet with all other members'. Each of their URLs may take `limit`.
+/// The initial corruption check: compares hashes with all other members before serving. `limit` is the timeout per peer URL.
 pub(crate) async fn check_before_start(
     node: &NodeHandle,
     reader: &Reader,
@@ -71,7 +71,7 @@ pub(crate) async fn check_before_start(
     Ok(())
 }
 
-/// Whether a majority of the voters with keys has equal data that differ from this member's. Learners and observers do not count,
+/// Whether a majority of the voters with keys agrees on a hash other than this member's. Learners and observers do not count,
 /// since they may all have copied the database of one corrupt voter.
 fn is_outvoted(hash: u32, compact_revision: i64, peers: &[PeerHash]) -> bool {
     let mut holders: BTreeMap<u32, usize> = BTreeMap::new();
@@ -107,7 +107,7 @@ pub(super) async fn check_own_alarm(node: NodeHandle, reader: Reader, limit: Dur
     }
 }
 
-/// Whether a member has different data, by its answer. If they cannot be compared, that is only logged.
+/// Whether the peer has a different hash at the same compact revision. Hashes that cannot be compared are only logged.
 fn differs_at_start(member: u64, own: &HashKv, peer: &PeerHash) -> bool {
     let is_comparable = |answer: &HashAnswer| answer.compact_revision == own.compact_revision;
     let (message, answer) = match &peer.answer {
@@ -140,7 +140,7 @@ fn differs_at_start(member: u64, own: &HashKv, peer: &PeerHash) -> bool {
     answer.is_some_and(is_comparable)
 }
 
-/// Compares all data every `period`, while this member leads. Runs until it is dropped.
+/// Every `period`, the leader checks all members' hashes, and a learner checks its own against the voters'. Runs until it is dropped.
 pub(super) async fn check_data(
     node: NodeHandle,
     reader: Reader,
@@ -196,7 +196,7 @@ pub(super) fn report_non_voter(id: u64) {
     );
 }
 
-/// Stops this learner or observer as damaged if all voters that can be compared have equal data that differ from its own.
+/// Stops this learner or observer as damaged if a majority of the voters is comparable, and all of those agree on a different hash.
 async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, limit: Duration) {
     if !own.has_keys {
         return;
@@ -213,7 +213,7 @@ async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, l
     }
 }
 
-/// The first member whose data must be corrupt, by the leader's hashes before and after the others' answers.
+/// Returns the first member found corrupt. `before` and `after` are the leader's hashes from before and after fetching those of `peers`.
 fn suspect(
     leader: u64,
     before: &HashKv,
@@ -265,7 +265,7 @@ fn suspect(
     })
 }
 
-/// Compares the hashes of compactions every `period`, while this member leads. Runs until it is dropped.
+/// Like [`check_data`], but compares the hashes stored at compactions. Runs until it is dropped.
 pub(super) async fn check_compactions(
     node: NodeHandle,
     reader: Reader,
@@ -305,7 +305,7 @@ async fn compare_compactions(
         number_of_hashes_checked += 1;
         let verdict = judge(node.member_id(), hash, &peers);
         match &verdict {
-            // Also for a cluster with one member.
+            // Try an older compaction. A single-member cluster always gets this verdict.
             Verdict::Unknown => continue,
             Verdict::Equal => *checked = (*checked).max(hash.hash_revision),
             Verdict::Corrupt(members) => {
@@ -491,7 +491,7 @@ mod tests {
 
     const LEADER: u64 = 1;
 
-    /// The leader's, with 9 as current revision.
+    /// The leader's hash, at current revision 9.
     fn own(hash: u32, hash_revision: i64, compact_revision: i64) -> HashKv {
         HashKv { hash, compact_revision, hash_revision, current_revision: 9, has_keys: true }
     }

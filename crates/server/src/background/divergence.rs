@@ -2,7 +2,7 @@
 //!
 //! Releases of etcd differ from each other, and from retcd, in how they apply some odd requests. While the cluster is mixed, each
 //! retcd voter therefore asks the others for the hash of their newest revision, and compares it with its own of that revision. A
-//! member that has only missed a write is found with the next one.
+//! member that has only skipped a write looks like a lagging member, and is detected after the next write.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -44,13 +44,13 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
             continue;
         }
         let members = reader.members();
-        let (mut found, busy) = compare(&node, &reader, limit).await;
+        let (mut found, slowest) = compare(&node, &reader, limit).await;
         let is_complete = found.equal.len() + 1 == members.len();
         checked = applied.filter(|_| is_complete);
         let earlier = std::mem::replace(&mut suspects, found.different.clone());
         // A first mismatch is confirmed without the long pause.
         if suspects.is_empty() || !earlier.is_empty() {
-            pause = PERIOD_MIN.max(busy * PAUSE_FACTOR);
+            pause = PERIOD_MIN.max(slowest * PAUSE_FACTOR);
         }
         found.different.retain(|id| earlier.contains(id));
         let voters = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
@@ -61,7 +61,7 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
     }
 }
 
-/// Also returns how long the slowest request took.
+/// Compares each other member's hash with the local one. Also returns how long the slowest request took.
 async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
     let mut requests = JoinSet::new();
     for member in reader.members().into_iter().filter(|member| member.id != node.member_id()) {
@@ -73,12 +73,12 @@ async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Compar
         });
     }
     let answers = requests.join_all().await;
-    // A member that has not answered in time may still be reading.
-    let busy = answers.iter().map(|(_, _, took)| *took).max().unwrap_or_default();
+    // Timeouts count too: that member may still be reading its database.
+    let slowest = answers.iter().map(|(_, _, took)| *took).max().unwrap_or_default();
     let mut comparison = Comparison::default();
     // After this, this member has applied every entry that another one had applied when it answered.
     if node.read_barrier().await.is_err() {
-        return (comparison, busy);
+        return (comparison, slowest);
     }
     for (id, answer, _) in answers {
         let Some(answer) = answer else { continue };
@@ -96,7 +96,7 @@ async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Compar
             None => {}
         }
     }
-    (comparison, busy)
+    (comparison, slowest)
 }
 
 /// `None` if the hashes cannot be compared.

@@ -11,7 +11,7 @@ use crate::node::{NodeHandle, Request};
 /// How often the leader looks for expired leases, as in etcd.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs until `stop`. `writes_checkpoints`: the remaining times of long leases are written to the log periodically.
+/// Revokes expired leases until `stop`. With `writes_checkpoints`, also checkpoints the remaining TTLs of long leases.
 pub(super) async fn expire_leases(
     node: NodeHandle,
     reader: Reader,

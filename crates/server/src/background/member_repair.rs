@@ -1,4 +1,4 @@
-//! Repair of member lists that an earlier history has left wrong.
+//! Repair of member lists that an earlier restore, recovery or refused membership change has left inconsistent.
 //!
 //! | what is wrong | cause | repair |
 //! |---|---|---|
@@ -6,7 +6,7 @@
 //! | another member lacks a member, or a promotion | wrong learner flags made it refuse the change | the change is proposed again |
 //! | the only member has a peer URL that it does not advertise | a restore or recovery without that flag | an update is proposed |
 //!
-//! Each repair is an entry, so all members apply it at the same index. A member that is right refuses it and changes nothing: an id
+//! Each repair is an entry, so all members apply it at the same index. A member with a correct list rejects it as a no-op: an id
 //! that exists or was removed is never added, and a voter is never promoted. The repair of a member that only lags is therefore harmless.
 
 use std::collections::BTreeMap;
@@ -30,9 +30,9 @@ const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 pub(super) async fn repair(node: NodeHandle, reader: Reader) {
     let others = reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.member_id());
     // The changes that each member lacked in the last round.
-    let mut open: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
+    let mut pending: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
     let mut pause = PAUSE_MIN;
-    while !open.is_empty() {
+    while !pending.is_empty() {
         tokio::time::sleep(pause).await;
         if node.serving_leader().is_none() || node.read_barrier().await.is_err() {
             continue;
@@ -40,11 +40,11 @@ pub(super) async fn repair(node: NodeHandle, reader: Reader) {
         pause = PAUSE_MAX.min(2 * pause);
         let strays = reader.stray_members();
         let mut members = reader.members();
-        open.retain(|id, _| members.iter().any(|member| member.id == *id));
+        pending.retain(|id, _| members.iter().any(|member| member.id == *id));
         members.retain(|member| !strays.contains(&member.id));
         let mut changes = Vec::new();
         for member in reader.members() {
-            let Some(earlier) = open.get_mut(&member.id) else { continue };
+            let Some(earlier) = pending.get_mut(&member.id) else { continue };
             let list = fetch_list(&node, &member).await;
             if strays.contains(&member.id) {
                 // A host that answers as this member is left to the operator.
@@ -52,11 +52,11 @@ pub(super) async fn repair(node: NodeHandle, reader: Reader) {
                 let is_reused = members.iter().any(|it| it.peer_urls == member.peer_urls);
                 changes.extend((list.is_none() || is_reused).then_some(removal));
             } else if let Some(list) = list {
-                let lacking = lacking_changes(&members, &list);
-                changes.extend(lacking.iter().filter(|it| earlier.contains(it)).cloned());
-                *earlier = lacking;
+                let missing = missing_changes(&members, &list);
+                changes.extend(missing.iter().filter(|it| earlier.contains(it)).cloned());
+                *earlier = missing;
                 if earlier.is_empty() {
-                    open.remove(&member.id);
+                    pending.remove(&member.id);
                 }
             }
         }
@@ -87,9 +87,9 @@ async fn fetch_list(node: &NodeHandle, member: &Member) -> Option<Vec<Member>> {
     None
 }
 
-/// The additions and promotions that `own` has seen and `other` has not.
-fn lacking_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
-    let lacking = |member: &Member| {
+/// The additions and promotions that are in the list `own` but missing from `other`.
+fn missing_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
+    let missing = |member: &Member| {
         let is_promotion = match other.iter().find(|listed| listed.id == member.id) {
             None => false,
             Some(listed) if listed.is_learner && !member.is_learner => true,
@@ -102,7 +102,7 @@ fn lacking_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
         };
         Some(change(kind, member.id, member.to_addition_context(is_promotion)))
     };
-    own.iter().filter_map(lacking).collect()
+    own.iter().filter_map(missing).collect()
 }
 
 /// Gives the only member the peer URLs of `--initial-advertise-peer-urls`, if it has the default URL or starts for the first time.
@@ -157,7 +157,7 @@ mod tests {
         for (own, other) in (0..64).flat_map(|own| (0..64).map(move |other| (own, other))) {
             let (mut own, mut other) = (history(own), history(other));
             let (own_before, other_before) = (list(&own), list(&other));
-            for change in lacking_changes(&own_before, &other_before) {
+            for change in missing_changes(&own_before, &other_before) {
                 let (r#type, data) =
                     (EntryType::EntryConfChange.into(), change.encode_to_vec().into());
                 let entry = Entry { r#type, data, ..Entry::default() };
@@ -165,8 +165,8 @@ mod tests {
                 other.apply(&entry, |_| true);
             }
             assert_eq!(list(&own), own_before);
-            assert!(lacking_changes(&other_before, &list(&other)).is_empty());
-            let left = lacking_changes(&own_before, &list(&other));
+            assert!(missing_changes(&other_before, &list(&other)).is_empty());
+            let left = missing_changes(&own_before, &list(&other));
             assert!(left.iter().all(|change| other.removed().any(|id| id == change.node_id)));
             assert!(other.members().all(|member| other.removed().all(|id| id != member.id)));
         }

@@ -18,7 +18,7 @@ use retcd_state_machine::rules::NEWEST_LEVEL;
 use super::versions::set_own_version;
 use crate::node::{NodeHandle, Request};
 
-/// These two poll only local state.
+/// Both intervals poll only local state, so they can be short.
 const LEADER_POLL: Duration = Duration::from_millis(1);
 const MEMBER_POLL: Duration = Duration::from_millis(5);
 /// Pause after a proposal has failed, however long that took.
@@ -54,7 +54,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
     }
 }
 
-/// `--observer` does not change an existing member, and the host of an observer stays one without it.
+/// Warns if `--observer` disagrees with this member's kind. Adding or removing the flag does not change an existing member.
 fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
     let mismatch = match (node.kind() == MemberKind::Observer, config.joining.is_observer) {
         (true, false) if !config.joining.urls.is_empty() => {
@@ -68,8 +68,7 @@ fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
     );
 }
 
-/// Lets the cluster remember that the backup has a copy of the database, and whether its directory is a file system of its
-/// own.
+/// Records in the replicated state that the backup has a copy of the database, and whether its directory is a mount point.
 pub(crate) async fn publish_backup_copy(
     node: &NodeHandle,
     reader: &Reader,

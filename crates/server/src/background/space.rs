@@ -12,29 +12,29 @@ use crate::node::NodeHandle;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The pause between automatic defragmentations, each of which rewrites all live data.
-const SHRINK_PAUSE: Duration = Duration::from_secs(600);
+const DEFRAG_PAUSE: Duration = Duration::from_secs(600);
 /// The pause while NOSPACE is raised.
-const ALARM_SHRINK_PAUSE: Duration = Duration::from_secs(60);
+const ALARM_DEFRAG_PAUSE: Duration = Duration::from_secs(60);
 /// Less free space than this is not worth a defragmentation.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// Whether it pays to rewrite a file: half of it is free.
-fn is_wasteful(size: Size) -> bool {
+/// Whether a defragmentation is worthwhile: at least half of the file, and at least [`FREE_BYTES_MIN`], is free.
+fn is_fragmented(size: Size) -> bool {
     let free = size.total_bytes.saturating_sub(size.in_use_bytes);
     free >= size.in_use_bytes.max(FREE_BYTES_MIN)
 }
 
-/// A part of the quota, in percent.
+/// `part` percent of `quota`.
 fn percent(quota: u64, part: u64) -> u64 {
     quota / 100 * part
 }
 
-/// Runs until it is dropped. `patience` is how long the data must fit the quota before the alarm is disarmed; `None` for never.
+/// Runs until it is dropped. `disarm_after` is how long the data must fit the quota before the alarm is disarmed; `None` for never.
 pub(super) async fn reclaim(
     node: NodeHandle,
     reader: Reader,
     quota: Option<u64>,
-    patience: Option<Duration>,
+    disarm_after: Option<Duration>,
 ) {
     let quota = quota.unwrap_or(u64::MAX);
     let mut shrunk: Option<Instant> = None;
@@ -60,18 +60,18 @@ pub(super) async fn reclaim(
         below_quota_since =
             if has_free_space { below_quota_since.or_else(|| Some(Instant::now())) } else { None };
         let ends_alarm = below_quota_since
-            .zip(patience)
-            .is_some_and(|(since, patience)| since.elapsed() >= patience);
+            .zip(disarm_after)
+            .is_some_and(|(since, disarm_after)| since.elapsed() >= disarm_after);
         let is_due = |pause| shrunk.is_none_or(|shrunk| shrunk.elapsed() >= pause);
-        // A compaction that runs is about to free more.
+        // A running compaction is about to free more space, so defragment after it.
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
             if alarms.iter().all(|alarm| alarms::disarm(&node, alarm)) {
                 tracing::info!("the database has room again, the alarm NOSPACE ends");
             }
             below_quota_since = None;
-        } else if ends_alarm && is_due(ALARM_SHRINK_PAUSE)
-            || is_wasteful(size) && !is_compacting && is_due(SHRINK_PAUSE)
+        } else if ends_alarm && is_due(ALARM_DEFRAG_PAUSE)
+            || is_fragmented(size) && !is_compacting && is_due(DEFRAG_PAUSE)
         {
             shrunk = Some(Instant::now());
             if let Err(error) = node.defragment().await {
@@ -89,9 +89,9 @@ mod tests {
     fn a_file_is_rewritten_when_half_of_it_is_free() {
         let size =
             |total: u64, in_use: u64| Size { total_bytes: total << 20, in_use_bytes: in_use << 20 };
-        assert!(is_wasteful(size(1000, 500)));
-        assert!(!is_wasteful(size(1000, 501)));
-        assert!(is_wasteful(size(65, 1)));
-        assert!(!is_wasteful(size(60, 1)), "there is little to gain");
+        assert!(is_fragmented(size(1000, 500)));
+        assert!(!is_fragmented(size(1000, 501)));
+        assert!(is_fragmented(size(65, 1)));
+        assert!(!is_fragmented(size(60, 1)), "there is little to gain");
     }
 }

@@ -53,9 +53,9 @@ pub(crate) fn start(
         tasks.until_stop(arbiter::send_missing_entries(node.clone(), dir, keys.clone()));
     }
     tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
-    let (quota, patience) = (config.quota_backend_bytes, config.auto_disarm_after);
-    tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, patience));
-    tasks.until_stop(alarms::end_corrupt_alarms(node.clone(), reader.clone()));
+    let (quota, disarm_after) = (config.quota_backend_bytes, config.auto_disarm_after);
+    tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, disarm_after));
+    tasks.until_stop(alarms::disarm_corrupt(node.clone(), reader.clone()));
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         let period = config.compact_hash_check_time;
         let check = corruption::check_compactions(node.clone(), reader.clone(), period, limit);
@@ -70,7 +70,7 @@ pub(crate) fn start(
     }
 }
 
-/// Starts tasks whose panic ends the member.
+/// Spawns tasks so that a panic in any of them fails the member.
 struct Tasks<'a> {
     node: &'a NodeHandle,
     tracker: &'a TaskTracker,

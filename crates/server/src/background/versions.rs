@@ -48,12 +48,12 @@ impl Minor {
         Minor { minor: self.minor.saturating_sub(1), ..self }
     }
 
-    /// As a cluster version is written: `3.7.0`.
+    /// Formats as a cluster version: `3.7.0`.
     pub(crate) fn text(self) -> String {
         format!("{}.{}.0", self.major, self.minor)
     }
 
-    /// `3.7`.
+    /// Formats as `3.7`.
     pub(crate) fn short_text(self) -> String {
         format!("{}.{}", self.major, self.minor)
     }
@@ -124,7 +124,7 @@ fn has_finished(target: Minor, versions: &[(u64, Option<Minor>)]) -> bool {
     other.is_none()
 }
 
-/// Logs a change of the cluster version, by whichever member.
+/// Logs a change of the cluster version, whichever member proposed it.
 fn log_change(node: &NodeHandle, logged: &mut Option<String>, version: Option<String>) {
     let Some(now) = version.as_deref().filter(|_| version != *logged) else { return };
     let short = Minor::parse(now).map_or_else(|| now.to_owned(), Minor::short_text);
@@ -155,7 +155,7 @@ fn decide(present: Option<Minor>, lowest: Option<Minor>, target: Option<Minor>) 
     }
 }
 
-/// The version of a cluster whose only member is this one.
+/// Proposes this member's release as the cluster version. For a sole voter.
 pub(super) async fn set_own_version(node: &NodeHandle) {
     let version = Minor::parse(CLUSTER_VERSION).expect("a constant of this form");
     set_version(node, version).await;
@@ -172,7 +172,7 @@ async fn set_version(node: &NodeHandle, version: Minor) {
     }
 }
 
-/// None while some member does not answer.
+/// The lowest release among `members`. `None` if any member does not answer.
 async fn lowest_version(node: &NodeHandle, members: &[Member]) -> Option<Minor> {
     let versions = versions(node, members).await;
     versions.into_iter().map(|(_, version)| version).min().flatten()

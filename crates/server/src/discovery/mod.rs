@@ -15,7 +15,7 @@ pub enum Error {
     Registry(#[from] registry::Error),
     #[error(transparent)]
     Dns(#[from] retcd_net::discovery::Error),
-    /// The list has the first members of a cluster, not the present ones.
+    /// The registry lists a cluster's initial members, not its current ones.
     #[error("discovery URL should not be set when joining existing initial cluster")]
     ExistingCluster,
 }

@@ -7,8 +7,8 @@
 //!   /_etcd/registry/<token>/members/<id>      name=url,name=url
 //! ```
 //!
-//! The first ones, in the order of their creation, form the cluster; later ones are refused. A member that finds itself
-//! in the list continues after an interruption.
+//! The first `size` members, by create revision, form the cluster; later ones are refused. A member that is already
+//! registered resumes discovery after a restart.
 //!
 //! The list is polled until it is complete. Requests to a registry that does not answer are repeated at growing
 //! intervals, as in etcd.
@@ -23,9 +23,9 @@ use retcd_net::tls::{self, Connector};
 
 /// The polling interval while the list is incomplete.
 const POLL: Duration = Duration::from_millis(500);
-/// The n-th attempt in a row that fails is followed by a pause of 2ⁿ seconds, up to this n.
+/// Exponential backoff: the pause after n consecutive failures is 2ⁿ seconds, with n capped at this value.
 const PAUSE_EXPONENT_MAX: u32 = 8;
-/// The ping interval when the connection is not checked: longer than any call.
+/// The ping interval if keepalive is disabled: longer than any call.
 const NO_PINGS: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Why a member cannot join the list. Temporary failures are not among these: they are retried.
@@ -115,7 +115,7 @@ fn client(registry: &Registry) -> Result<Client, Error> {
         .timeout(registry.request_timeout)
         .keep_alive(registry.keepalive_time.unwrap_or(NO_PINGS), registry.keepalive_timeout);
     if registry.endpoints.iter().any(|endpoint| endpoint.is_encrypted) {
-        // Describes unusable files as etcd does.
+        // Only validates the TLS files, to report errors in etcd's words.
         Connector::new(files, &[], *skips_verification)?;
         let mut tls = Tls::new();
         if !files.is_empty() {

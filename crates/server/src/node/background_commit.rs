@@ -1,5 +1,5 @@
-//! The background thread's part in commits. It takes turns outside its runtime, so that the commit thread can run the runtime, and
-//! with it the heartbeats, if a write hangs.
+//! Runs the commit loop on the background thread. Turns run outside the thread's runtime, so that the commit thread can take over the
+//! runtime, and with it the heartbeats, if a write hangs.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::handle::enter_runtime;
 use super::mailbox::WaitingCalls;
 use super::short_timer::ShortTimer;
 
-/// The background runtime with its number and its calls, while its thread takes turns. Locked while another thread runs it.
+/// The background runtime, its mailbox number and its waiting calls while its thread takes turns. Locked while another thread runs it.
 #[derive(Default)]
 pub(super) struct ParkedRuntime(Mutex<Option<(Arc<Runtime>, u16, WaitingCalls)>>);
 

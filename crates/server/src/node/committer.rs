@@ -18,7 +18,7 @@ use super::mailbox::ReplyTo;
 
 pub(crate) struct Committer {
     pub(super) node: NodeHandle,
-    /// Locked before Raft and the scheduler. Unlocked during a write or an apply, so that another thread can take turns.
+    /// Lock order: before Raft and the scheduler. Released during a write or an apply, so that another thread can take turns.
     commit_loop: Mutex<(CommitLoop<ReplyTo>, Environment)>,
     pub(super) background: ParkedRuntime,
     turns: [Arc<Counter>; 4],
@@ -41,7 +41,7 @@ impl Committer {
             return Ok(Progress::Declined);
         }
         if let Some(mut write) = commit.begin_write(environment)? {
-            // A write that overlaps with an apply does not end that apply's delay.
+            // During an apply, report the write as slow: a fast write would clear the scheduler's `is_late`, which the apply has set.
             let took = if commit.is_applying() { Some(Duration::MAX) } else { commit.write_took() };
             self.node.scheduler().write_begins(took.unwrap_or_default());
             MutexGuard::unlocked(locked, || write.run());
@@ -71,7 +71,7 @@ impl Committer {
         Ok(progress)
     }
 
-    /// A step that fails may leave anything half done, so no other step may follow it.
+    /// Returns the commit loop unless the member has failed: a failed step may leave inconsistent state, so no step may follow it.
     fn unless_failed<'a>(
         &self,
         locked: &'a mut Locked<'_>,
@@ -99,7 +99,7 @@ impl Member for Committer {
         self.node.now()
     }
 
-    /// A failure or a panic ends the member before the loop is unlocked. Unwinding would leave this thread the driver forever.
+    /// Fails the member on an error or a panic, before unlocking the loop. Unwinding would leave this thread the driver forever.
     fn advance(&self, mode: Mode) -> Progress {
         let mut locked = self.commit_loop.lock();
         let result = catch_unwind(AssertUnwindSafe(|| self.run_steps(&mut locked, mode)));

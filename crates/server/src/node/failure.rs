@@ -1,4 +1,4 @@
-//! Local failures, which end the member: the disk or the data cannot be trusted, and going on could give wrong answers.
+//! Local failures, which are fatal: the disk or the data cannot be trusted, and continuing could give wrong answers.
 //!
 //! The [`Supervisor`](crate::host::Supervisor) learns of the first failure on the thread that has found it, and the program
 //! `etcd` ends its process right there. In any other program the member halts: no thread begins another write, and all
@@ -13,7 +13,7 @@ use super::handle::NodeHandle;
 use crate::lifeline::Failed;
 
 impl NodeHandle {
-    /// The client's error for a read that was rejected; a local failure ends the member.
+    /// Converts a read error into the client's error. A local failure also halts the member.
     pub(crate) fn read_error(&self, error: ReadError) -> RpcError {
         match error {
             ReadError::Rejection(rejection) => RpcError::from(&rejection),
@@ -26,7 +26,7 @@ impl NodeHandle {
         }
     }
 
-    /// Ends the member, and leaves a note of damage if it is to be replaced. Returns the error for a call that has met the failure.
+    /// Halts the member, and writes a damage note if it is to be replaced. Returns the error for the call that hit the failure.
     pub(crate) fn fail(&self, failure: &Failure) -> RpcError {
         let shared = &self.shared;
         // Only the first failure is reported, because it may have caused the later ones. Other callers block here.
@@ -42,12 +42,12 @@ impl NodeHandle {
         RpcError::Stopped
     }
 
-    /// Fires when the member has to end at once.
+    /// Fires when the member must stop immediately.
     pub(crate) fn halt(&self) -> &CancellationToken {
         &self.shared.lifeline.halt
     }
 
-    /// The failure that has ended the member.
+    /// The failure that halted the member, if any.
     pub(crate) fn failed(&self) -> Option<&Failed> {
         self.shared.failed.get()
     }

@@ -1,4 +1,4 @@
-//! A full disk: entries that are not taken from other members, and the transfer of the leadership.
+//! Full disk handling: refuses entries from other members, and transfers the leadership.
 
 use retcd_http_server::memory_budget::Use;
 
@@ -15,7 +15,7 @@ impl NodeHandle {
         !self.disk_space().is_log_full() && !self.memory().is_used_up_by(Use::Unwritten)
     }
 
-    /// A leader with a full disk refuses the writes that reach it, while other members may have free space.
+    /// Transfers the leadership if the disk is full: this leader refuses writes, while other members may have free space.
     pub(super) fn transfer_if_disk_is_full(&self) {
         if self.is_sole_voter() || !self.disk_space().may_hand_over() {
             return;

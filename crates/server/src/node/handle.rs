@@ -48,7 +48,7 @@ pub(crate) struct NodeSettings {
     pub(crate) election_timeout: Duration,
     /// An apply that takes longer is logged.
     pub(crate) apply_warning: Duration,
-    /// Lease revocations are accepted while other requests are refused because too many wait.
+    /// Whether lease revocations are still accepted when the proposal queue refuses other requests as too many.
     pub(crate) revokes_under_overload: bool,
     pub(crate) memory: Arc<MemoryBudget>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Shared {
     started_since_boot: Duration,
     /// When the current leader was elected, in milliseconds of the node's clock; 0: never.
     pub(super) leader_since: AtomicU64,
-    /// When the last leader was lost, likewise.
+    /// When the last leader was lost, in milliseconds of the node's clock.
     pub(super) leaderless_since: AtomicU64,
     /// When the last heartbeats were sent, in milliseconds of the node's clock; 0 while this member does not lead.
     pub(super) heartbeats_sent_at: AtomicU64,
@@ -83,7 +83,7 @@ pub(crate) struct Shared {
     pub(super) publications_changed: Notify,
     /// Other members as the network knows them, with their URLs.
     pub(super) peers: Mutex<BTreeMap<u64, Vec<String>>>,
-    /// The members by the applied log, this one included.
+    /// The members as of the applied index, including this one.
     pub(super) members: Mutex<BTreeMap<u64, Member>>,
     /// Ids of removed members; they never come back.
     pub(super) removed: RwLock<BTreeSet<u64>>,
@@ -114,7 +114,7 @@ thread_local! {
     pub(super) static RUNTIME: Cell<u16> = const { Cell::new(0) };
 }
 
-/// Sets the number of the current thread's runtime, and so its mailbox. Called once, before any request is made on it.
+/// Sets the number of the current thread's runtime, which selects its mailbox. Call this before the thread makes any request.
 pub(crate) fn enter_runtime(number: u16) {
     RUNTIME.set(number);
 }
@@ -185,7 +185,7 @@ impl NodeHandle {
         &self.shared.metrics
     }
 
-    /// Takes reports of damaged files.
+    /// The reporter for damaged files.
     pub(crate) fn damage(&self) -> &damage::Reporter {
         &self.shared.damage
     }
@@ -231,12 +231,12 @@ impl NodeHandle {
         self.shared.term_began.notified().await;
     }
 
-    /// Ends when the next database of another member has replaced the state, counted from this call.
+    /// Completes when a database from another member is next installed, counted from this call rather than from the first poll.
     pub(crate) fn database_installed(&self) -> impl Future<Output = ()> {
         self.shared.database_installed.notified()
     }
 
-    /// Ends when the members' published attributes may have changed since the last call. Only one task may wait.
+    /// Completes when the members' published attributes may have changed since the last call. Only one task may wait.
     pub(crate) fn publications_changed(&self) -> impl Future<Output = ()> {
         self.shared.publications_changed.notified()
     }
@@ -262,7 +262,7 @@ impl NodeHandle {
         }
     }
 
-    /// Requests that wait for the commit thread.
+    /// The number of proposals queued for the commit loop.
     pub(crate) fn proposals_waiting(&self) -> usize {
         self.scheduler().inspect(|queue| queue.waiting.proposals.len())
     }
@@ -277,12 +277,12 @@ impl NodeHandle {
         crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
     }
 
-    /// How long it is until this time.
+    /// The time left until `time` on the node's clock; zero if it has passed.
     pub(super) fn until(&self, time: Duration) -> Duration {
         time.saturating_sub(self.now())
     }
 
-    /// Sends a request into the log; the returned call waits for its answer on this thread.
+    /// Proposes a request. The returned future yields the answer, and must be polled on this thread.
     ///
     /// `message` is the encoded request. It is copied here, once, so that nothing holds on to the connection's buffers.
     /// `caller`: the authenticated user; `None` without one.
@@ -327,7 +327,7 @@ impl NodeHandle {
         self.push(Request::Alarm, id, (data.into(), len))
     }
 
-    /// `counted_bytes`: what `--max-request-bytes` is compared with.
+    /// Queues an encoded proposal. `counted_bytes` is the size that is checked against `--max-request-bytes`.
     fn push(
         &self,
         request: Request,
@@ -352,7 +352,7 @@ impl NodeHandle {
         Ok(pending)
     }
 
-    /// Sends a membership change into the log. Its id is given here.
+    /// Proposes a membership change, after assigning it a request id.
     pub(crate) fn propose_change(&self, mut change: raftpb::ConfChange) -> Pending {
         change.id = self.new_request_id();
         let (pending, waiter) = self.new_waiter();
@@ -360,7 +360,7 @@ impl NodeHandle {
         pending
     }
 
-    /// Sends a request of the member's own, whose answer nobody waits for.
+    /// Proposes an internal request without waiting for the answer.
     pub(crate) fn propose_unattended(
         &self,
         request: Request,
@@ -411,7 +411,7 @@ impl NodeHandle {
             .map(drop)
     }
 
-    /// Whether the request is accepted while others are refused because too many wait.
+    /// Whether the request is still accepted when the proposal queue refuses others as too many.
     fn is_urgent(&self, request: Request) -> bool {
         self.shared.settings.revokes_under_overload && matches!(request, Request::LeaseRevoke)
     }
@@ -422,7 +422,7 @@ impl NodeHandle {
         (pending, Waiter { reply_to, deadline })
     }
 
-    /// An entry in Raft's log, if that has it in memory.
+    /// The term at `index` in Raft's log, with the entry if it is still in memory.
     pub(crate) fn logged(&self, index: u64) -> Option<Logged> {
         let raft = self.shared.replica.raft();
         Some((raft.term_of(index)?, raft.entry(index).cloned()))
@@ -434,7 +434,7 @@ impl NodeHandle {
         id
     }
 
-    /// Answers the calls of this thread that have waited too long.
+    /// Fails this thread's calls that are past their deadline with a timeout error.
     pub(crate) fn expire_waiting(&self) {
         mailbox::expire(millis(self.now()), |waits_for| match waits_for {
             WaitsFor::Read => RpcError::Timeout,
@@ -453,7 +453,7 @@ impl NodeHandle {
         }
     }
 
-    /// Whether this member is a voter: the quota of any other must not stop the writes of the cluster. A joining member is not in its
+    /// True only for a voter: a learner's quota must not stop the writes of the cluster. A joining member is not in its
     /// own member list until it has caught up.
     pub(crate) fn enforces_quota(&self) -> bool {
         self.shared.reader.member(self.shared.ids.member).is_some_and(|member| !member.is_learner)
@@ -563,7 +563,7 @@ impl NodeHandle {
     }
 }
 
-/// In test builds, `RETCD_COMMIT_THREAD` forces a mode.
+/// The scheduler's policy. In test builds, `RETCD_COMMIT_THREAD` forces a mode.
 fn commit_policy() -> Policy {
     let is_test_build = cfg!(debug_assertions) || retcd_failpoints::IS_ACTIVE;
     let thread = std::env::var("RETCD_COMMIT_THREAD").ok().filter(|_| is_test_build);
@@ -574,8 +574,8 @@ pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Request ids are counted from a random number of 62 bits: no two processes ever wait for the same one. Ids of leases, which are
-/// made of them, have 16 hexadecimal digits like etcd's.
+/// Request ids start at a random 62-bit offset, so that ids of different processes do not collide. Bit 62 is set so that lease ids,
+/// which derive from them, have 16 hexadecimal digits like etcd's.
 fn first_request_id() -> u64 {
     // Each `RandomState` hashes differently.
     RandomState::new().build_hasher().finish() >> 2 | 1 << 62

@@ -1,4 +1,4 @@
-//! A client thread's part in commits: a task that takes the turns for the thread's own calls. It runs after the tasks that were
+//! Inline commit: a task on each client thread runs the commit loop for that thread's calls. It runs after the tasks that were
 //! ready before it, so their proposals form one batch.
 
 use std::cell::OnceCell;

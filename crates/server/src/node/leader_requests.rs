@@ -1,4 +1,4 @@
-//! Questions about the members that only the leader can answer. Other members ask it at its peer port.
+//! Membership queries that only the leader can answer. Other members send them to its peer port.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use retcd_state_machine::cluster::Vacancy;
 
 use super::handle::NodeHandle;
 
-/// A new leader needs two election timeouts to tell that a member is missing.
+/// How many election timeouts to wait for the leader's answer. A new leader needs two to detect a missing member.
 const UNDECIDED_TIMEOUTS_MAX: u32 = 3;
 
 /// Why the redundancy is not known.

@@ -1,7 +1,7 @@
-//! Mailboxes: answers from the commit thread to the client threads.
+//! Mailboxes: carry answers from the commit loop, and from completed read barriers, to the client threads.
 //!
 //! Every client thread runs its own single-threaded runtime. Waking one of its tasks from outside costs a lock and a
-//! write to an eventfd, so the commit thread wakes a runtime once per batch: it appends the answers to the runtime's
+//! write to an eventfd, so the commit loop wakes a runtime once per batch: it appends the answers to the runtime's
 //! [`Mailbox`], and a task of that runtime hands them to the waiting calls, whose wakers are local and cheap.
 //!
 //! A waiting call holds a [`Pending`]: the number of a slot in a table of its own thread. It must be polled and dropped
@@ -31,7 +31,7 @@ pub(crate) struct ReplyTo {
     slot: SlotKey,
 }
 
-/// A slot, as one call uses it: the generation changes with every call.
+/// A slot's index and generation. The generation changes on reuse, so a late answer cannot reach another call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SlotKey {
     index: u32,
@@ -58,7 +58,7 @@ struct MailboxState {
     waker: Option<Waker>,
 }
 
-/// The part of a delivery that is not an answer to a call.
+/// The watch notifications that are delivered with a batch of answers.
 pub(crate) struct Delivery {
     pub(crate) has_events: bool,
     pub(crate) reads: BTreeMap<Topic, i64>,
@@ -90,7 +90,7 @@ impl Mailbox {
         }
     }
 
-    /// Passes a linearizable read on to the watchers of this thread that want to know of it.
+    /// Notifies this thread's watchers of a linearizable read at `revision`, if any of them subscribes to `topic`.
     pub(crate) fn post_read(&self, topic: Topic, revision: i64) {
         if !(self.has_watchers() && self.topics.read().contains(&topic)) {
             return;
@@ -191,7 +191,7 @@ struct Slot {
     state: SlotState,
 }
 
-/// What a call waits for; the errors of a timeout differ.
+/// What a call waits for, which selects its timeout error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WaitsFor {
     /// A request to be applied.
@@ -222,7 +222,7 @@ impl Slots {
         SlotKey { index, generation: 0 }
     }
 
-    /// The slot, unless its call has ended and another one uses it.
+    /// The slot, or `None` if the key's call has ended.
     fn get(&mut self, key: SlotKey) -> Option<&mut Slot> {
         self.all.get_mut(key.index as usize).filter(|slot| slot.generation == key.generation)
     }
@@ -250,7 +250,7 @@ impl Slots {
     }
 }
 
-/// Answers every call of this thread whose deadline has passed with an error. `now` counts as in [`Pending::new`].
+/// Fails every call of this thread whose deadline has passed. `now` and the deadlines are milliseconds of the node's clock.
 pub(crate) fn expire(now: u64, error: impl Fn(WaitsFor) -> RpcError) {
     SLOTS.with_borrow_mut(|Slots { all, given_up, .. }| {
         for (index, slot) in (0..).zip(all) {
@@ -327,7 +327,7 @@ impl Future for Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        // While a thread ends, its table may be gone before its tasks.
+        // At thread exit, the thread-local table may be destroyed before the tasks.
         let _ = SLOTS.try_with(|slots| slots.borrow_mut().release(self.slot));
     }
 }

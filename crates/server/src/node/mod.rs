@@ -18,12 +18,12 @@
 //!   wait for the disk.
 //! - The **storage thread** ([`storage_thread`](crate::storage_thread)) writes the applied state to the database later.
 //!   Clients wait for it only in requests about storage itself.
-//! - **Reads** run on the client's thread against the shared state; with other voters, Raft first names the index that
+//! - **Reads** run on the client's thread against the shared state; with other voters, they first obtain a read index that
 //!   must be applied ([`reads`]).
 //!
 //! Order: an answer leaves after its entry was applied, that is after a quorum synced it. Watchers are woken with the answers
-//! of the same batch, not later. A local failure ([`fail`](NodeHandle::fail)) ends the process: what was acknowledged is in the
-//! log, and the next start replays it.
+//! of the same batch, not later. A local failure ([`fail`](NodeHandle::fail)) halts the member: acknowledged writes are in the
+//! log, and the next start replays them.
 
 pub(crate) mod background_commit;
 pub(crate) mod committer;

@@ -30,9 +30,9 @@ use tokio_util::sync::CancellationToken;
 use super::environment::ServerEnvironment;
 use super::handle::{NodeHandle, millis};
 
-/// How often calls that need a leader look for one. This and the next poll only local state.
+/// How often a waiting call checks for a leader. Both intervals poll only local state.
 const LEADER_POLL: Duration = Duration::from_millis(5);
-/// How often a leadership transfer is checked for its end.
+/// How often a leadership transfer is checked for completion.
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
 
 /// Raft messages and connection events from the network.
@@ -102,7 +102,7 @@ impl NodeHandle {
         }
     }
 
-    /// Takes the members that the state machine has read from disk.
+    /// Initializes the peers and the cached member lists from the state machine at startup.
     pub(crate) fn load_members(&self) {
         let members = self.shared.reader.members();
         self.add_peers(&members);
@@ -218,7 +218,7 @@ impl NodeHandle {
         self.is_learner() && (self.leader().is_none() || is_silent())
     }
 
-    /// Whether this follower is far behind its leader. An etcd leader does not say so while it sends a database.
+    /// Whether this follower lags far behind, or is receiving a snapshot: an etcd leader does not reveal the lag while it sends one.
     pub(crate) fn is_catching_up(&self) -> bool {
         let Some(leader) = self.leader().filter(|id| *id != self.member_id()) else { return false };
         let receiving = &self.shared.metrics.network_snapshot_receive_inflights_total;
@@ -303,7 +303,7 @@ impl NodeHandle {
         self.react(raft);
     }
 
-    /// Notes when the leader has changed; 0 is none.
+    /// Records the time of a leader change. `leader` is 0 if the leader was lost.
     pub(super) fn note_leader(&self, leader: u64) {
         let now = millis(self.now()).max(1);
         if leader == 0 {
@@ -314,7 +314,7 @@ impl NodeHandle {
         self.shared.metrics.server_leader_changes_seen_total.increment();
     }
 
-    /// Whether there was no leader for three election timeouts: streams that need one end then.
+    /// Whether there has been no leader for three election timeouts. Streams that require a leader are then closed.
     pub(crate) fn has_lost_leader(&self) -> bool {
         if self.serving_leader().is_some() {
             return false;
@@ -323,7 +323,7 @@ impl NodeHandle {
         self.now().saturating_sub(since) >= 3 * self.shared.settings.election_timeout
     }
 
-    /// Waits while an election may be under way.
+    /// Waits for a leader, as long as an election may be in progress.
     ///
     /// # Errors
     /// [`RpcError::NoLeader`] when too few members are connected, or after an election timeout without a leader.
@@ -342,10 +342,10 @@ impl NodeHandle {
     /// The error of a request that was proposed `waited` ago and is not applied yet.
     pub(super) fn timeout_error(&self, waited: Duration) -> RpcError {
         let started = self.now().saturating_sub(waited);
-        let came = self.shared.leader_since.load(Ordering::Relaxed);
+        let elected = self.shared.leader_since.load(Ordering::Relaxed);
         let lost =
-            Duration::from_millis(came).saturating_sub(2 * self.shared.settings.election_timeout);
-        if came != 0 && started > lost && started < Duration::from_millis(came) {
+            Duration::from_millis(elected).saturating_sub(2 * self.election_timeout());
+        if elected != 0 && started > lost && started < Duration::from_millis(elected) {
             return RpcError::TimeoutDueToLeaderFail;
         }
         let is_connected = match self.leader() {
@@ -411,7 +411,7 @@ impl NodeHandle {
     }
 
     /// Whether the voters that this member is connected to are a quorum without it.
-    pub(crate) fn others_have_majority(&self) -> bool {
+    pub(crate) fn others_have_quorum(&self) -> bool {
         let mut voters = self.shared.reader.members();
         voters.retain(|member| !member.is_learner);
         let majority = voters.len() / 2 + 1;

@@ -6,7 +6,7 @@
 //! - **too much memory** is in use ([`MemoryBudget`]). What counts is all that the node still has to commit: this queue,
 //!   requests that wait for a leader, and entries that have no quorum yet ([`Backlog`]).
 //!
-//! Requests whose callers have given up are removed, even while the commit thread hangs in a write.
+//! Requests of cancelled or timed-out calls are removed, even while the commit thread hangs in a write.
 
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
@@ -14,7 +14,7 @@ use retcd_replica::{Backlog, Proposal, Requests, data_bytes};
 
 use super::mailbox::ReplyTo;
 
-/// The limit for requests that are accepted during an overload.
+/// The queue limit for urgent requests, which are still accepted under overload.
 const URGENT_COUNT_MAX: usize = 2 * Backlog::COUNT_MAX;
 /// While the budget has this many bytes free, it is checked only once per this many bytes. That keeps small requests cheap.
 const CHECK_BYTES: usize = 1 << 20;
@@ -30,7 +30,7 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    /// `is_urgent`: accepted while other requests are refused because too many wait.
+    /// Queues a proposal. With `is_urgent`, the higher limit [`URGENT_COUNT_MAX`] applies.
     ///
     /// # Errors
     /// The queue is closed or full. The member's own requests are small and few, and are exempt from the memory budget.
@@ -58,13 +58,13 @@ impl Proposals {
         Ok(())
     }
 
-    /// Drops the requests of calls that have given up. `given_up` must be sorted.
+    /// Drops the requests of cancelled or timed-out calls. `given_up` must be sorted.
     pub(super) fn forget(&mut self, given_up: Vec<ReplyTo>, memory: &MemoryBudget) {
         let waiting = &mut self.waiting;
         if waiting.given_up.is_empty() {
             waiting.given_up = given_up;
         } else {
-            // The commit loop has not taken the previous list, so its disk may hang.
+            // The commit loop has not taken the previous list and may be stuck in a write, so drop the requests here.
             waiting.given_up.extend(given_up);
             waiting.given_up.sort_unstable();
             waiting.proposals.retain(|proposal| proposal.is_wanted(&waiting.given_up));

@@ -1,7 +1,7 @@
 //! The read barrier of linearizable reads.
 //!
-//! On the only member of a cluster the state is always fresh, and the barrier returns at once: no lock, no other thread. Otherwise Raft
-//! first names the index that must be applied ([`Replica::join_reads`](retcd_replica::Replica::join_reads)).
+//! If no other member can be ahead of this one, the barrier returns at once: no lock, no other thread. Otherwise it obtains a read
+//! index and waits until that is applied ([`Replica::join_reads`](retcd_replica::Replica::join_reads)).
 
 use retcd_api::error::RpcError;
 use retcd_state_machine::watch::Topic;
@@ -26,8 +26,8 @@ impl NodeHandle {
         Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)
     }
 
-    /// Requests progress notifications for the watchers whose client may wait for the revision that a read has returned. They
-    /// may be at any member, since clients spread their calls over all.
+    /// Requests progress notifications for watchers whose client may be waiting for the revision that a read has returned. All members
+    /// are notified, since a client's read and its watch may use different members.
     pub(crate) fn announce_read(&self, topic: Topic, revision: i64) {
         self.post_read(topic, revision);
         self.shared.network.announce_read(topic, revision);

@@ -1,4 +1,4 @@
-//! What lease renewals need of the node: a [`Confirmation`], and the state of leases as of it. Nothing here waits for apply.
+//! Lease renewals: obtains a leadership [`Confirmation`], and renews leases as of its read index. Nothing here waits for apply.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl NodeHandle {
             if follows || self.has_quorum() {
                 had_quorum_at = self.now();
             } else if self.now() > had_quorum_at + self.election_timeout() / 4 {
-                // Long enough for a connection that broke to be opened again.
+                // The grace period is long enough for a broken connection to reconnect.
                 return Err(RpcError::NoLeader);
             }
         }

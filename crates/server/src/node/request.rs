@@ -6,7 +6,7 @@ use retcd_api::retcdpb::stamp::Kind;
 use retcd_state_machine::auth::Identity;
 use retcd_state_machine::stamps::Author;
 
-/// A request that goes through the log: its field of `InternalRaftRequest`.
+/// The kind of a proposed request. The value is its field number in `InternalRaftRequest`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum Request {
@@ -62,7 +62,7 @@ impl<'a> Stamp<'a> {
         Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author }
     }
 
-    /// The bytes of the field `author`. The header has the name of a user anyway.
+    /// The length of the field `author`. `None` if it is omitted: for an unknown author, or a user, whom the header already names.
     fn author_len(&self) -> Option<usize> {
         (!matches!(self.author.kind, Kind::User | Kind::Unknown))
             .then(|| 1 + self.author.name.len())

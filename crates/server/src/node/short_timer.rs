@@ -52,7 +52,7 @@ mod system {
     }
 
     pub(super) fn set(timer: &OwnedFd, duration: Duration) -> bool {
-        // Zero would stop the timer.
+        // Zero would disarm the timer.
         let it_value = Timespec::try_from(duration.max(Duration::from_nanos(1)));
         let it_interval = Timespec { tv_sec: 0, tv_nsec: 0 };
         it_value.is_ok_and(|it_value| {

@@ -87,7 +87,7 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         if call.rpc == Rpc::Range {
             return Ok(Message { first: first.into(), rest: Some(Box::new(rest.into_fields())) });
         }
-        // The ranges of a transaction are fields within fields: JSON needs the whole message.
+        // A transaction's ranges are nested fields, so the JSON conversion needs the whole message.
         let bytes = usize::try_from(rest.remaining()).unwrap_or(usize::MAX);
         let _held = services.node.memory().reserve(Use::Answers, bytes.saturating_mul(3))?;
         for piece in *rest {

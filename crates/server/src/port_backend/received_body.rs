@@ -26,10 +26,10 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Reserves memory for the announced length. None for a small body.
+    /// Reserves memory for the `Content-Length`. Returns `None` for a small body.
     ///
     /// # Errors
-    /// The refusal of the memory budget.
+    /// The memory budget is exhausted.
     pub(super) fn open(
         headers: &HeaderMap,
         budget: &Arc<MemoryBudget>,
@@ -50,7 +50,7 @@ impl Account {
     }
 }
 
-/// The refusal as the gateway writes errors.
+/// A 429 response in the gateway's JSON error format.
 pub(super) fn refuse(error: &RpcError) -> Response<Bytes> {
     let body = serde_json::json!({
         "error": error.message(),
@@ -60,7 +60,7 @@ pub(super) fn refuse(error: &RpcError) -> Response<Bytes> {
     http_response::respond(StatusCode::TOO_MANY_REQUESTS, "application/json", body.to_string())
 }
 
-/// A body that keeps the account up to date.
+/// A request body that charges the received bytes to its [`Account`].
 pub(super) struct ReceivedBody<B> {
     pub(super) body: B,
     pub(super) account: Option<Arc<Account>>,
@@ -69,7 +69,7 @@ pub(super) struct ReceivedBody<B> {
 
 impl<B: Body<Data = Bytes> + Unpin> Body for ReceivedBody<B> {
     type Data = Bytes;
-    /// The body broke off, or there is no memory for it.
+    /// Reading the body failed, or the memory budget is exhausted.
     type Error = ();
 
     fn poll_frame(

@@ -39,14 +39,14 @@ where
     if let Some(refusal) = refuse_common_name(&request, client, services) {
         return refusal.map(Body::Plain);
     }
-    // Without permission for other origins: these pages are not for scripts.
+    // No CORS headers: scripts of other origins must not read the console.
     if let Some(page) = retcd_console::answer(&request, &config.console) {
         return page.map(Body::Plain);
     }
     let mut allowed = HeaderMap::new();
     access::allow_origin(request.headers(), &config.cors, &mut allowed);
     let mut response = if request.method() == Method::OPTIONS {
-        // A CORS preflight request. Every path allows the same.
+        // A CORS preflight request. The response is the same for every path.
         Response::new(Body::Empty)
     } else if config.enable_grpc_gateway && retcd_gateway::serves(request.uri().path()) {
         gateway(request, client, settings, services, upgrade).await

@@ -26,7 +26,7 @@ use crate::bootstrap::StartContext;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
-/// Goes on with a plan of an earlier start, or makes one: because of `damage`, or to join.
+/// Resumes the plan of an earlier start, or makes a new plan to replace this member because of `damage`, or to join a cluster.
 ///
 /// # Errors
 /// See [`Error`].
@@ -51,7 +51,7 @@ pub(crate) fn prepare(
         warning: Reminder::default(),
         silence_warning: Reminder::first_at(Instant::now() + config.peer_timeout()),
         proposals: 0,
-        looks: 0,
+        rounds: 0,
     };
     let joins = !config.joining.urls.is_empty() && replacement.files() == Files::Missing;
     context.block_on(async {
@@ -59,7 +59,7 @@ pub(crate) fn prepare(
             return replacement.join(&Search::begin(config, context, &ports)?).await;
         }
         if plan.is_some() || replacement.damage.is_some() {
-            // Each step waits out the timeout of a member that does not answer.
+            // This may take long: each step waits for unresponsive members to time out.
             ports.set_reason("asking the other members to replace this one", RpcError::NoLeader);
         }
         let (plan, is_saved) = match plan {
@@ -82,14 +82,14 @@ struct Replacement<'a> {
     warning: Reminder,
     silence_warning: Reminder,
     proposals: usize,
-    looks: usize,
+    rounds: usize,
 }
 
 impl Replacement<'_> {
-    /// Without files there is nothing to lose. So a plan is made from scratch, and again if its cluster does not answer.
+    /// Joins a cluster, or decides to bootstrap one. No data can be lost, so a plan whose cluster does not answer is simply replaced.
     async fn join(&mut self, search: &Search<'_>) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
-        // An earlier start may have removed the former member, which alone admits this host and tells its kind.
+        // Resume a saved plan: it may have removed this host's former member, the only proof of the host's admission and kind.
         let mut saved = load(layout).filter(|plan| {
             plan.is_newcomer()
                 && plan.stage() != Stage::Running
@@ -99,7 +99,7 @@ impl Replacement<'_> {
             let is_saved = saved.is_some();
             if !is_saved {
                 saved = search.plan().await?;
-                // Only now: until a cluster is found, the old plan proves that there is one.
+                // Delete the old plan only after the search: until then, it proves that a cluster exists.
                 forget(layout)?;
             }
             let Some(plan) = saved.take() else { return Ok(Prepared::Founder) };
@@ -127,8 +127,8 @@ impl Replacement<'_> {
                 }
             };
             let mut answers: Vec<_> = answers.into_iter().map(|answer| answer.members).collect();
-            self.looks += 1;
-            let first = self.looks % answers.len().max(1);
+            self.rounds += 1;
+            let first = self.rounds % answers.len().max(1);
             answers.rotate_left(first);
             match plan.before_start(files, &answers, self.config.learners_max()) {
                 Step::Start if files != Files::Whole(plan.new) => return Ok(Prepared::Nothing),
@@ -174,9 +174,9 @@ impl Replacement<'_> {
                     return Ok(Prepared::Nothing);
                 }
                 Step::Wait(Reason::OtherLearner) => {
-                    // One of the members is the leader, which may remove an absent learner.
+                    // Ask the members in rotation to reach the leader, which may remove an absent learner.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
-                    if let Some(urls) = self.others.get(self.looks % self.others.len().max(1)) {
+                    if let Some(urls) = self.others.get(self.rounds % self.others.len().max(1)) {
                         ask_vacancy(self.context.dialer, urls, request, self.config.peer_timeout())
                             .await;
                     }
@@ -211,7 +211,7 @@ impl Replacement<'_> {
         own.map_or(Files::Damaged, Files::Whole)
     }
 
-    /// Plans the replacement of this member, which the others know.
+    /// Finds this member in the other members' lists, and plans its replacement.
     async fn begin(&mut self) -> Result<Plan, Error> {
         let layout = self.data_dir.layout();
         if History::load(layout.data_dir()).is_too_often() {
@@ -220,11 +220,11 @@ impl Replacement<'_> {
         let remains = Remains::read(layout, self.context.keys);
         let own = remains.ids();
         let named = others(self.config, &remains, own.as_ref().map(|own| own.node_id));
-        // The flags may name only former members, and the damage may hide the present ones. Those keep calling this host.
+        // The flags may be outdated and the stored member list damaged. Current members keep dialing this host, so listen for them.
         let sign = Some("it has damaged files".to_owned());
         let host = waiting_host(self.config, self.context.profile.kind, sign);
         let _answers = self.context.answer_as(Some(&host), self.config).map_err(Error::Listen)?;
-        let listened = Instant::now() + self.config.peer_timeout();
+        let listen_until = Instant::now() + self.config.peer_timeout();
         let peer_urls = self.config.initial_advertise_peer_urls.to_strings();
         let is_own = |cluster: u64, member: &Member| match &own {
             Some(own) => (cluster, member.id) == (own.cluster_id, own.node_id),
@@ -235,7 +235,7 @@ impl Replacement<'_> {
             urls.extend(named.iter().cloned());
             self.others = one_per_url(&urls);
             if self.others.is_empty() {
-                if Instant::now() >= listened {
+                if Instant::now() >= listen_until {
                     return Err(self.refused(Refusal::NoMajority));
                 }
                 tokio::time::sleep(PAUSE).await;
@@ -305,7 +305,7 @@ impl Replacement<'_> {
             .any(|url| self.config.initial_advertise_peer_urls.iter().any(|own| own == url))
     }
 
-    /// Proposes a change through another member each time, because a member may be partitioned from the rest.
+    /// Proposes a change through a different member on each attempt, because a member may be partitioned from the rest.
     async fn propose(&mut self, plan: &Plan, answers: &[Vec<Member>], change: &ConfChange) {
         let ids = Ids { cluster: plan.cluster, member: plan.new };
         let others = answers.iter().max_by_key(|members| members.len()).into_iter().flatten();
@@ -338,7 +338,7 @@ impl Replacement<'_> {
             } else {
                 "this member waits until the others can add it"
             };
-            // Clients repeat even a write at another endpoint after the error of a learner.
+            // After `NotSupportedForLearner`, clients retry even a write at another endpoint.
             let is_cluster_up = reason == Reason::OtherLearner;
             let refusal =
                 if is_cluster_up { RpcError::NotSupportedForLearner } else { RpcError::NoLeader };
@@ -352,7 +352,7 @@ impl Replacement<'_> {
     }
 }
 
-/// The member that has written the log.
+/// The member ID in the WAL's metadata.
 fn own_id(layout: &Layout) -> Option<u64> {
     let mut log = wal::Reader::open(&RealFs, &layout.wal_dir()).ok()?;
     while let Some(item) = log.next_item().ok()? {

@@ -1,13 +1,13 @@
-//! Replacement of a member whose files are damaged, and joining of one that has none: a new member on this host gets everything
-//! from the others.
+//! Replaces a member whose files are damaged, or joins a host without data to a cluster. Either way, a new member on this host gets
+//! all data from the others.
 //!
 //! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
 //! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`settle`](while_running::settle)).
 //!
 //! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
-//! in the data directory has the plan until the member has caught up; after a crash at any step the next start goes on with it.
+//! in the data directory stores the plan until the member has caught up; after a crash at any step the next start resumes it.
 //!
-//! Damage is found elsewhere, and reported by [`damage`](crate::damage): here it is only a text.
+//! Damage is detected elsewhere, and reported through [`damage`](crate::damage). This module only sees its description.
 
 mod before_start;
 mod leftovers;
@@ -64,10 +64,10 @@ pub enum Error {
 
 /// How a member starts.
 pub(crate) enum Prepared {
-    /// With its files, or as its flags say.
+    /// Normally: from its files, or according to its flags.
     Nothing,
     Joined(Joined),
-    /// As the only member of a new cluster, which others wait for.
+    /// By bootstrapping a single-member cluster, which the waiting hosts then join.
     Founder,
 }
 
@@ -100,7 +100,7 @@ fn new_id(peer_urls: &[String]) -> u64 {
     member_id(peer_urls, &retcd_tokens::random_letters())
 }
 
-/// Asks the member at these URLs which member a joining member replaces. An etcd member never chooses one.
+/// Asks the member at `urls` for the vacancy that a joining member should fill. An etcd member never picks a member to replace.
 async fn ask_vacancy(
     dialer: &Dialer,
     urls: &[Url],
@@ -124,7 +124,7 @@ fn joined(plan: &Plan) -> Joined {
     Joined { ids, members: plan.members.clone() }
 }
 
-/// To be called when the member has its files and does not run yet: from now on a log that is lost is not begun again.
+/// Marks the plan as running. Call this after the member's files exist and before it runs: from then on, a lost log is not recreated.
 ///
 /// # Errors
 /// I/O.
@@ -139,7 +139,7 @@ pub(crate) fn note_start(layout: &Layout, member: u64) -> Result<(), data_dir::E
 mod tests {
     use super::*;
 
-    /// The next start may be one of a newer release.
+    /// The member may be upgraded between two starts.
     #[test]
     fn the_plan_of_an_older_release_is_understood() {
         let dir = tempfile::tempdir().unwrap();

@@ -23,8 +23,8 @@ use crate::waiting_ports::WaitingPorts;
 const DEFAULT_NAME: &str = "default";
 const WAITING_FOR_ADMISSION: &str = "waiting for the cluster to admit this host";
 
-/// The configuration of a member that bootstraps a cluster alone. Its id is new, so that no member of an earlier cluster at the
-/// same addresses takes it for its own.
+/// The configuration of a member that bootstraps a cluster alone. A random token gives it a new cluster ID, so that members of an
+/// earlier cluster at the same addresses do not mistake the new cluster for theirs.
 pub(crate) fn as_founder(config: &Config) -> Config {
     let mut config = config.clone();
     let urls = config.initial_advertise_peer_urls.clone();
@@ -56,7 +56,7 @@ pub(super) struct Search<'a> {
     _answers: JoinSet<()>,
 }
 
-/// What is at an address.
+/// The result of probing a peer URL.
 enum Answer {
     Member(Membership),
     Applicant(Applicant),
@@ -90,11 +90,11 @@ impl<'a> Search<'a> {
 
     /// Waits for a cluster that admits this host. `None` means that the host bootstraps a cluster.
     pub(super) async fn plan(&self) -> Result<Option<Plan>, Error> {
-        // Members dial a missing peer ten times per second, so each one that runs has called by then.
-        let listened = self.began + self.config.peer_timeout();
-        let (mut warning, mut denied) = (Reminder::first_at(listened + PAUSE), None);
+        // Members dial a missing peer ten times per second, so every running member has connected by this deadline.
+        let listen_until = self.began + self.config.peer_timeout();
+        let (mut warning, mut denied) = (Reminder::first_at(listen_until + PAUSE), None);
         loop {
-            let has_listened = Instant::now() >= listened;
+            let has_listened = Instant::now() >= listen_until;
             let (answers, callers) =
                 tokio::join!(self.ask_all(self.config.joining.urls.clone()), self.ask_callers());
             let all = || answers.iter().chain(&callers);
@@ -111,7 +111,7 @@ impl<'a> Search<'a> {
                     let longest = lists.max_by_key(|(_, list)| list.members.len());
                     let (url, found) =
                         longest.expect("the decision is for a cluster that has answered");
-                    match self.apply(url, found).await {
+                    match self.ask_to_join(url, found).await {
                         Ok(Some(plan)) => {
                             self.ports.set_reason(WAITING_FOR_ADMISSION, RpcError::NoLeader);
                             return Ok(Some(plan));
@@ -156,7 +156,7 @@ impl<'a> Search<'a> {
         requests.join_all().await
     }
 
-    /// The callers whose cluster has a member at this host's peer URL. Others meant an earlier owner of its IP address.
+    /// Probes the peers that dialed this host, and keeps those that list its peer URL. The rest dialed a former owner of its IP address.
     async fn ask_callers(&self) -> Vec<(Url, Answer)> {
         let urls = self.host.caller_urls().into_iter().filter_map(|url| Url::parse(&url).ok());
         let urls = urls.filter(|url| !self.config.joining.urls.contains(url));
@@ -168,8 +168,8 @@ impl<'a> Search<'a> {
         answers
     }
 
-    /// The plan to join the cluster that was found at `url`. `None` if it has not said whether it admits this host.
-    async fn apply(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
+    /// Requests admission to the cluster found at `url`, and returns the plan to join it. `None` if no member answered the request.
+    async fn ask_to_join(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
         let (urls, kind) = (&self.peer_urls, self.context.profile.kind);
         let name =
             Some(self.config.name.clone()).filter(|name| name != DEFAULT_NAME).unwrap_or_default();
@@ -208,8 +208,8 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// Applies the rule of admission on behalf of the etcd member at `url`: without peer certificates, authentication keeps new hosts
-    /// out. Only the client ports tell whether it is enabled; if none answers, the host is admitted.
+    /// Checks admission on behalf of the etcd member at `url`: without peer certificates, new hosts are refused if authentication is
+    /// enabled. Only the client ports report whether it is; if none answers, the host is admitted.
     async fn check_etcd(&self, url: &Url, found: &Membership) -> Result<(), Error> {
         if url.is_tls() && !self.config.peer_security.tls.trusted_ca_file.as_os_str().is_empty() {
             return Ok(());

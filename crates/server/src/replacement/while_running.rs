@@ -13,9 +13,9 @@ use crate::services::Services;
 
 const WAITING_FOR_DATA: &str =
     "this member has joined, and waits until it has all data from the others";
-const WAITING_FOR_PLACE: &str = "this member waits as a learner: a voter is missing, and it takes that one's place after --replace-after";
+const WAITING_FOR_VACANCY: &str = "this member waits as a learner: a voter is missing, and it takes that one's place after --replace-after";
 
-/// Waits for a report of damage, and then until the others can replace this member. Until then it serves what is intact.
+/// Waits for a damage report, and then until the others can replace this member. Meanwhile the member serves its intact data.
 pub(crate) async fn until_replaceable(services: &Services) -> String {
     let node = &services.node;
     let damage = node.damage().reported().await;
@@ -26,7 +26,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
         return std::future::pending().await;
     }
     loop {
-        match check_withdrawal(services).await {
+        match check_replaceable(services).await {
             Ok(()) if node.damage().leave_note(damage) => return damage.to_owned(),
             // If the note cannot be written, the member keeps serving.
             Ok(()) => {}
@@ -42,7 +42,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
     }
 }
 
-async fn check_withdrawal(services: &Services) -> Result<(), String> {
+async fn check_replaceable(services: &Services) -> Result<(), String> {
     let Services { node, reader, config, .. } = services;
     if History::load(&config.data_dir).is_too_often() {
         return Err(Refusal::TooOften.to_string());
@@ -58,8 +58,8 @@ async fn check_withdrawal(services: &Services) -> Result<(), String> {
         Err(Unknown::Unsupported) => {}
         Err(Unknown::NoAnswer) => return Err(Reason::NoMajority.to_string()),
     }
-    // The new member has to reach them from this host.
-    if node.others_have_majority() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
+    // The replacement member must be able to reach a quorum from this host.
+    if node.others_have_quorum() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
 }
 
 async fn ask_leader(services: &Services, request: VacancyRequest) -> Vacancy {
@@ -70,7 +70,7 @@ async fn ask_leader(services: &Services, request: VacancyRequest) -> Vacancy {
     ask_vacancy(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
 }
 
-/// Finishes a plan, and then keeps this member the only one of its host. Runs until it is dropped.
+/// Finishes the plan, then keeps removing unstarted learners that have this member's peer URL. Runs until it is dropped.
 pub(crate) async fn settle(services: Arc<Services>) {
     finish(&services).await;
     let Services { node, reader, config, .. } = &*services;
@@ -99,7 +99,7 @@ async fn finish(services: &Services) {
     let Some(mut plan) = load(&layout) else { return };
     let own = node.member_id();
     // Even without a missing voter the leader takes three election timeouts to decide.
-    let mut patience = None;
+    let mut deadline = None;
     let set_waiting = |reason: Option<&str>| {
         if node.damage().first_report().is_none() {
             *services.waiting.lock() = reason.map(str::to_owned);
@@ -107,7 +107,7 @@ async fn finish(services: &Services) {
     };
     set_waiting((own == plan.new).then_some(WAITING_FOR_DATA));
     loop {
-        // Everything is applied that was committed before.
+        // The barrier makes the member list reflect all committed changes.
         if node.read_barrier().await.is_ok() {
             let (members, removed) = (reader.members(), reader.removed_members());
             let mut task = plan.while_running(own, &members, &removed, config.learners_max());
@@ -116,9 +116,9 @@ async fn finish(services: &Services) {
                 let request = VacancyRequest { newcomer: own, chosen, wanted: None };
                 task = plan.placed(ask_leader(services, request).await);
                 is_overdue = node.now()
-                    > *patience.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
+                    > *deadline.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
             }
-            set_waiting(is_overdue.then_some(WAITING_FOR_PLACE));
+            set_waiting(is_overdue.then_some(WAITING_FOR_VACANCY));
             match task {
                 Task::End => break,
                 Task::Wait | Task::AskLeader(_) => {}
