@@ -79,7 +79,8 @@ impl Node {
         let committed = self.commit_index();
         let due = self.notices.awaited.partition_point(|(_, index)| *index <= committed);
         let waiting = self.notices.awaited.drain(..due);
-        let waiting: Vec<_> = waiting.map(|(sender, _)| self.relay.notice_recipient(sender)).collect();
+        let waiting: Vec<_> =
+            waiting.map(|(sender, _)| self.relay.notice_recipient(sender)).collect();
         let mut uninformed = self.uninformed(committed);
         if uninformed.is_empty() {
             return false;

@@ -62,7 +62,8 @@ impl Node {
 
     /// Steps a read request of this member or of a follower.
     pub(crate) fn step_read(&mut self, message: eraftpb::Message) {
-        if let Some(index) = self.index_for(message.from, extensions::senders_term(&message)) {
+        if let Some(index) = self.confirmed_index(message.from, extensions::senders_term(&message))
+        {
             self.answer_read(message, index);
         } else if !self.is_leader() {
             // A read that cannot be served is dropped without an error.
@@ -74,7 +75,7 @@ impl Node {
 
     /// The index that must be applied before a linearizable read that `follower` has requested in `term`, if this member leads
     /// and the two are a quorum.
-    pub fn index_for(&self, follower: u64, term: u64) -> Option<u64> {
+    pub fn confirmed_index(&self, follower: u64, term: u64) -> Option<u64> {
         let is_quorum = || {
             self.library.members().has_quorum(&[self.id(), follower].into_iter().collect())
                 || is_on(Mutant::ConfirmByAnyFollower)

@@ -27,7 +27,7 @@ use std::process::ExitCode;
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
     retcd_net::descriptors::raise_limit();
-    retcd_storage::fs::refuse_large_files_by_error();
+    retcd_storage::fs::ignore_sigxfsz();
     let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     match retcd_command_line::run(&commands::ROOT, &args) {
         Ok(()) => ExitCode::SUCCESS,

@@ -52,10 +52,10 @@ pub trait Member {
     ) -> impl Future<Output = Result<(Self::Pending, Option<Identity>), RpcError>>;
 
     /// Proposes a transaction of this user, whose answer nobody waits for. It may be lost.
-    fn propose_unattended(&self, request: &pb::TxnRequest, caller: Option<&Identity>);
+    fn propose_detached(&self, request: &pb::TxnRequest, caller: Option<&Identity>);
 
     /// The call ends before its proposal is answered. When that is applied, `next` may name a transaction to propose
-    /// [unattended](Self::propose_unattended).
+    /// [unattended](Self::propose_detached).
     fn follow_up(
         &self,
         pending: Self::Pending,
@@ -305,7 +305,7 @@ impl<M: Member> Drop for QueuedKey<'_, M> {
     fn drop(&mut self) {
         if !self.is_kept {
             let request = removal_of_cancelled(&self.key, self.create_revision, self.entered_at);
-            self.member.propose_unattended(&request, self.caller.as_ref());
+            self.member.propose_detached(&request, self.caller.as_ref());
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Instant;
 
-use crate::{DNS_PATIENCE, Url, UrlList, are_same, url};
+use crate::{DNS_TIMEOUT, Url, UrlList, are_same, url};
 
 /// Why a cluster cannot start with these members.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -76,13 +76,13 @@ impl InitialCluster {
     }
 
     /// Checks what a member of a new cluster needs, too: the list has the URLs that it advertises, or others that lead to the
-    /// same places. Names are looked up if need be, which may take [`DNS_PATIENCE`].
+    /// same places. Names are looked up if need be, which may take [`DNS_TIMEOUT`].
     ///
     /// # Errors
     /// All of [`Error`] but [`Error::Url`].
     pub fn check(&self, name: &str, advertised: &UrlList) -> Result<(), Error> {
         let own = self.check_member(name)?;
-        let is_same = are_same(own, advertised, Instant::now() + DNS_PATIENCE);
+        let is_same = are_same(own, advertised, Instant::now() + DNS_TIMEOUT);
         let is_same = is_same.map_err(|error| Error::Unresolved {
             advertised: advertised.to_string(),
             cluster: self.to_string(),

@@ -23,5 +23,5 @@ pub mod url;
 pub use dialer::Dialer;
 pub use initial_cluster::InitialCluster;
 pub use listener::{Bound, Listener, Socket, Stream};
-pub use same_urls::{DNS_PATIENCE, are_same};
+pub use same_urls::{DNS_TIMEOUT, are_same};
 pub use url::{Url, UrlList};

@@ -9,7 +9,7 @@ use crate::url::Scheme;
 use crate::{Url, UrlList};
 
 /// How long a name may be unknown: a cluster's DNS often learns of a member only while that starts.
-pub const DNS_PATIENCE: Duration = Duration::from_secs(30);
+pub const DNS_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Whether both lists lead to the same places. Blocks while names are looked up, which happens only if the texts differ.

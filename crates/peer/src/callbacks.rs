@@ -17,7 +17,7 @@ use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::chunks::{ChunkSender, Chunks};
-use super::joining::{Application, Denial};
+use super::joining::{Denial, JoinRequest};
 use super::wire::own::{Open, Opened, Row};
 
 /// A boxed future, for async methods of trait objects.
@@ -75,7 +75,7 @@ pub trait PeerRequests: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reason for the denial.
-    fn admit(&self, application: &Application) -> Result<(), Denial>;
+    fn admit(&self, application: &JoinRequest) -> Result<(), Denial>;
 
     /// Decides which member a joining member replaces, if this member leads.
     fn place(&self, request: VacancyRequest) -> Vacancy;
@@ -181,7 +181,7 @@ pub struct IncomingSnapshot {
 /// Transfers of raw database files: the operations of the leader, the source and the receiver.
 pub trait DatabaseFiles: Send + Sync + 'static {
     /// Starts a transfer in which a member fetches a database for this leader's snapshot `message`.
-    fn lead(&self, message: &Message) -> Box<dyn Lead>;
+    fn lead(&self, message: &Message) -> Box<dyn Leadership>;
 
     /// Pins this member's database file for reading. Reuses the file already pinned for the same receiver if it is still usable.
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>>;
@@ -207,7 +207,7 @@ pub trait DatabaseFiles: Send + Sync + 'static {
 }
 
 /// The leader's handle for a transfer. Until it is dropped, the leader's log retains the entries that the receiver needs next.
-pub trait Lead: Send + Sync {
+pub trait Leadership: Send + Sync {
     /// A unique ID of this transfer.
     fn id(&self) -> u64;
 
@@ -215,7 +215,7 @@ pub trait Lead: Send + Sync {
     fn followers(&self) -> Vec<u64>;
 
     /// Whether this member still leads in the term of the snapshot message.
-    fn goes_on(&self) -> bool;
+    fn is_held(&self) -> bool;
 
     /// Reports that the receiver has the database.
     fn complete(self: Box<Self>);

@@ -1,6 +1,6 @@
 //! The client for non-Raft requests to another member's peer port. [`requests`](super::requests) is the server side.
 //!
-//! Most requests are rare, so each opens its own connection. Lease requests use a [connection pool](KeptConnections).
+//! Most requests are rare, so each opens its own connection. Lease requests use a [connection pool](ConnectionPool).
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use tokio::time::timeout;
 
 use super::callbacks::LeaseError;
 use super::ids::Ids;
-use super::joining::{ADMISSION, APPLICANT, Applicant, Application, Denial, PLACE};
-use super::kept_connections::KeptConnections;
+use super::joining::{ADMISSION, APPLICANT, Applicant, Denial, JoinRequest, PLACE};
+use super::kept_connections::ConnectionPool;
 use super::pipeline::{self, PROTOBUF};
 use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, REDUNDANCY, STATE};
 use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
@@ -93,7 +93,7 @@ impl Client<'_> {
     /// Whether a host may join. `None` from an etcd member, which does not support the request.
     pub async fn admission(
         &self,
-        application: &Application,
+        application: &JoinRequest,
     ) -> Result<Option<Result<(), Denial>>, Error> {
         self.post_json(ADMISSION, application).await
     }
@@ -179,7 +179,7 @@ impl Client<'_> {
         ids: Ids,
         term: u64,
         leases: &[i64],
-        kept: &KeptConnections,
+        kept: &ConnectionPool,
     ) -> Result<Option<Vec<i64>>, Error> {
         let body = Bytes::from(own::Renewals { term, leases: leases.to_vec() }.encode_to_vec());
         let request = || {
@@ -202,7 +202,7 @@ impl Client<'_> {
     ///
     /// # Errors
     /// [`Error::Lease`] when the leader refuses.
-    pub async fn renew_lease(&self, id: i64, kept: &KeptConnections) -> Result<i64, Error> {
+    pub async fn renew_lease(&self, id: i64, kept: &ConnectionPool) -> Result<i64, Error> {
         let body = Bytes::from(pb::LeaseKeepAliveRequest { id }.encode_to_vec());
         let answer = self.send_on_kept(|| post("/leases", body.clone()), kept).await?;
         let answer = pb::LeaseKeepAliveResponse::decode(self.expect_lease(answer)?);
@@ -217,7 +217,7 @@ impl Client<'_> {
         &self,
         id: i64,
         keys: bool,
-        kept: &KeptConnections,
+        kept: &ConnectionPool,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let request = leasepb::LeaseInternalRequest {
             lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
@@ -318,7 +318,7 @@ impl Client<'_> {
     async fn send_on_kept(
         &self,
         request: impl Fn() -> Request<RequestBody>,
-        kept: &KeptConnections,
+        kept: &ConnectionPool,
     ) -> Result<Response<Bytes>, Error> {
         let exchange = async {
             loop {

@@ -44,7 +44,7 @@ pub(crate) async fn offer(
             Ok(answer) => answer,
             Err(error) => {
                 peer.urls.avoid(&url);
-                if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.goes_on() {
+                if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
                     return Err(error.into());
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -62,7 +62,7 @@ pub(crate) async fn offer(
             transfer.log_start(progress.index, progress.bytes, progress.source);
         }
         match progress.stage() {
-            Stage::Running if lead.goes_on() => {}
+            Stage::Running if lead.is_held() => {}
             Stage::Running => return Err(Error::Deposed),
             Stage::Done => {
                 lead.complete();

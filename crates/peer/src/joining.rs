@@ -25,7 +25,7 @@ use super::wire::headers::{self, CLUSTER_ID};
 
 /// `GET` → [`Applicant`]. A member answers 404.
 pub(crate) const APPLICANT: &str = "/retcd/applicant";
-/// `POST` [`Application`] → `Result<(), `[`Denial`]`>`
+/// `POST` [`JoinRequest`] → `Result<(), `[`Denial`]`>`
 pub(crate) const ADMISSION: &str = "/retcd/admission";
 /// `POST` [`VacancyRequest`](retcd_replica::VacancyRequest) → [`Vacancy`](retcd_state_machine::cluster::Vacancy)
 pub(crate) const PLACE: &str = "/retcd/place";
@@ -93,7 +93,7 @@ impl WaitingHost {
 
 /// Asks whether a host may join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Application {
+pub struct JoinRequest {
     pub kind: MemberKind,
     pub token: Option<String>,
 }
@@ -115,7 +115,7 @@ pub enum Denial {
 
 /// Serves the peer port of a host that is not a member yet, until the future is dropped. `/retcd/applicant` is answered from
 /// `host`, if given; all other requests get 503. Each connection is closed after `limit` at the latest.
-pub async fn answer_as(
+pub async fn serve_as(
     host: Option<WaitingHost>,
     listener: Listener,
     tls_mode: TlsMode,

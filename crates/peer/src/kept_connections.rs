@@ -11,7 +11,7 @@ const IDLE_MAX: usize = 64;
 
 /// A pool of idle connections.
 #[derive(Default)]
-pub struct KeptConnections(Mutex<Vec<Idle>>);
+pub struct ConnectionPool(Mutex<Vec<Idle>>);
 
 struct Idle {
     /// The thread whose runtime polls the socket. Use from another thread would cost an extra wake-up.
@@ -20,7 +20,7 @@ struct Idle {
     connection: Connection,
 }
 
-impl KeptConnections {
+impl ConnectionPool {
     /// Takes this thread's most recently used connection to `url` out of the pool.
     pub(crate) fn take(&self, url: &Url) -> Option<Connection> {
         let thread = thread::current().id();

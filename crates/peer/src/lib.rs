@@ -74,11 +74,12 @@ mod tests;
 
 pub use callbacks::{
     BoxFuture, Callbacks, DatabaseFiles, Download, Encoding, Follower, Inbox, IncomingSnapshot,
-    Lead, LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource, Versions,
+    Leadership, LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource,
+    Versions,
 };
 pub use chunks::{ChunkSender, Chunks, chunks};
 pub use ids::Ids;
-pub use kept_connections::KeptConnections;
+pub use kept_connections::ConnectionPool;
 pub use network::Network;
 pub use shared::Settings;
 pub use snapshot_stream::snapshot_index;

@@ -492,18 +492,18 @@ impl<R: Copy + Ord> CommitLoop<R> {
     /// Drops the proposals whose callers have timed out or cancelled them. Proposals that are already in the log only lose
     /// their waiters.
     fn drop_given_up(&mut self, requests: &mut Requests<R>) {
-        if requests.given_up.is_empty() {
+        if requests.cancelled.is_empty() {
             return;
         }
-        debug_assert!(requests.given_up.is_sorted());
+        debug_assert!(requests.cancelled.is_sorted());
         for proposals in [&mut requests.proposals, &mut self.held] {
-            proposals.retain(|proposal| proposal.is_wanted(&requests.given_up));
+            proposals.retain(|proposal| proposal.is_wanted(&requests.cancelled));
         }
         self.held_bytes = data_bytes(&self.held);
         self.waiters.retain(|_, proposed| {
-            requests.given_up.binary_search(&proposed.waiter.reply_to).is_err()
+            requests.cancelled.binary_search(&proposed.waiter.reply_to).is_err()
         });
-        requests.given_up.clear();
+        requests.cancelled.clear();
     }
 
     /// Puts the proposals that have waited for a leader in front of the new ones, without those whose callers have just

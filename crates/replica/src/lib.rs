@@ -49,4 +49,4 @@ pub use presence::{Removal, VacancyRequest};
 pub use renewals::{Confirmation, LeaseState};
 pub use replica::Replica;
 pub use requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
-pub use snapshot_message::{Unfit, with_snapshot};
+pub use snapshot_message::{Mismatch, with_snapshot};

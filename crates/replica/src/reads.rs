@@ -120,11 +120,11 @@ impl<R: Copy + Ord> Rounds<R> {
         requests.is_empty()
     }
 
-    /// Drops the callers that have given up; `given_up` is sorted.
-    fn forget(&self, given_up: &[R]) {
+    /// Drops the callers that have given up; `cancelled` is sorted.
+    fn forget(&self, cancelled: &[R]) {
         let mut state = self.state.lock();
         let State { next, requests, unapplied } = &mut *state;
-        let is_wanted = |reply_to: &R| given_up.binary_search(reply_to).is_err();
+        let is_wanted = |reply_to: &R| cancelled.binary_search(reply_to).is_err();
         let mut is_needed = false;
         for callers in requests.iter_mut().map(|request| &mut request.callers).chain([next]) {
             callers.confirmations.retain(is_wanted);
@@ -243,9 +243,9 @@ impl<R: Copy + Ord> Replica<R> {
         }
     }
 
-    /// Forgets the reads whose callers have given up; `given_up` is sorted. Without a leader they would wait for ever.
-    pub fn forget_reads(&self, given_up: &[R]) {
-        self.rounds.forget(given_up);
+    /// Forgets the reads whose callers have given up; `cancelled` is sorted. Without a leader they would wait for ever.
+    pub fn forget_reads(&self, cancelled: &[R]) {
+        self.rounds.forget(cancelled);
     }
 
     /// Whether a read waits for its index, or for the entries up to it.

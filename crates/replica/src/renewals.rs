@@ -133,7 +133,7 @@ impl<R: Copy + Ord> Replica<R> {
     /// Counts a request that `follower` has sent in `term` as a confirmation, if this member leads and the two are a quorum.
     pub fn confirm_by(&self, follower: u64, term: u64) -> Option<Confirmation> {
         let raft = self.raft();
-        let index = raft.index_for(follower, term).filter(|_| self.may_lead())?;
+        let index = raft.confirmed_index(follower, term).filter(|_| self.may_lead())?;
         Some(Confirmation { index, leading_term: Some(raft.term()) })
     }
 

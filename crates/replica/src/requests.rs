@@ -29,9 +29,9 @@ pub struct Proposal<R> {
 }
 
 impl<R: Ord> Proposal<R> {
-    /// Whether its caller still waits; `given_up` is sorted.
-    pub fn is_wanted(&self, given_up: &[R]) -> bool {
-        self.waiter.as_ref().is_none_or(|waiter| given_up.binary_search(&waiter.reply_to).is_err())
+    /// Whether its caller still waits; `cancelled` is sorted.
+    pub fn is_wanted(&self, cancelled: &[R]) -> bool {
+        self.waiter.as_ref().is_none_or(|waiter| cancelled.binary_search(&waiter.reply_to).is_err())
     }
 }
 
@@ -67,7 +67,7 @@ pub struct Requests<R> {
     pub commands: Vec<Command<R>>,
     /// Calls that have timed out or were cancelled, sorted. Their proposals may be in `proposals` or already in the commit
     /// loop.
-    pub given_up: Vec<R>,
+    pub cancelled: Vec<R>,
     /// The queue is closed.
     pub is_closed: bool,
 }
@@ -77,7 +77,7 @@ impl<R> Default for Requests<R> {
         Requests {
             proposals: Vec::new(),
             commands: Vec::new(),
-            given_up: Vec::new(),
+            cancelled: Vec::new(),
             is_closed: false,
         }
     }
@@ -85,7 +85,7 @@ impl<R> Default for Requests<R> {
 
 impl<R> Requests<R> {
     pub fn is_empty(&self) -> bool {
-        self.proposals.is_empty() && self.commands.is_empty() && self.given_up.is_empty()
+        self.proposals.is_empty() && self.commands.is_empty() && self.cancelled.is_empty()
     }
 }
 

@@ -107,7 +107,7 @@ impl BackupStatus {
     pub(crate) fn sample(&self, metrics: &Metrics) {
         let Status { is_writing, failures, written_bytes, copied_ms, .. } = &*self.status;
         metrics.backup_lag_seconds.set(self.tail.lag().as_secs_f64());
-        metrics.backup_has_problem.set_bool(self.complaint().is_some());
+        metrics.backup_has_problem.set_bool(self.problem().is_some());
         metrics.backup_is_writing.set_bool(is_writing.load(Ordering::Relaxed));
         metrics.backup_failures_total.copy_from(failures.load(Ordering::Relaxed));
         metrics.backup_written_bytes_total.copy_from(written_bytes.load(Ordering::Relaxed));
@@ -116,7 +116,7 @@ impl BackupStatus {
     }
 
     /// The backup's problem, if any, for the errors in the member's status.
-    pub(crate) fn complaint(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         if let Some(problem) = &*self.status.problem.lock() {
             return Some(format!("etcdserver: backup: {problem}"));
         }

@@ -23,7 +23,7 @@ use retcd_api::raftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 use retcd_api::{etcdserverpb, walpb};
 use retcd_config::{Config, Discovery, InitialCluster};
 use retcd_consensus::{FirstMember, InitialState};
-use retcd_net::{Bound, DNS_PATIENCE, Dialer, UrlList, are_same};
+use retcd_net::{Bound, DNS_TIMEOUT, Dialer, UrlList, are_same};
 use retcd_peer::Ids;
 use retcd_peer::client::{Client, Membership};
 use retcd_peer::joining::{self, WaitingHost};
@@ -40,7 +40,7 @@ use retcd_storage::wal::{self, EntryRef, Wal};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::lifeline::{GivenUp, Lifeline};
+use crate::lifeline::{Cancelled, Lifeline};
 use crate::member_profile::MemberProfile;
 use crate::storage_thread::applied_index;
 use crate::{discovery, etcd_members};
@@ -73,7 +73,7 @@ pub enum Error {
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]
-    GivenUp(#[from] GivenUp),
+    Cancelled(#[from] Cancelled),
     #[error(transparent)]
     Raft(#[from] retcd_consensus::Error),
     #[error(transparent)]
@@ -220,7 +220,7 @@ pub(crate) struct StartContext<'a> {
 
 impl StartContext<'_> {
     /// Runs a task that waits for other members, unless the start is cancelled first.
-    pub(crate) fn block_on<T, E: From<GivenUp>>(
+    pub(crate) fn block_on<T, E: From<Cancelled>>(
         &self,
         task: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
@@ -228,7 +228,7 @@ impl StartContext<'_> {
     }
 
     /// Responds on the peer ports that this host is not a member yet, until the returned tasks are dropped.
-    pub(crate) fn answer_as(
+    pub(crate) fn serve_as(
         &self,
         host: Option<&WaitingHost>,
         config: &Config,
@@ -236,7 +236,7 @@ impl StartContext<'_> {
         let mut answers = JoinSet::new();
         for (bound, tls_mode) in self.listeners {
             let (host, limit) = (host.cloned(), config.request_timeout());
-            answers.spawn(joining::answer_as(host, bound.lend()?, tls_mode.clone(), limit));
+            answers.spawn(joining::serve_as(host, bound.lend()?, tls_mode.clone(), limit));
         }
         Ok(answers)
     }
@@ -487,7 +487,7 @@ impl FirstMembers {
         context: &StartContext<'_>,
     ) -> Result<(), Error> {
         // The members of a new cluster query each other concurrently. Respond meanwhile, or they would all wait for the timeout.
-        let _answers = context.answer_as(None, config).map_err(Error::Listen)?;
+        let _answers = context.serve_as(None, config).map_err(Error::Listen)?;
         let Some(running) = next_members(&mut request_members(config, context.dialer)).await else {
             return Ok(());
         };
@@ -542,7 +542,7 @@ fn find_own_member(
         return Err(other("member count is unequal".to_owned()));
     }
     let mut own = None;
-    let deadline = Instant::now() + DNS_PATIENCE;
+    let deadline = Instant::now() + DNS_TIMEOUT;
     for (name, urls) in config.initial_cluster.members() {
         let has_these = |member: &&Member| {
             let theirs = UrlList::parse(&member.peer_urls.join(","));

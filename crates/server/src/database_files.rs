@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use retcd_api::raftpb::{Message, Snapshot};
 use retcd_consensus::ProgressState;
 use retcd_peer::wire::own::{Open, Opened, Row};
-use retcd_peer::{BoxFuture, DatabaseFiles, Download, Lead, snapshot_index};
+use retcd_peer::{BoxFuture, DatabaseFiles, Download, Leadership, snapshot_index};
 use retcd_replica::with_snapshot;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
@@ -170,7 +170,7 @@ impl DatabaseFiles for MemberFiles {
         Box::pin(self.importer.clone().save_rows(rows, index))
     }
 
-    fn lead(&self, message: &Message) -> Box<dyn Lead> {
+    fn lead(&self, message: &Message) -> Box<dyn Leadership> {
         let node = self.node.clone();
         let hold = node.storage().exports().hold(snapshot_index(message));
         let (term, reader) = (message.term, self.reader.clone());
@@ -219,7 +219,7 @@ struct Leader {
     hold: Hold,
 }
 
-impl Lead for Leader {
+impl Leadership for Leader {
     fn id(&self) -> u64 {
         self.id
     }
@@ -235,7 +235,7 @@ impl Lead for Leader {
         peers.into_iter().map(|peer| peer.id).collect()
     }
 
-    fn goes_on(&self) -> bool {
+    fn is_held(&self) -> bool {
         self.node.leading_term() == Some(self.term)
     }
 

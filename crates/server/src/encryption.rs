@@ -54,7 +54,7 @@ pub(crate) struct Encryption {
     /// Log segments use former keys, and can be removed only after newer entries are written.
     pub(crate) needs_entries: AtomicBool,
     /// Key rotation may purge log entries up to this index. An arbiter must keep the entries that other members lack.
-    pub(crate) dispensable_index: AtomicU64,
+    pub(crate) purgeable_index: AtomicU64,
 }
 
 impl Encryption {
@@ -74,7 +74,7 @@ impl Encryption {
         let encryption = Encryption {
             keys,
             source,
-            dispensable_index: AtomicU64::new(if profile.holds_keys { u64::MAX } else { 0 }),
+            purgeable_index: AtomicU64::new(if profile.holds_keys { u64::MAX } else { 0 }),
             ..Encryption::default()
         };
         encryption.add_former(former);
@@ -173,8 +173,7 @@ async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyLi
         match read(source).await {
             Err(error)
                 if error.is_transient
-                    && first_failure.get_or_insert_with(Instant::now).elapsed()
-                        < START_TIMEOUT =>
+                    && first_failure.get_or_insert_with(Instant::now).elapsed() < START_TIMEOUT =>
             {
                 let reason = format!("waiting for the encryption keys: {error}");
                 tracing::warn!("{reason}");

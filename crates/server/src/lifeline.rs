@@ -15,13 +15,13 @@ pub(crate) struct Lifeline {
 
 impl Lifeline {
     /// Runs a startup task, unless the member is stopped or halted first.
-    pub(crate) fn block_on<T, E: From<GivenUp>>(
+    pub(crate) fn block_on<T, E: From<Cancelled>>(
         &self,
         runtime: &Runtime,
         task: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let task = self.halt.run_until_cancelled(self.stop.run_until_cancelled(task));
-        runtime.block_on(task).flatten().ok_or(GivenUp)?
+        runtime.block_on(task).flatten().ok_or(Cancelled)?
     }
 }
 
@@ -37,4 +37,4 @@ pub struct Failed {
 /// Startup was cancelled by a stop or a halt while it was waiting.
 #[derive(Debug, thiserror::Error)]
 #[error("the member was stopped while it started")]
-pub struct GivenUp;
+pub struct Cancelled;

@@ -50,7 +50,7 @@ impl History {
     }
 
     /// A notice of a recent replacement, for the errors in the member's status.
-    pub(crate) fn complaint(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         let age = Duration::from_secs(now_secs().saturating_sub(*self.times.last()?));
         let hours = age.as_secs() / 3600;
         (age < REPORT_PERIOD).then(|| {
@@ -67,7 +67,7 @@ mod tests {
     fn a_replacement_is_reported_for_a_day_and_counted_for_ever() {
         let dir = tempfile::tempdir().unwrap();
         let history = History::load(dir.path());
-        assert!(history.complaint().is_none() && history.count() == 0);
+        assert!(history.problem().is_none() && history.count() == 0);
         for count in 1..=3 {
             assert!(!History::load(dir.path()).is_too_often());
             History::add(dir.path()).unwrap();
@@ -75,8 +75,8 @@ mod tests {
         }
         let history = History::load(dir.path());
         assert!(history.is_too_often());
-        assert!(history.complaint().unwrap().contains("replaced 0 h ago"));
+        assert!(history.problem().unwrap().contains("replaced 0 h ago"));
         let old = History { times: vec![now_secs() - 25 * 60 * 60; 5] };
-        assert!(old.complaint().is_none() && !old.is_too_often() && old.count() == 5);
+        assert!(old.problem().is_none() && !old.is_too_often() && old.count() == 5);
     }
 }

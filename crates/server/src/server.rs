@@ -62,7 +62,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
 
     let (serving, halt) = (member.clone(), host.halt);
     let Listeners { clients, peers, .. } = host.listeners;
-    let serving = runtime.spawn(node.vital(async move {
+    let serving = runtime.spawn(node.critical(async move {
         let served =
             halt.run_until_cancelled(Box::pin(serving.serve(clients, peers, shares))).await;
         served.unwrap_or(Ok(Reason::End(End::Stopped)))
@@ -296,6 +296,6 @@ impl Member {
         let stop = self.stop.clone();
         self.services
             .node
-            .vital(async move { stop.run_until_cancelled(task).await.unwrap_or_default() })
+            .critical(async move { stop.run_until_cancelled(task).await.unwrap_or_default() })
     }
 }

@@ -14,7 +14,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::Path;
 
-pub use crate::sys::{refuse_large_files_by_error, start_writeback};
+pub use crate::sys::{ignore_sigxfsz, start_writeback};
 pub use real::RealFs;
 
 /// How a file is opened.

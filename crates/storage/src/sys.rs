@@ -159,7 +159,7 @@ pub(crate) fn file_size_limit() -> Option<u64> {
 
 /// Ignores `SIGXFSZ`, so that a write beyond the file size limit (`ulimit -f`) fails instead of killing the process. This affects the whole
 /// process, so libraries must not call it.
-pub fn refuse_large_files_by_error() {
+pub fn ignore_sigxfsz() {
     // SAFETY: ignoring a signal installs no handler and touches no memory.
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
 }

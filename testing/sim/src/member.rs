@@ -361,7 +361,7 @@ impl Process {
     }
 
     /// Proposes a request whose answer nobody waits for.
-    pub(crate) fn propose_unattended(&mut self, request: pb::InternalRaftRequest, now: u64) {
+    pub(crate) fn propose_detached(&mut self, request: pb::InternalRaftRequest, now: u64) {
         self.local.propose(None, request, None, now);
     }
 

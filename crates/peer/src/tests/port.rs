@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::member::{CLUSTER, DEADLINE, Member, run};
 use crate::client::{self, Client};
-use crate::{KeptConnections, LeaseError};
+use crate::{ConnectionPool, LeaseError};
 
 /// Sends a raw request and returns the response: status, headers in lower case, body.
 async fn exchange(member: &Member, head: &str, body: &[u8]) -> (u16, String, String) {
@@ -219,7 +219,7 @@ fn calls_between_members_are_answered() {
             client::Error::Lease(error) => error,
             other => panic!("{other}"),
         };
-        let kept = KeptConnections::default();
+        let kept = ConnectionPool::default();
         let ids = crate::Ids { cluster: CLUSTER, member: 2 };
         assert_eq!(
             client.renew_leases(ids, 3, &[7, -8], &kept).await.unwrap().unwrap(),
@@ -304,7 +304,7 @@ fn renewals_use_a_connection_as_long_as_it_lasts() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let client = Client { dialer: &Dialer::default(), url: &url, limit: DEADLINE };
-        let kept = KeptConnections::default();
+        let kept = ConnectionPool::default();
         let renew = async {
             for _ in 0..5 {
                 assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 9);

@@ -16,7 +16,7 @@ use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
 
 use super::member::DEADLINE;
-use crate::joining::{Application, Denial};
+use crate::joining::{Denial, JoinRequest};
 use crate::{
     BoxFuture, Callbacks, Follower, Inbox, IncomingSnapshot, LeaseError, Network, OutgoingSnapshot,
     PeerRequests, SnapshotReceiver, SnapshotSource, Versions, chunks,
@@ -174,7 +174,7 @@ impl SnapshotReceiver for Receiver {
 }
 
 impl PeerRequests for Recorder {
-    fn admit(&self, _: &Application) -> Result<(), Denial> {
+    fn admit(&self, _: &JoinRequest) -> Result<(), Denial> {
         Err(Denial::NeedsToken)
     }
 

@@ -128,7 +128,7 @@ impl Plan {
     }
 
     /// The task that follows from the leader's answer.
-    pub fn placed(&self, place: Vacancy) -> Task {
+    pub fn on_vacancy(&self, place: Vacancy) -> Task {
         match place {
             Vacancy::Additional => Task::Propose(self.promotion()),
             Vacancy::Of(old) if self.old == 0 => self.in_place_of(old),

@@ -125,7 +125,7 @@ pub enum Step {
 pub enum Task {
     Save(Box<Plan>),
     Propose(ConfChange),
-    /// Ask the leader for a [vacancy](crate::Replica::vacancy_for), and continue with [`Plan::placed`]. Holds the member that the
+    /// Ask the leader for a [vacancy](crate::Replica::vacancy_for), and continue with [`Plan::on_vacancy`]. Holds the member that the
     /// leader has already chosen for replacement.
     AskLeader(Option<u64>),
     Wait,

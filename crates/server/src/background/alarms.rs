@@ -37,6 +37,6 @@ pub(super) fn disarm(node: &NodeHandle, alarm: &pb::AlarmMember) -> bool {
         member_id: alarm.member_id,
         alarm: alarm.alarm,
     };
-    let proposed = node.propose_unattended(Request::Alarm, &request, None);
+    let proposed = node.propose_detached(Request::Alarm, &request, None);
     proposed.inspect_err(|error| tracing::debug!(%error, "an alarm does not end yet")).is_ok()
 }

@@ -424,7 +424,7 @@ pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
         member_id,
         alarm: pb::AlarmType::Corrupt as i32,
     };
-    if let Err(error) = node.propose_unattended(Request::Alarm, &request, None) {
+    if let Err(error) = node.propose_detached(Request::Alarm, &request, None) {
         tracing::warn!(
             %error,
             corrupt_member_id = %format!("{member_id:x}"),

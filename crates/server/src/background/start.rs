@@ -79,7 +79,7 @@ struct Tasks<'a> {
 
 impl Tasks<'_> {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(self.node.vital(task));
+        self.tracker.spawn(self.node.critical(task));
     }
 
     fn until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -177,7 +177,7 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
     }
 
     fn quota_exceeded(&mut self) {
-        self.node().raise_no_space_alarm_unattended();
+        self.node().raise_no_space_alarm_detached();
     }
 
     fn leadership_changed(&mut self, leader: u64, is_leader: bool, is_new_leader: bool) {

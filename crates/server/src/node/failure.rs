@@ -58,7 +58,7 @@ impl NodeHandle {
     }
 
     /// Wraps a task whose panic must fail the member.
-    pub(crate) fn vital<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+    pub(crate) fn critical<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
         let node = self.clone();
         async move {
             let _guard = node.fail_on_panic();

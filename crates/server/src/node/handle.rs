@@ -361,7 +361,7 @@ impl NodeHandle {
     }
 
     /// Proposes an internal request without waiting for the answer.
-    pub(crate) fn propose_unattended(
+    pub(crate) fn propose_detached(
         &self,
         request: Request,
         message: &impl Message,
@@ -371,7 +371,7 @@ impl NodeHandle {
     }
 
     /// Proposes a call's cleanup transaction, without waiting for the answer.
-    pub(crate) fn propose_unattended_by(
+    pub(crate) fn propose_detached_by(
         &self,
         author: Author<'_>,
         request: &pb::TxnRequest,
@@ -440,16 +440,16 @@ impl NodeHandle {
             WaitsFor::Read => RpcError::Timeout,
             WaitsFor::Apply => self.timeout_error(self.shared.settings.request_timeout),
         });
-        self.forget_given_up();
+        self.forget_cancelled();
     }
 
     /// Drops the requests of calls of this thread that have timed out, or whose clients have cancelled them.
-    pub(crate) fn forget_given_up(&self) {
-        let mut given_up = mailbox::take_given_up(RUNTIME.get());
-        if !given_up.is_empty() {
-            given_up.sort_unstable();
-            self.shared.replica.forget_reads(&given_up);
-            self.scheduler().request_turn(|queue| queue.forget(given_up, self.memory()));
+    pub(crate) fn forget_cancelled(&self) {
+        let mut cancelled = mailbox::take_given_up(RUNTIME.get());
+        if !cancelled.is_empty() {
+            cancelled.sort_unstable();
+            self.shared.replica.forget_reads(&cancelled);
+            self.scheduler().request_turn(|queue| queue.forget(cancelled, self.memory()));
         }
     }
 
@@ -469,9 +469,9 @@ impl NodeHandle {
     }
 
     /// Raises the NOSPACE alarm without waiting. The commit loop calls this.
-    pub(crate) fn raise_no_space_alarm_unattended(&self) {
+    pub(crate) fn raise_no_space_alarm_detached(&self) {
         if !self.shared.reader.has_alarm(pb::AlarmType::Nospace) && self.enforces_quota() {
-            let _ = self.propose_unattended(Request::Alarm, &self.no_space_alarm(), None);
+            let _ = self.propose_detached(Request::Alarm, &self.no_space_alarm(), None);
         }
     }
 

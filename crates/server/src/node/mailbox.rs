@@ -160,7 +160,7 @@ struct Slots {
     all: Vec<Slot>,
     free: Vec<u32>,
     /// Calls that ended without an answer from the node.
-    given_up: Vec<SlotKey>,
+    cancelled: Vec<SlotKey>,
 }
 
 /// A runtime's table of waiting calls, while it moves between threads.
@@ -244,7 +244,7 @@ impl Slots {
             let state = std::mem::replace(&mut slot.state, SlotState::Free);
             self.free.push(key.index);
             if let SlotState::Waiting(_) = state {
-                self.given_up.push(key);
+                self.cancelled.push(key);
             }
         }
     }
@@ -252,14 +252,14 @@ impl Slots {
 
 /// Fails every call of this thread whose deadline has passed. `now` and the deadlines are milliseconds of the node's clock.
 pub(crate) fn expire(now: u64, error: impl Fn(WaitsFor) -> RpcError) {
-    SLOTS.with_borrow_mut(|Slots { all, given_up, .. }| {
+    SLOTS.with_borrow_mut(|Slots { all, cancelled, .. }| {
         for (index, slot) in (0..).zip(all) {
             if slot.deadline > now {
                 continue;
             }
             if let SlotState::Waiting(waker) = &mut slot.state {
                 let waker = waker.take();
-                given_up.push(SlotKey { index, generation: slot.generation });
+                cancelled.push(SlotKey { index, generation: slot.generation });
                 slot.state = SlotState::Answered(Err(error(slot.waits_for)));
                 if let Some(waker) = waker {
                     waker.wake();
@@ -273,7 +273,7 @@ pub(crate) fn expire(now: u64, error: impl Fn(WaitsFor) -> RpcError) {
 /// thread's number.
 pub(crate) fn take_given_up(runtime: u16) -> Vec<ReplyTo> {
     SLOTS.with_borrow_mut(|slots| {
-        slots.given_up.drain(..).map(|slot| ReplyTo { runtime, slot }).collect()
+        slots.cancelled.drain(..).map(|slot| ReplyTo { runtime, slot }).collect()
     })
 }
 

@@ -343,8 +343,7 @@ impl NodeHandle {
     pub(super) fn timeout_error(&self, waited: Duration) -> RpcError {
         let started = self.now().saturating_sub(waited);
         let elected = self.shared.leader_since.load(Ordering::Relaxed);
-        let lost =
-            Duration::from_millis(elected).saturating_sub(2 * self.election_timeout());
+        let lost = Duration::from_millis(elected).saturating_sub(2 * self.election_timeout());
         if elected != 0 && started > lost && started < Duration::from_millis(elected) {
             return RpcError::TimeoutDueToLeaderFail;
         }

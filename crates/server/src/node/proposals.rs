@@ -58,16 +58,16 @@ impl Proposals {
         Ok(())
     }
 
-    /// Drops the requests of cancelled or timed-out calls. `given_up` must be sorted.
-    pub(super) fn forget(&mut self, given_up: Vec<ReplyTo>, memory: &MemoryBudget) {
+    /// Drops the requests of cancelled or timed-out calls. `cancelled` must be sorted.
+    pub(super) fn forget(&mut self, cancelled: Vec<ReplyTo>, memory: &MemoryBudget) {
         let waiting = &mut self.waiting;
-        if waiting.given_up.is_empty() {
-            waiting.given_up = given_up;
+        if waiting.cancelled.is_empty() {
+            waiting.cancelled = cancelled;
         } else {
             // The commit loop has not taken the previous list and may be stuck in a write, so drop the requests here.
-            waiting.given_up.extend(given_up);
-            waiting.given_up.sort_unstable();
-            waiting.proposals.retain(|proposal| proposal.is_wanted(&waiting.given_up));
+            waiting.cancelled.extend(cancelled);
+            waiting.cancelled.sort_unstable();
+            waiting.proposals.retain(|proposal| proposal.is_wanted(&waiting.cancelled));
             self.bytes = data_bytes(&waiting.proposals);
             self.publish(memory);
         }
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn given_up_requests_leave_the_queue_while_the_commit_thread_hangs() {
         let (mut queue, memory) = (Proposals::default(), MemoryBudget::new(BUDGET));
-        let (given_up, reply_to) = proposal(5 << 20);
-        queue.push(given_up, false, &memory).unwrap();
+        let (cancelled, reply_to) = proposal(5 << 20);
+        queue.push(cancelled, false, &memory).unwrap();
         queue.push(proposal(1).0, false, &memory).unwrap();
         queue.forget(vec![reply_to], &memory);
         assert_eq!(queue.waiting.proposals.len(), 2, "the commit thread drops it when it comes by");

@@ -102,7 +102,7 @@ impl Replacement<'_> {
                 // Delete the old plan only after the search: until then, it proves that a cluster exists.
                 forget(layout)?;
             }
-            let Some(plan) = saved.take() else { return Ok(Prepared::Founder) };
+            let Some(plan) = saved.take() else { return Ok(Prepared::Bootstrap) };
             if let Prepared::Joined(joined) = self.run(plan, is_saved).await? {
                 super::leftovers::remove_note(self.config);
                 tracing::info!(
@@ -223,7 +223,7 @@ impl Replacement<'_> {
         // The flags may be outdated and the stored member list damaged. Current members keep dialing this host, so listen for them.
         let sign = Some("it has damaged files".to_owned());
         let host = waiting_host(self.config, self.context.profile.kind, sign);
-        let _answers = self.context.answer_as(Some(&host), self.config).map_err(Error::Listen)?;
+        let _answers = self.context.serve_as(Some(&host), self.config).map_err(Error::Listen)?;
         let listen_until = Instant::now() + self.config.peer_timeout();
         let peer_urls = self.config.initial_advertise_peer_urls.to_strings();
         let is_own = |cluster: u64, member: &Member| match &own {

@@ -26,7 +26,7 @@ use retcd_state_machine::cluster::{Member, Vacancy, member_id};
 use retcd_storage::data_dir::{self, Layout};
 
 pub(crate) use before_start::prepare;
-pub(crate) use search::as_founder;
+pub(crate) use search::bootstrap_config;
 pub(crate) use while_running::{settle, until_replaceable};
 
 use crate::bootstrap::Joined;
@@ -59,7 +59,7 @@ pub enum Error {
     #[error(transparent)]
     DataDir(#[from] data_dir::Error),
     #[error(transparent)]
-    GivenUp(#[from] crate::lifeline::GivenUp),
+    Cancelled(#[from] crate::lifeline::Cancelled),
 }
 
 /// How a member starts.
@@ -68,7 +68,7 @@ pub(crate) enum Prepared {
     Nothing,
     Joined(Joined),
     /// By bootstrapping a single-member cluster, which the waiting hosts then join.
-    Founder,
+    Bootstrap,
 }
 
 fn path(layout: &Layout) -> PathBuf {

@@ -7,7 +7,7 @@ use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_net::{Dialer, InitialCluster, Url};
 use retcd_peer::client::{Client, Membership};
-use retcd_peer::joining::{Applicant, Application, Denial, WaitingHost};
+use retcd_peer::joining::{Applicant, Denial, JoinRequest, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
 use retcd_state_machine::cluster::{Member, MemberKind};
@@ -25,7 +25,7 @@ const WAITING_FOR_ADMISSION: &str = "waiting for the cluster to admit this host"
 
 /// The configuration of a member that bootstraps a cluster alone. A random token gives it a new cluster ID, so that members of an
 /// earlier cluster at the same addresses do not mistake the new cluster for theirs.
-pub(crate) fn as_founder(config: &Config) -> Config {
+pub(crate) fn bootstrap_config(config: &Config) -> Config {
     let mut config = config.clone();
     let urls = config.initial_advertise_peer_urls.clone();
     config.initial_cluster = InitialCluster::single(&config.name, urls);
@@ -75,7 +75,7 @@ impl<'a> Search<'a> {
         let sign_of_cluster =
             leftover.or_else(|| config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
         let host = waiting_host(config, context.profile.kind, sign_of_cluster);
-        let answers = context.answer_as(Some(&host), config).map_err(Error::Listen)?;
+        let answers = context.serve_as(Some(&host), config).map_err(Error::Listen)?;
         ports.set_reason("waiting for the addresses of --join to answer", RpcError::NoLeader);
         let began = Instant::now();
         Ok(Search { config, context, ports, host, began, peer_urls, _answers: answers })
@@ -190,7 +190,7 @@ impl<'a> Search<'a> {
         let issuer = token.as_deref().and_then(|token| token.split_once('.'));
         let issuer = issuer.and_then(|(id, _)| u64::from_str_radix(id, 16).ok());
         let issuer = others.iter().find(|member| Some(member.id) == issuer);
-        let application = Application { kind, token };
+        let application = JoinRequest { kind, token };
         for url in issuer.map(|member| urls_of(member)).unwrap_or_default().iter().chain([url]) {
             let client =
                 Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };

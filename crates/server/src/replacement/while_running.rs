@@ -114,7 +114,7 @@ async fn finish(services: &Services) {
             let mut is_overdue = false;
             if let Task::AskLeader(chosen) = task {
                 let request = VacancyRequest { newcomer: own, chosen, wanted: None };
-                task = plan.placed(ask_leader(services, request).await);
+                task = plan.on_vacancy(ask_leader(services, request).await);
                 is_overdue = node.now()
                     > *deadline.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
             }

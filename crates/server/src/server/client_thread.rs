@@ -27,9 +27,9 @@ pub(crate) fn run(
     LocalHub::install(services, number);
     let node = &services.node;
     let serve = async {
-        tokio::spawn(node.vital(deliver_answers(node.clone(), number)));
-        tokio::spawn(node.vital(watch::run_hub()));
-        tokio::spawn(node.vital(inline_commit::run(committer.clone())));
+        tokio::spawn(node.critical(deliver_answers(node.clone(), number)));
+        tokio::spawn(node.critical(watch::run_hub()));
+        tokio::spawn(node.critical(inline_commit::run(committer.clone())));
         stop.cancelled().await;
         watch::end_streams();
         // The last answers of this thread still have to be delivered and sent.
@@ -51,7 +51,7 @@ pub(crate) async fn deliver_answers(node: NodeHandle, runtime: u16) {
                 if delivery.has_events {
                     watch::deliver_events(&delivery.reads);
                 }
-                node.forget_given_up();
+                node.forget_cancelled();
             }
             _ = sweep.tick() => node.expire_waiting(),
         }

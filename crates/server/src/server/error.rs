@@ -8,7 +8,7 @@ use retcd_storage::{backend, data_dir};
 use retcd_tokens as tokens;
 
 use crate::background::Inconsistent;
-use crate::lifeline::{Failed, GivenUp};
+use crate::lifeline::{Cancelled, Failed};
 use crate::{bootstrap, encryption, member_profile, replacement};
 
 /// Why a member does not start, or could not go on.
@@ -48,9 +48,9 @@ pub enum Error {
     Replacement(#[from] replacement::Error),
 }
 
-impl From<GivenUp> for Error {
-    fn from(given_up: GivenUp) -> Self {
-        Error::Bootstrap(given_up.into())
+impl From<Cancelled> for Error {
+    fn from(cancelled: Cancelled) -> Self {
+        Error::Bootstrap(cancelled.into())
     }
 }
 

@@ -106,7 +106,7 @@ fn try_boot(
     let (config, joined) = match prepared {
         Prepared::Nothing => (config, None),
         Prepared::Joined(joined) => (config, Some(joined)),
-        Prepared::Founder => (&replacement::as_founder(config), None),
+        Prepared::Bootstrap => (&replacement::bootstrap_config(config), None),
     };
     let mut backend = None;
     let open = |snapshot: &walpb::Snapshot, initial: &InitialState| {

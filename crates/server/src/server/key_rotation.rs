@@ -20,10 +20,10 @@ pub(super) async fn advance_log(services: Arc<Services>) {
             continue;
         }
         // A request that lists the alarms serves as a no-op entry.
-        let _ = node.propose_unattended(Request::Alarm, &AlarmRequest::default(), None);
+        let _ = node.propose_detached(Request::Alarm, &AlarmRequest::default(), None);
         if !node.profile().holds_keys {
             let applied = inspection::applied_by_other_voters(&services).await;
-            encryption.dispensable_index.fetch_max(applied, Ordering::Relaxed);
+            encryption.purgeable_index.fetch_max(applied, Ordering::Relaxed);
         }
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::retcdpb as pb;
 use retcd_http_server::grpc::Metadata;
-use retcd_peer::joining::{Application, Denial};
+use retcd_peer::joining::{Denial, JoinRequest};
 use sha2::{Digest, Sha256};
 
 use super::{Answer, HeaderKind, Services, decode, guard};
@@ -57,7 +57,7 @@ pub(super) async fn join_token(
     Ok(Answer::message(HeaderKind::WithoutRevision, &pb::JoinTokenResponse { header: None, token }))
 }
 
-pub(super) fn admit(services: &Services, application: &Application) -> Result<(), Denial> {
+pub(super) fn admit(services: &Services, application: &JoinRequest) -> Result<(), Denial> {
     let peer = &services.config.peer_security.tls;
     let has_certificate = services.config.listen_peer_urls.iter().all(retcd_net::Url::is_tls)
         && (peer.client_cert_auth || !peer.trusted_ca_file.as_os_str().is_empty());

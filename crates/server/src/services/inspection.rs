@@ -96,8 +96,9 @@ pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<
     // Query all members concurrently.
     let asked = services.reader.members().into_iter().map(|member| {
         let urls = member.peer_urls.clone();
-        let state = (member.id != own_id)
-            .then(|| tokio::spawn(fetch_state(dialer.clone(), urls, services.config.peer_timeout())));
+        let state = (member.id != own_id).then(|| {
+            tokio::spawn(fetch_state(dialer.clone(), urls, services.config.peer_timeout()))
+        });
         (member, state)
     });
     let mut members = Vec::new();

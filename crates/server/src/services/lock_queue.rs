@@ -89,9 +89,9 @@ impl Member for LocalMember<'_> {
     }
 
     /// If the member is stopping or overloaded, the request is lost.
-    fn propose_unattended(&self, request: &pb::TxnRequest, caller: Option<&Identity>) {
+    fn propose_detached(&self, request: &pb::TxnRequest, caller: Option<&Identity>) {
         let author = guard::author(self.metadata.origin.as_deref(), caller);
-        let _ = self.services.node.propose_unattended_by(author, request, caller);
+        let _ = self.services.node.propose_detached_by(author, request, caller);
     }
 
     fn follow_up(
@@ -108,7 +108,7 @@ impl Member for LocalMember<'_> {
             let Ok(response) = pending.await else { return };
             if let Some(request) = next(&response) {
                 let author = guard::author(origin.as_deref(), caller.as_ref());
-                let _ = node.propose_unattended_by(author, &request, caller.as_ref());
+                let _ = node.propose_detached_by(author, &request, caller.as_ref());
             }
         });
     }

@@ -40,12 +40,12 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     errors.extend(conditions::current(services).iter().map(|text| format!("etcdserver: {text}")));
     errors.extend(services.reader.alarms().iter().map(alarm_text));
     errors.extend(services.node.disk_space().shortage().map(str::to_owned));
-    errors.extend(services.replacements.complaint());
+    errors.extend(services.replacements.problem());
     if has_other_kinds(services) {
         let unknown = admission::check_kinds_are_known(services).err();
         errors.extend(unknown.map(|denial| format!("etcdserver: {denial}")));
     }
-    errors.extend(services.backup.as_ref().and_then(BackupStatus::complaint));
+    errors.extend(services.backup.as_ref().and_then(BackupStatus::problem));
     pb::StatusResponse {
         header: None,
         version: ETCD_VERSION.to_owned(),

@@ -7,7 +7,7 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::MemberState;
 use retcd_http_server::grpc::Credentials;
-use retcd_peer::joining::{Application, Denial};
+use retcd_peer::joining::{Denial, JoinRequest};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
@@ -54,7 +54,7 @@ impl PeerRequests for PeerService {
         })
     }
 
-    fn admit(&self, application: &Application) -> Result<(), Denial> {
+    fn admit(&self, application: &JoinRequest) -> Result<(), Denial> {
         admission::admit(&self.services, application)
     }
 

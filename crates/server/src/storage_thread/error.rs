@@ -25,7 +25,7 @@ pub(crate) enum Error {
     Conversion(#[from] retcd_conversion::Error),
 
     #[error("the received database breaks off: {0}")]
-    BreaksOff(#[source] io::Error),
+    Interrupted(#[source] io::Error),
 
     #[error(
         "the received database holds the state at index {found}, the snapshot is of index {announced}"
@@ -42,7 +42,7 @@ pub(crate) enum Error {
     Empty,
 
     #[error(transparent)]
-    Unfit(#[from] retcd_replica::Unfit),
+    Mismatch(#[from] retcd_replica::Mismatch),
 
     #[error(
         "failed to find database snapshot file (snap: snapshot file doesn't exist): the database is at index {applied}, \
@@ -64,11 +64,11 @@ impl Error {
             Error::Failure(_)
             | Error::Write(_)
             | Error::Conversion(_)
-            | Error::BreaksOff(_)
+            | Error::Interrupted(_)
             | Error::Old { .. }
             | Error::NoIndex
             | Error::Empty
-            | Error::Unfit(_)
+            | Error::Mismatch(_)
             | Error::Missing { .. } => false,
         }
     }
@@ -108,7 +108,7 @@ impl From<Error> for Failure {
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         match error {
-            Error::Io { source, .. } | Error::BreaksOff(source) => {
+            Error::Io { source, .. } | Error::Interrupted(source) => {
                 let kind = source.kind();
                 io::Error::new(kind, source)
             }

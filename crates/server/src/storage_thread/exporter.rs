@@ -295,7 +295,7 @@ impl Task {
             }
             Form::Records(omitted) => {
                 write_records(state, omitted, |piece| {
-                    output.write_all(piece).map_err(Error::BreaksOff)
+                    output.write_all(piece).map_err(Error::Interrupted)
                 })?;
             }
         }

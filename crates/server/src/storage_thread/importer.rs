@@ -116,7 +116,7 @@ impl Importer {
         self.received.remove_parts(true)?;
         self.received.check_free_space(bytes)?;
         let pieces =
-            std::iter::from_fn(|| chunks.blocking_next().map_err(Error::BreaksOff).transpose());
+            std::iter::from_fn(|| chunks.blocking_next().map_err(Error::Interrupted).transpose());
         let mut pieces =
             pieces.filter(|piece| !piece.as_ref().is_ok_and(Bytes::is_empty)).peekable();
         let sync_took = if matches!(pieces.peek(), Some(Ok(first)) if is_stream(first)) {

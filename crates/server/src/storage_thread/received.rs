@@ -270,7 +270,7 @@ impl Part {
                 Ok(None) => break,
                 Err(error) => {
                     self.name.is_kept = true;
-                    return Err(Error::BreaksOff(error));
+                    return Err(Error::Interrupted(error));
                 }
             }
         }

@@ -93,13 +93,8 @@ impl Rekeying {
     }
 
     /// Purges the segments that use former keys, as far as the log has released them. After a failure a later step retries.
-    fn purge_log(
-        &mut self,
-        current: (KeyId, u64),
-        snapshots: &Snapshots,
-        layout: &Layout,
-    ) -> Need {
-        let dispensable = self.encryption.dispensable_index.load(Ordering::Relaxed);
+    fn purge_log(&mut self, current: (KeyId, u64), snapshots: &Snapshots, layout: &Layout) -> Need {
+        let dispensable = self.encryption.purgeable_index.load(Ordering::Relaxed);
         let former = purge_former_keys(&RealFs, &layout.wal_dir(), current.0, dispensable);
         if let Ok(FormerKeys::None(first_index)) = former {
             // Snapshots before the first segment are unusable, and were saved with former keys.

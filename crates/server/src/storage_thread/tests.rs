@@ -183,7 +183,7 @@ fn a_truncated_database_leaves_no_file() {
             sender.blocking_fail(io::Error::other("gone"));
         }
         let error = receiving.join().unwrap().unwrap_err();
-        assert!(matches!(error, Error::BreaksOff(_)), "{error}");
+        assert!(matches!(error, Error::Interrupted(_)), "{error}");
         assert_eq!(member_dir.names(), [""; 0], "at {at}");
     }
 }

@@ -145,9 +145,9 @@ impl Wal {
         let (path, cancel) = (temporary_path(dir, 0), AtomicBool::new(false));
         let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &cancel)
             .inspect_err(|_| {
-            // The first error is returned.
-            let _ = wal.fs.remove(&path);
-        })?;
+                // The first error is returned.
+                let _ = wal.fs.remove(&path);
+            })?;
         wal.start_segment(SegmentName { sequence: 0, first_index: 0 }, file)?;
         if let Some(parent) = dir.parent() {
             sync_dir(wal.fs.as_ref(), parent)?;
@@ -379,8 +379,8 @@ impl Wal {
     fn write_batch(&mut self, sync: bool) -> Result<Duration, Error> {
         let bytes = self.batch_bytes();
         let is_direct = sync && !self.is_dirty;
-        // The flag stays set after a failure, since `undo_partial_write` writes through the page cache. So a retry always writes and syncs the
-        // whole batch.
+        // The flag stays set after a failure, since `undo_partial_write` writes through the page cache. So a retry always writes and
+        // syncs the whole batch.
         self.is_dirty = true;
         let start = Instant::now();
         match self.write_blocks(is_direct) {

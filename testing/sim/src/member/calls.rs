@@ -79,7 +79,7 @@ struct Shared {
     now: u64,
     last_id: u64,
     needs: Vec<Need>,
-    given_up: Vec<u64>,
+    cancelled: Vec<u64>,
 }
 
 /// What a call needs of its process.
@@ -124,7 +124,7 @@ impl Future for Pending {
 impl Drop for Pending {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.shared.borrow_mut().given_up.push(self.id);
+            self.shared.borrow_mut().cancelled.push(self.id);
         }
     }
 }
@@ -204,7 +204,7 @@ impl retcd_lock_queue::Member for LocalMember {
         Ok((self.write(of_txn(request.clone())), None))
     }
 
-    fn propose_unattended(&self, request: &pb::TxnRequest, _: Option<&Identity>) {
+    fn propose_detached(&self, request: &pb::TxnRequest, _: Option<&Identity>) {
         self.need(Need::Proposal(None, of_txn(request.clone()).into()));
     }
 
@@ -218,7 +218,7 @@ impl retcd_lock_queue::Member for LocalMember {
         self.need(Need::FollowUp(Box::pin(async move {
             let Ok(response) = pending.await else { return };
             if let Some(request) = next(&response) {
-                member.propose_unattended(&request, None);
+                member.propose_detached(&request, None);
             }
         })));
     }
@@ -309,15 +309,15 @@ impl Process {
         for need in needs {
             self.satisfy(need, disk, environment);
         }
-        let mut given_up = std::mem::take(&mut self.local.calls.shared.borrow_mut().given_up);
-        if !given_up.is_empty() {
-            given_up.sort_unstable();
-            self.replica.forget_reads(&given_up);
-            for id in &given_up {
+        let mut cancelled = std::mem::take(&mut self.local.calls.shared.borrow_mut().cancelled);
+        if !cancelled.is_empty() {
+            cancelled.sort_unstable();
+            self.replica.forget_reads(&cancelled);
+            for id in &cancelled {
                 self.local.calls.awaited.remove(id);
             }
-            self.local.requests.given_up.extend(given_up);
-            self.local.requests.given_up.sort_unstable();
+            self.local.requests.cancelled.extend(cancelled);
+            self.local.requests.cancelled.sort_unstable();
         }
         ended
     }

@@ -142,7 +142,7 @@ impl World {
             && let Some(leader) = self.leader()
         {
             let alarm = Some(pb::AlarmRequest::default());
-            leader.propose_unattended(pb::InternalRaftRequest { alarm, ..<_>::default() }, now);
+            leader.propose_detached(pb::InternalRaftRequest { alarm, ..<_>::default() }, now);
             self.environment.applies_end_at = now + steps;
         }
     }

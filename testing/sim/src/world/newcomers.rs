@@ -334,7 +334,7 @@ impl World {
             plan.while_running(id, &members, &process.reader.removed_members(), LEARNERS_MAX);
         if let Task::AskLeader(chosen) = task {
             let request = VacancyRequest { newcomer: id, chosen, wanted: None };
-            task = plan.placed(self.ask_vacancy(key, leader.unwrap_or_default(), request));
+            task = plan.on_vacancy(self.ask_vacancy(key, leader.unwrap_or_default(), request));
         }
         self.environment.trace(format_args!("machine {key} runs {id}: {task:?}"));
         let Some(machine) = self.machines.all.get_mut(&key) else { return };

@@ -9,7 +9,7 @@ use retcd_client::{Error, Subscription, Watch};
 use tokio::sync::mpsc;
 
 use super::Watches;
-use super::range::{KeyRange, Command, Plan, Watched};
+use super::range::{Command, KeyRange, Plan, Watched};
 use crate::grpc_proxy::errors;
 use crate::grpc_proxy::users::LIMIT_POLL;
 

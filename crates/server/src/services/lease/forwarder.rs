@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use retcd_api::etcdserverpb as pb;
 use retcd_net::{Url, descriptors};
 use retcd_peer::client::{self, Client};
-use retcd_peer::{Ids, KeptConnections, LeaseError};
+use retcd_peer::{ConnectionPool, Ids, LeaseError};
 use retcd_ports::connection_limit::forwards_max;
 use retcd_replica::LeaseState;
 use tokio::sync::{Semaphore, oneshot};
@@ -39,7 +39,7 @@ pub(in crate::services) struct Forwarder {
     single_lease_term: AtomicU64,
     /// A permit for each request about a single lease.
     permits: Semaphore,
-    connections: KeptConnections,
+    connections: ConnectionPool,
 }
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Forwarder {
             queue: Mutex::default(),
             single_lease_term: AtomicU64::new(0),
             permits: Semaphore::new(forwards_max(descriptors::limit()).min(CONNECTIONS_MAX)),
-            connections: KeptConnections::default(),
+            connections: ConnectionPool::default(),
         }
     }
 
@@ -89,7 +89,7 @@ pub(super) async fn renew(services: &Arc<Services>, leases: &[i64]) -> Option<Ve
         queue.batches.push_back(Batch { leases: leases.to_vec(), ttls: sender });
         if queue.senders < SENDERS_MAX {
             queue.senders += 1;
-            tokio::spawn(services.node.vital(send_queued(services.clone())));
+            tokio::spawn(services.node.critical(send_queued(services.clone())));
         }
     }
     ttls.await.ok()
