@@ -196,6 +196,27 @@ async fn a_compacted_start_is_refused_with_the_revision() {
 }
 
 #[tokio::test]
+async fn a_slow_client_that_leaves_does_not_end_the_watch_of_another() {
+    let (member, proxy) = start(&[]);
+    let (direct, proxied) = (client(&member.endpoint()), client(&proxy.endpoint()));
+    let slow = proxy.etcdctl().spawn(&["watch", "k"]);
+    until_watches(&member, "1").await;
+    slow.pause();
+    // The proxy parks the watch once its buffers are full, and forgets the range.
+    for _ in 0..40 {
+        direct.put(Put::new("k", vec![b'x'; 1 << 20])).await.unwrap();
+    }
+    until_watches(&member, "0").await;
+    let mut watch = proxied.watch(Watch::key("k")).await;
+    watch.created().await.unwrap();
+    drop(slow);
+    for value in numbers(1..=20) {
+        direct.put(Put::new("k", value.clone())).await.unwrap();
+        assert_eq!(values_until(&mut watch, &value).await, [value]);
+    }
+}
+
+#[tokio::test]
 async fn progress_comes_after_the_events() {
     let (_member, proxy) = start(&[]);
     let client = client(&proxy.endpoint());

@@ -19,7 +19,7 @@ mod upstream;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
@@ -40,6 +40,8 @@ pub(super) struct Watches {
     sources: AtomicUsize,
     /// The number of client watches beyond the first on each upstream watch.
     coalesced: AtomicUsize,
+    /// The next receiver id. A stream keeps the id of a parked or ended watch, so no later state of its range may reuse that id.
+    next_id: AtomicU64,
     /// The runtime of the upstream watches.
     runtime: Handle,
     cache: Arc<ReadCache>,
@@ -54,8 +56,8 @@ impl Watches {
         memory: Arc<MemoryBudget>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (sources, coalesced) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Watches { ranges: Mutex::default(), sources, coalesced, runtime, cache, memory, metrics }
+        let (ranges, sources, coalesced, next_id) = Default::default();
+        Watches { ranges, sources, coalesced, next_id, runtime, cache, memory, metrics }
     }
 
     pub(super) fn coalesced(&self) -> usize {
@@ -70,11 +72,12 @@ impl Watches {
             if state.is_removed {
                 continue;
             }
-            let (id, source) = self.counted(&mut state, |state| state.join(range, receiver, start));
+            let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+            let source = self.counted(&mut state, |state| state.join(range, id, receiver, start));
             drop(state);
-            if let Some((plan, orders)) = source {
+            if let Some((plan, commands)) = source {
                 let (watches, range) = (self.clone(), range.clone());
-                self.runtime.spawn(upstream::run(watches, range, watched, plan, orders));
+                self.runtime.spawn(upstream::run(watches, range, watched, plan, commands));
             }
             return id;
         }

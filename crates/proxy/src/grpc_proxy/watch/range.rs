@@ -101,7 +101,6 @@ pub(super) struct Watched {
     /// This state was removed from the table of ranges; look the range up again.
     pub(super) is_removed: bool,
     sources: Vec<Source>,
-    receivers_made: u64,
     sources_made: u64,
 }
 
@@ -128,14 +127,15 @@ struct Source {
 }
 
 impl Watched {
-    /// Adds a receiver, and replays the kept events that it wants. Returns its id in this range and, if no existing source can
-    /// serve it, the plan and channel for the task of a new source.
+    /// Adds a receiver, and replays the kept events that it wants. If no existing source can serve it, returns
+    /// the plan and channel for the task of a new source.
     pub(super) fn join(
         &mut self,
         range: &KeyRange,
+        id: u64,
         mut receiver: Receiver,
         start: Start,
-    ) -> (u64, Option<(Plan, mpsc::UnboundedReceiver<Command>)>) {
+    ) -> Option<(Plan, mpsc::UnboundedReceiver<Command>)> {
         let found = self.sources.iter_mut().find(|source| source.suits(&receiver, start));
         let reached = match start {
             Start::Now(mut header) => {
@@ -152,11 +152,9 @@ impl Watched {
             // A parked receiver always counts as lagging.
             Start::Again => i64::MAX,
         };
-        self.receivers_made += 1;
-        let id = self.receivers_made;
         if let Some(source) = found {
             source.add(range, id, receiver);
-            return (id, None);
+            return None;
         }
         self.sources_made += 1;
         let (commands, inbox) = mpsc::unbounded_channel();
@@ -181,7 +179,7 @@ impl Watched {
             plan.next -= 1;
         }
         self.sources.push(source);
-        (id, Some((plan, inbox)))
+        Some((plan, inbox))
     }
 
     /// Removes a receiver, which may be gone already, and the sources that nobody needs.
