@@ -64,7 +64,7 @@ impl<'a> Subject<'a> {
             | Rpc::Locks => {
                 Subject { is_prefix: true, ..Subject::of_range(bytes(request, 1), b"") }
             }
-            Rpc::Proclaim | Rpc::Resign => Subject::of_range(bytes(bytes(request, 1), 2), b""),
+            Rpc::Proclaim | Rpc::Resign => Subject::of_range(nested(request, 1, 2), b""),
             Rpc::Txn => {
                 let mut subject =
                     Subject { succeeded: answer.map(|answer| number(answer, 2) != 0), ..none };
@@ -98,7 +98,7 @@ impl<'a> Subject<'a> {
             | Rpc::RoleRevokePermission => Subject { names: names(&[1]), ..none },
             Rpc::UserGrantRole | Rpc::UserRevokeRole => Subject { names: names(&[1, 2]), ..none },
             Rpc::SetLimit => {
-                let (user, prefix) = (bytes(bytes(request, 1), 1), bytes(bytes(request, 1), 2));
+                let (user, prefix) = (nested(request, 1, 1), nested(request, 1, 2));
                 Subject { names: vec![if user.is_empty() { prefix } else { user }], ..none }
             }
             _ => none,
@@ -120,13 +120,15 @@ impl<'a> Subject<'a> {
             let is_taken =
                 field == 2 && succeeded != Some(false) || field == 3 && succeeded != Some(true);
             let (true, Value::Bytes(op)) = (is_taken, op) else { continue };
-            let response = responses.next();
+            // The decoder merges the parts of an operation. Their common response fits no single part.
+            let response = responses.next().filter(|_| Fields(op).nth(1).is_none());
+            let (mut key, mut end) = Range::default();
             for (kind, request) in Fields(op) {
                 let (Ok(kind), Value::Bytes(request)) = (u8::try_from(kind), request) else {
                     continue;
                 };
-                let end = match kind {
-                    1 | 3 => bytes(request, 2),
+                end = match kind {
+                    1 | 3 => bytes_or(request, 2, end),
                     2 => b"",
                     4 if levels > 0 => {
                         self.add_txn(request, response.map(|it| bytes(it, 4)), levels - 1);
@@ -134,7 +136,8 @@ impl<'a> Subject<'a> {
                     }
                     _ => continue,
                 };
-                self.add_range((bytes(request, 1), end));
+                key = bytes_or(request, 1, key);
+                self.add_range((key, end));
                 self.operations.push(kind);
             }
         }
@@ -234,7 +237,19 @@ impl<'a> Fields<'a> {
 
 /// The value of a bytes field. As in the decoder, the last occurrence counts.
 fn bytes(message: &[u8], wanted: u32) -> &[u8] {
+    bytes_or(message, wanted, b"")
+}
+
+/// A bytes field of a nested message. As in the decoder, all occurrences of that message are merged.
+fn nested(message: &[u8], outer: u32, inner: u32) -> &[u8] {
     Fields(message).fold(b"", |found, (field, value)| match value {
+        Value::Bytes(part) if field == outer => bytes_or(part, inner, found),
+        _ => found,
+    })
+}
+
+fn bytes_or<'a>(message: &'a [u8], wanted: u32, default: &'a [u8]) -> &'a [u8] {
+    Fields(message).fold(default, |found, (field, value)| match value {
         Value::Bytes(bytes) if field == wanted => bytes,
         _ => found,
     })
@@ -297,6 +312,19 @@ mod tests {
         .concat();
         assert_eq!(pb::PutRequest::decode(&*request).unwrap().key, "real");
         assert_eq!(keys(Rpc::Put, &request, None), "real");
+    }
+
+    #[test]
+    fn a_nested_message_in_several_parts_hides_no_key() {
+        // A leader with the key k, then an empty leader.
+        assert_eq!(keys(Rpc::Proclaim, b"\x0a\x03\x12\x01k\x0a\x00", None), "k");
+        // One operation: a deletion from y to z, then its key a.
+        let txn = b"\x12\x0d\x1a\x06\x0a\x01y\x12\x01z\x1a\x03\x0a\x01a";
+        let merged =
+            pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: false };
+        let decoded = pb::TxnRequest::decode(&txn[..]).unwrap();
+        assert_eq!(decoded.success[0].request, Some(Request::RequestDeleteRange(merged)));
+        assert!(Subject::of(Rpc::Txn, txn, None).concerns(&["m/".to_owned()]));
     }
 
     #[test]
