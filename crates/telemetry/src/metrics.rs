@@ -174,7 +174,7 @@ metrics! {
     server_snapshot_apply_in_progress_total: Gauge = one(), "etcd_server_snapshot_apply_in_progress_total", "1 while applying a received snapshot.";
     server_version: GaugeVec<1> = by(["server_version"]), "etcd_server_version", "Value 1 for the server version.";
     commit_hop_duration_seconds: HistogramVec<1> = exp_by(["hop"], 0.00001, 2.0, 20), "retcd_commit_hop_duration_seconds", "Time that a batch of writes spent at a hop of the write path: queue (wait of its oldest request), log (write and fsync), apply.";
-    commit_turns_total: CounterVec<1> = by(["thread"]), "retcd_commit_turns_total", "Passes of the commit loop, by the thread that ran them: client or background under light load on a fast disk; slow_disk while a log write or an apply takes 10 ms or more in a cluster; otherwise commit.";
+    commit_turns_total: CounterVec<1> = by(["thread"]), "retcd_commit_turns_total", "Passes of the loop that logs and applies requests, by thread. The threads client, background and commit are all normal; slow_disk takes over while a log write or an apply takes 10 ms or more in a cluster.";
     commit_batch_requests: Histogram = exp(1.0, 2.0, 14), "retcd_commit_batch_requests", "Requests per batch that is written to the log.";
     mvcc_cached_value_bytes: Gauge = one(), "retcd_mvcc_cached_value_bytes", "Bytes of current values that are cached in memory.";
     mvcc_versions: GaugeVec<1> = by(["state"]), "retcd_mvcc_versions", "Stored versions of keys: live (the newest version of each existing key) and historic (older versions and tombstones, until they are compacted).";
