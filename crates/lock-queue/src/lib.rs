@@ -55,7 +55,7 @@ pub trait Member {
     fn propose_detached(&self, request: &pb::TxnRequest, caller: Option<&Identity>);
 
     /// The call ends before its proposal is answered. When that is applied, `next` may name a transaction to propose
-    /// [unattended](Self::propose_detached).
+    /// [detached](Self::propose_detached).
     fn follow_up(
         &self,
         pending: Self::Pending,

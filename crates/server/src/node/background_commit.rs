@@ -94,7 +94,7 @@ mod tests {
             let run = || parked.run_until(async { task.await.unwrap() });
             std::thread::scope(|scope| scope.spawn(run).join().unwrap());
         });
-        assert_eq!(mailbox::take_given_up(NUMBER).len(), 1, "the call's end is known here");
+        assert_eq!(mailbox::take_cancelled(NUMBER).len(), 1, "the call's end is known here");
         parked.run_until(async { panic!("the runtime is not parked any more") });
     }
 }

@@ -445,7 +445,7 @@ impl NodeHandle {
 
     /// Drops the requests of calls of this thread that have timed out, or whose clients have cancelled them.
     pub(crate) fn forget_cancelled(&self) {
-        let mut cancelled = mailbox::take_given_up(RUNTIME.get());
+        let mut cancelled = mailbox::take_cancelled(RUNTIME.get());
         if !cancelled.is_empty() {
             cancelled.sort_unstable();
             self.shared.replica.forget_reads(&cancelled);

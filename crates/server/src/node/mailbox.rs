@@ -6,7 +6,7 @@
 //!
 //! A waiting call holds a [`Pending`]: the number of a slot in a table of its own thread. It must be polled and dropped
 //! on that thread, which the single-threaded runtime guarantees. A call that times out, or is dropped before its answer,
-//! is noted, so that no more work is done for it ([`take_given_up`]).
+//! is noted, so that no more work is done for it ([`take_cancelled`]).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -271,7 +271,7 @@ pub(crate) fn expire(now: u64, error: impl Fn(WaitsFor) -> RpcError) {
 
 /// The calls of this thread that have timed out, or were dropped by their clients, since the last time. `runtime` is the
 /// thread's number.
-pub(crate) fn take_given_up(runtime: u16) -> Vec<ReplyTo> {
+pub(crate) fn take_cancelled(runtime: u16) -> Vec<ReplyTo> {
     SLOTS.with_borrow_mut(|slots| {
         slots.cancelled.drain(..).map(|slot| ReplyTo { runtime, slot }).collect()
     })
@@ -398,7 +398,7 @@ mod tests {
         mailbox.post(&mut vec![(to_answered, Ok(response(2)))], false);
         assert!(deliver(&mailbox).is_ready() && poll(&mut answered).is_ready());
         drop(answered);
-        assert_eq!(take_given_up(3), [to_late, to_dropped]);
-        assert_eq!(take_given_up(3), []);
+        assert_eq!(take_cancelled(3), [to_late, to_dropped]);
+        assert_eq!(take_cancelled(3), []);
     }
 }

@@ -37,10 +37,10 @@
 //! The memory of both directions is bounded, whatever the size of the database.
 //!
 //! # Installing a received database
-//! The commit thread and the storage thread do it together, so that neither writes to the replaced database:
+//! The commit loop and the storage thread do it together, so that neither writes to the replaced database:
 //!
 //! ```text
-//! commit thread                        storage thread
+//! commit loop                          storage thread
 //! install(index) ────────────────────► finishes its work, renames the received database to `db`
 //! StateMachine::install reads it ◄──── the open database
 //! done ──────────────────────────────► continues with the new one
