@@ -9,10 +9,14 @@ use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::compare::Compare;
+use crate::conditions::Conditions;
+use crate::delay::Injection;
+use crate::endpoint::{Endpoint, TlsFiles};
 use crate::engine::{Extent, Load, Workload, drive};
 use crate::keys::KeySpace;
 use crate::process::{Instance, Memory, Server, memory};
 use crate::report::{Report, describe};
+use crate::role::Role;
 use crate::workload::compaction::Compact;
 use crate::workload::delete::Delete;
 use crate::workload::floor::Floor;
@@ -54,6 +58,9 @@ pub(crate) enum Command {
     Measure(Measure),
     /// Measure two servers in turns and compare them
     Compare(Compare),
+    /// Inject a delay; started by `compare`
+    #[command(subcommand, hide = true)]
+    Inject(Injection),
 }
 
 /// A workload against running servers; only `restart` starts its own.
@@ -122,6 +129,11 @@ pub(crate) struct LoadArgs {
     /// Servers, as host:port; connections are spread over them
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
+    /// Send all requests to one of the endpoints: the first with this role when the run starts
+    #[arg(long, value_enum)]
+    pub(crate) target: Option<Role>,
+    #[command(flatten)]
+    pub(crate) tls: TlsFiles,
     /// Process ids of the servers, to read their CPU time and memory
     #[arg(long = "pid", value_delimiter = ',')]
     pids: Vec<u32>,
@@ -163,8 +175,12 @@ pub(crate) struct LoadArgs {
 impl LoadArgs {
     pub(crate) fn load(&self) -> Result<Load> {
         ensure!(!self.endpoints.is_empty(), "there is no endpoint");
+        let mut endpoints = Endpoint::parse_all(&self.endpoints, self.tls.read()?.as_ref())?;
+        if let Some(role) = self.target {
+            endpoints = vec![role.find(endpoints)?];
+        }
         Ok(Load {
-            endpoints: self.endpoints.clone(),
+            endpoints,
             pids: self.pids.clone(),
             connections: self.conns,
             clients: self.clients,
@@ -184,6 +200,7 @@ impl LoadArgs {
     /// Directs the load at the members of one cluster.
     pub(crate) fn set_servers(&mut self, servers: &[Server]) {
         self.endpoints = servers.iter().map(|server| server.endpoint().to_owned()).collect();
+        self.tls = servers.first().map(Server::tls_files).cloned().unwrap_or_default();
         self.pids = servers.iter().map(Server::pid).collect();
     }
 
@@ -196,6 +213,7 @@ impl LoadArgs {
 impl Measure {
     /// Runs the workload. Returns one report, or one for each round of `restart`.
     pub(crate) fn run(&self) -> Result<Vec<Report>> {
+        self.clone().check()?;
         let report = match self {
             Measure::Put(timed) => timed.run(),
             Measure::Range(timed) => timed.run(),
@@ -250,6 +268,28 @@ impl Measure {
         Ok(vec![report?])
     }
 
+    /// Refuses options that the workload would ignore.
+    fn check(&mut self) -> Result<()> {
+        ensure!(
+            self.load_args().tls.cacert.is_none() || self.supports_tls(),
+            "this workload does not support TLS: omit --cacert"
+        );
+        ensure!(
+            self.load_args().target.is_none() || !self.starts_server(),
+            "this workload starts its own server: omit --target"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn starts_server(&self) -> bool {
+        matches!(self, Measure::Floor(_) | Measure::Restart(_))
+    }
+
+    pub(crate) fn supports_tls(&self) -> bool {
+        !self.starts_server()
+            && !matches!(self, Measure::GatewayPut(_) | Measure::GatewayWatches(_))
+    }
+
     pub(crate) fn load_args(&mut self) -> &mut LoadArgs {
         match self {
             Measure::Put(timed) => &mut timed.load,
@@ -291,7 +331,7 @@ impl<W: Args + Workload> Timed<W> {
 impl Timed<Restart> {
     fn run(&self) -> Result<Vec<Report>> {
         let Restart { server: command, rounds, dir } = &self.workload;
-        let instance = Instance::new(dir)?;
+        let instance = Instance::new(dir, Conditions::default())?;
         let (server, _) = Server::start(command, &instance)?;
         let mut load = self.load.clone();
         load.set_servers(slice::from_ref(&server));
@@ -395,10 +435,8 @@ mod tests {
         assert_eq!(cli.output, Output::Json);
         let Command::Measure(mut measure) = cli.command else { panic!("not a workload") };
         let load = measure.load_args().load().unwrap();
-        assert_eq!(
-            (load.endpoints, load.pids),
-            (vec!["a:1".to_owned(), "b:2".to_owned()], vec![1, 2])
-        );
+        let addresses: Vec<_> = load.endpoints.iter().map(|it| it.address.as_str()).collect();
+        assert_eq!((addresses, load.pids), (vec!["a:1", "b:2"], vec![1, 2]));
     }
 
     #[test]

@@ -13,7 +13,10 @@ use h2::{RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use http::{Request, StatusCode, Uri, Version};
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+
+use crate::endpoint::Endpoint;
 
 /// How much the server may send before the client has read it.
 #[derive(Debug, Clone, Copy)]
@@ -106,35 +109,34 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Connects to `host:port`, with or without `http://`, and spawns a task for the connection.
-    pub(crate) async fn connect(endpoint: &str) -> Result<Channel, CallError> {
+    /// Connects, and spawns a task for the connection.
+    pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Channel, CallError> {
         Channel::connect_with(endpoint, Windows::LARGE).await
     }
 
     pub(crate) async fn connect_with(
-        endpoint: &str,
+        endpoint: &Endpoint,
         windows: Windows,
     ) -> Result<Channel, CallError> {
-        let address = endpoint.strip_prefix("http://").unwrap_or(endpoint).trim_end_matches('/');
+        let address = &endpoint.address;
+        let scheme = if endpoint.tls.is_some() { "https" } else { "http" };
         let uris: Result<Arc<[Uri]>, _> = Method::PATHS
             .iter()
-            .map(|(_, path)| format!("http://{address}{path}").parse())
+            .map(|(_, path)| format!("{scheme}://{address}{path}").parse())
             .collect();
-        let uris = uris.map_err(|_| CallError::Address(address.to_owned()))?;
-        let refused = |source| CallError::Connect { endpoint: address.to_owned(), source };
+        let uris = uris.map_err(|_| CallError::Address(address.clone()))?;
+        let refused = |source| CallError::Connect { endpoint: address.clone(), source };
         let socket = TcpStream::connect(address).await.map_err(refused)?;
         // Nagle's algorithm would delay calls by the server's delayed acknowledgement, 40 ms.
         socket.set_nodelay(true).map_err(refused)?;
-        let (sender, connection) = h2::client::Builder::new()
-            .enable_push(false)
-            .initial_window_size(windows.stream_bytes)
-            .initial_connection_window_size(windows.connection_bytes)
-            // Answers may come after their calls were cancelled, any number of them.
-            .max_local_error_reset_streams(None)
-            .handshake(socket)
-            .await?;
-        // If the connection fails, so do its calls, which report the error.
-        tokio::spawn(connection);
+        let sender = match &endpoint.tls {
+            Some(tls) => {
+                // Boxed, so that the state of TLS does not enlarge the future of every caller.
+                let socket = Box::pin(tls.handshake(address, socket)).await.map_err(refused)?;
+                Box::pin(start_http2(socket, windows)).await?
+            }
+            None => start_http2(socket, windows).await?,
+        };
         Ok(Channel { sender, uris, timeout: None, requires_leader: false, buffer: BytesMut::new() })
     }
 
@@ -236,6 +238,35 @@ impl Channel {
         }
         Ok(self.sender.send_request(request, false)?)
     }
+}
+
+/// Makes one call on a new connection.
+pub(crate) fn call<A: Message + Default>(
+    endpoint: &Endpoint,
+    method: Method,
+    request: &impl Message,
+) -> anyhow::Result<A> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    Ok(runtime.block_on(async {
+        Channel::connect(endpoint).await?.call_decoded(method, request).await
+    })?)
+}
+
+async fn start_http2(
+    socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    windows: Windows,
+) -> Result<SendRequest<Bytes>, h2::Error> {
+    let (sender, connection) = h2::client::Builder::new()
+        .enable_push(false)
+        .initial_window_size(windows.stream_bytes)
+        .initial_connection_window_size(windows.connection_bytes)
+        // Answers may come after their calls were cancelled, any number of them.
+        .max_local_error_reset_streams(None)
+        .handshake(socket)
+        .await?;
+    // If the connection fails, so do its calls, which report the error.
+    tokio::spawn(connection);
+    Ok(sender)
 }
 
 enum Receive {

@@ -15,8 +15,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde::Serialize;
 
 use crate::cli::{Measure, PRELOAD_BATCH, default_dir, duration, measure_from_line};
+use crate::conditions::Conditions;
 use crate::process::{Instance, Server, ServerCommand, memory, split_words};
 use crate::report::{Better, Metric, Report, Spread, rounded};
+use crate::role::Role;
 use crate::suite::{self, Heavy, Step};
 use crate::workload::compaction::Compact;
 use crate::workload::preload::Preload;
@@ -78,6 +80,8 @@ pub(crate) struct Compare {
     /// Directory for the data of the servers, on the disk to measure
     #[arg(long, default_value_os_t = default_dir())]
     dir: PathBuf,
+    #[command(flatten)]
+    conditions: Conditions,
 }
 
 /// The results of a comparison.
@@ -85,8 +89,10 @@ pub(crate) struct Compare {
 pub(crate) struct Comparison {
     a: Side,
     b: Side,
+    #[serde(skip_serializing_if = "Conditions::is_default")]
+    conditions: Conditions,
     rows: Vec<Row>,
-    /// The results of the `floor` workload, if puts of one client were measured.
+    /// The results of the `floor` workload, if puts of one client were measured without delays and TLS.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     floor: BTreeMap<&'static str, Spread>,
 }
@@ -113,6 +119,7 @@ struct Row {
 impl Compare {
     pub(crate) fn run(&self) -> Result<Comparison> {
         let steps = self.steps()?;
+        self.check_conditions(&steps)?;
         let mut rows = Vec::new();
         let mut floors = Runs::default();
         for steps in steps.chunk_by(|one, next| one.members == next.members) {
@@ -125,16 +132,20 @@ impl Compare {
                 Err(error) => return Err(error),
             }
         }
-        for heavy in
-            Heavy::ALL.into_iter().filter(|heavy| self.runs.is_empty() && self.wants(heavy.name()))
-        {
+        for heavy in self.heavy_workloads() {
             match heavy {
                 Heavy::Data => self.run_data(&mut rows)?,
                 Heavy::Compaction => self.run_compaction(&mut rows)?,
             }
         }
         ensure!(!rows.is_empty(), "no workload was run: check the names in --only and --skip");
-        Ok(Comparison { a: side(&self.a), b: side(&self.b), rows, floor: floors.floor() })
+        Ok(Comparison {
+            a: side(&self.a),
+            b: side(&self.b),
+            conditions: self.conditions,
+            rows,
+            floor: floors.floor(),
+        })
     }
 
     fn wants(&self, name: &str) -> bool {
@@ -150,6 +161,56 @@ impl Compare {
             self.runs.iter().map(|run| parse_step(run, members)).collect::<Result<_>>()?
         };
         Ok(steps.into_iter().filter(|step| self.wants(&step.name)).collect())
+    }
+
+    fn heavy_workloads(&self) -> impl Iterator<Item = Heavy> {
+        Heavy::ALL.into_iter().filter(|heavy| self.runs.is_empty() && self.wants(heavy.name()))
+    }
+
+    /// Checks that the conditions apply to every workload and to both servers, as the report will state.
+    fn check_conditions(&self, steps: &[Step]) -> Result<()> {
+        if let Some(flag) = self.conditions.peer_flag() {
+            ensure!(
+                steps.iter().all(|step| step.members > 1) && self.heavy_workloads().count() == 0,
+                "{flag} needs several members: use --run with --members 3, or --only 'three members'"
+            );
+        }
+        for step in steps {
+            self.check_step(step).with_context(|| format!("cannot run {:?}", step.name))?;
+        }
+        if let Some(flag) = self.conditions.url_flag() {
+            for command in self.commands() {
+                ensure!(
+                    !command.has_placeholders(),
+                    "{flag} needs a command without placeholders: remove them from that of {}",
+                    command.name
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn check_step(&self, step: &Step) -> Result<()> {
+        let mut measure = measure_from_line(&step.line)?;
+        ensure!(
+            self.conditions.is_default() || !measure.starts_server(),
+            "the workload starts its own server, to which delays and TLS do not apply"
+        );
+        ensure!(
+            !self.conditions.client_tls || measure.supports_tls(),
+            "the workload does not support TLS: omit --client-tls"
+        );
+        let load = measure.load_args();
+        ensure!(load.tls.cacert.is_none(), "use --client-tls instead of --cacert in a comparison");
+        ensure!(
+            step.members > 1 || load.target != Some(Role::Follower),
+            "--target follower needs several members: add --members 3"
+        );
+        Ok(())
+    }
+
+    fn instance(&self) -> Result<Instance> {
+        Instance::new(&self.dir, self.conditions)
     }
 
     fn commands(&self) -> [&ServerCommand; 2] {
@@ -183,19 +244,21 @@ impl Compare {
         rows: &mut Vec<Row>,
         floors: &mut Runs,
     ) -> Result<()> {
-        let instances =
-            [Instance::cluster(&self.dir, members)?, Instance::cluster(&self.dir, members)?];
+        let mut instances = Vec::new();
         let mut clusters = Vec::new();
-        for (command, instances) in self.commands().into_iter().zip(&instances) {
+        for command in self.commands() {
             eprintln!("{}: start {members} member(s), preload {} keys", command.name, self.keys);
-            let servers = Server::start_cluster(command, instances)?;
+            // Ports are chosen just before their use, or a relay of the other cluster could take one.
+            let cluster = Instance::cluster(&self.dir, members, self.conditions)?;
+            let servers = Server::start_cluster(command, &cluster)?;
+            instances.push(cluster);
             self.preload(&servers, self.keys, PRELOAD_BATCH)?;
             clusters.push(servers);
         }
         for step in steps {
             let mut runs = Runs::default();
             for round in 1..=self.rounds {
-                if step.name == suite::ONE_CLIENT {
+                if step.name == suite::ONE_CLIENT && self.conditions.is_default() {
                     floors.add(0, self.floor()?);
                 }
                 for (index, servers) in clusters.iter().enumerate() {
@@ -223,7 +286,7 @@ impl Compare {
 
     /// Measures the memory with many keys, restarts with them, and the memory with the flags for low memory.
     fn run_data(&self, rows: &mut Vec<Row>) -> Result<()> {
-        let instances = [Instance::new(&self.dir)?, Instance::new(&self.dir)?];
+        let instances = [self.instance()?, self.instance()?];
         let mut memories = Runs::default();
         for (index, (command, instance)) in self.commands().into_iter().zip(&instances).enumerate()
         {
@@ -275,7 +338,7 @@ impl Compare {
         for (index, flags) in [&self.a_small, &self.b_small].into_iter().enumerate() {
             let flags = flags.as_deref().map(split_words).transpose()?.unwrap_or_default();
             let command = self.commands()[index].with_flags(&flags);
-            runs.add(index, self.memory_of(&command, &Instance::new(&self.dir)?)?);
+            runs.add(index, self.memory_of(&command, &self.instance()?)?);
         }
         let name = format!("memory with {} keys, small settings", rounded(self.heavy_keys as f64));
         rows.extend(runs.rows(&name, suite::MEMORY));
@@ -290,7 +353,7 @@ impl Compare {
                     "{} {round}/{}: write {} revisions, then compact",
                     command.name, self.heavy_rounds, self.heavy_keys
                 );
-                let instance = Instance::new(&self.dir)?;
+                let instance = self.instance()?;
                 let (server, _) = Server::start(command, &instance)?;
                 let mut load = self.measure("put", slice::from_ref(&server))?.load_args().load()?;
                 load.rate = Some(self.compaction_rate);
@@ -417,6 +480,9 @@ impl fmt::Display for Comparison {
                 row.b_is_better_by.map_or_else(|| "–".to_owned(), |ratio| format!("{ratio:.2}"));
             writeln!(f, "| {} | {} | {} | {} | {ratio} |", row.workload, row.metric, row.a, row.b)?;
         }
+        if !self.conditions.is_default() {
+            writeln!(f, "\nConditions: {}.", self.conditions)?;
+        }
         if !self.floor.is_empty() {
             let figures: Vec<_> =
                 self.floor.iter().map(|(name, spread)| format!("{name} {spread}")).collect();
@@ -459,6 +525,7 @@ mod tests {
         Comparison {
             a: side("old"),
             b: side("new"),
+            conditions: Conditions::default(),
             rows: runs.rows("put", &[RATE, P50]),
             floor: BTreeMap::new(),
         }

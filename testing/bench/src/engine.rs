@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::client::{CallError, Channel};
+use crate::endpoint::Endpoint;
 use crate::keys::{KeySpace, KeyStream};
 use crate::process;
 
@@ -91,7 +92,7 @@ pub(crate) trait Workload: Sync + 'static {
 /// The servers, the number and rate of clients, and the keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
-    pub(crate) endpoints: Vec<String>,
+    pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) pids: Vec<u32>,
     pub(crate) connections: usize,
     pub(crate) clients: usize,

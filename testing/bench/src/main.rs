@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `cli` | the command line |
 //! | `client` | a minimal gRPC client on the h2 crate |
+//! | `endpoint`, `role` | addresses and TLS settings of servers; finds the leader or a follower |
 //! | `engine` | runs clients in a closed or open loop, and measures one window of time |
 //! | `workload` | the workloads, one file each |
 //! | `process` | CPU time and memory of processes; starts and stops servers |
 //! | `report` | metrics and their output |
 //! | `compare`, `suite` | compares two servers; the list of workloads for that |
+//! | `conditions`, `delay`, `certificates` | the delays and TLS of a comparison |
 //!
 //! The speed of a machine changes within minutes, so measurements at different times are hard to compare. Therefore
 //! `compare` alternates between two servers, and prints CPU time per operation besides rates, because other load on the
@@ -26,13 +28,18 @@
     reason = "results are rounded to three digits, and times and counts here are far below 2^52"
 )]
 
+mod certificates;
 mod cli;
 mod client;
 mod compare;
+mod conditions;
+mod delay;
+mod endpoint;
 mod engine;
 mod keys;
 mod process;
 mod report;
+mod role;
 mod suite;
 mod wire;
 mod workload;
@@ -43,6 +50,7 @@ use anyhow::Result;
 use clap::Parser as _;
 
 use crate::cli::{Cli, Command, Output};
+use crate::delay::Injector;
 use crate::report::Report;
 
 fn main() -> ExitCode {
@@ -73,6 +81,7 @@ fn run(cli: &Cli) -> Result<bool> {
             }
             Ok(comparison.errors() == 0)
         }
+        Command::Inject(injection) => Injector::run(*injection).map(|()| true),
     }
 }
 

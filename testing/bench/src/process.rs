@@ -4,16 +4,23 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+#[cfg(target_os = "linux")]
 use nix::time::ClockId;
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use serde::Serialize;
 use tempfile::TempDir;
+use tokio::net::TcpStream;
 
+use crate::certificates::Certificates;
 use crate::client::{CallError, Channel, Method};
+use crate::conditions::Conditions;
+use crate::delay::{Injector, kill_with_parent};
+use crate::endpoint::{Endpoint, TlsFiles};
 use crate::keys::ALL_KEYS;
 
 /// The CPU time of a process so far, user and system, with all its threads, including those that have ended.
@@ -28,9 +35,15 @@ pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
 }
 
 /// `None` if the kernel refuses, as sandboxes may.
+#[cfg(target_os = "linux")]
 fn cpu_clock(pid: u32) -> Option<Duration> {
     let pid = nix::unistd::Pid::from_raw(i32::try_from(pid).ok()?);
     Some(ClockId::pid_cpu_clock_id(pid).ok()?.now().ok()?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn cpu_clock(_: u32) -> Option<Duration> {
+    None
 }
 
 fn cpu_time_in_ticks(pid: u32) -> Result<Duration> {
@@ -114,7 +127,7 @@ impl ServerCommand {
         self.command.iter().any(|word| word.contains(placeholder))
     }
 
-    fn has_placeholders(&self) -> bool {
+    pub(crate) fn has_placeholders(&self) -> bool {
         PLACEHOLDERS.iter().any(|(placeholder, _)| self.contains(placeholder))
     }
 
@@ -138,7 +151,7 @@ impl ServerCommand {
     fn arguments(&self, instance: &Instance) -> Vec<String> {
         let mut arguments = self.command.clone();
         if !self.has_placeholders() {
-            arguments.extend(member_flags());
+            arguments.extend(member_flags(instance));
         }
         for argument in &mut arguments {
             for (placeholder, value) in PLACEHOLDERS {
@@ -159,18 +172,30 @@ const PLACEHOLDERS: [(&str, ValueOf); 5] = [
     ("{cluster}", |instance| instance.initial_cluster.clone()),
 ];
 
-fn member_flags() -> impl Iterator<Item = String> {
-    [
+fn member_flags(instance: &Instance) -> Vec<String> {
+    let Conditions { client_tls, peer_tls, .. } = instance.conditions;
+    let client_url = url(client_tls, instance.client_port);
+    let mut flags = vec![
         "--name={name}".to_owned(),
         "--data-dir={dir}".to_owned(),
-        "--listen-client-urls=http://127.0.0.1:{client}".to_owned(),
-        "--advertise-client-urls=http://127.0.0.1:{client}".to_owned(),
-        "--listen-peer-urls=http://127.0.0.1:{peer}".to_owned(),
-        "--initial-advertise-peer-urls=http://127.0.0.1:{peer}".to_owned(),
+        format!("--listen-client-urls={client_url}"),
+        format!("--advertise-client-urls={client_url}"),
+        format!("--listen-peer-urls={}", url(peer_tls, instance.peer_port)),
+        format!("--initial-advertise-peer-urls={}", instance.advertised_peer_url),
         "--initial-cluster={cluster}".to_owned(),
         format!("--quota-backend-bytes={QUOTA_BYTES}"),
-    ]
-    .into_iter()
+    ];
+    for (has_tls, prefix) in [(client_tls, "--"), (peer_tls, "--peer-")] {
+        if has_tls && let Some(certificates) = &instance.certificates {
+            flags.extend(certificates.member_flags(prefix));
+        }
+    }
+    flags
+}
+
+fn url(has_tls: bool, port: u16) -> String {
+    let scheme = if has_tls { "https" } else { "http" };
+    format!("{scheme}://127.0.0.1:{port}")
 }
 
 fn file_name(program: &str) -> String {
@@ -208,38 +233,70 @@ pub(crate) struct Instance {
     peer_port: u16,
     /// The names and peer URLs of all members of its cluster.
     initial_cluster: String,
+    /// The URL of the relay, if there is one, or else that of the peer port.
+    advertised_peer_url: String,
+    conditions: Conditions,
+    certificates: Option<Rc<Certificates>>,
+    _relay: Option<Injector>,
 }
 
 impl Instance {
     /// The only member of a cluster. Its data directory is made in `parent`.
-    pub(crate) fn new(parent: &Path) -> Result<Instance> {
-        Ok(Instance::cluster(parent, 1)?.remove(0))
+    pub(crate) fn new(parent: &Path, conditions: Conditions) -> Result<Instance> {
+        Ok(Instance::cluster(parent, 1, conditions)?.remove(0))
     }
 
     /// The members of a cluster.
-    pub(crate) fn cluster(parent: &Path, members: usize) -> Result<Vec<Instance>> {
-        let ports = free_ports(2 * members)?;
-        let name = |index: usize| format!("bench{}", index + 1);
-        let initial_cluster: Vec<_> = ports
-            .chunks(2)
-            .enumerate()
-            .map(|(index, ports)| format!("{}=http://127.0.0.1:{}", name(index), ports[1]))
-            .collect();
-        let initial_cluster = initial_cluster.join(",");
-        let instance = |(index, ports): (usize, &[u16])| {
+    pub(crate) fn cluster(
+        parent: &Path,
+        members: usize,
+        conditions: Conditions,
+    ) -> Result<Vec<Instance>> {
+        let has_tls = conditions.client_tls || conditions.peer_tls;
+        let certificates =
+            has_tls.then(|| Certificates::generate(parent)).transpose()?.map(Rc::new);
+        // All ports stay bound until the end of this function, so that they differ.
+        let mut reserved = Vec::new();
+        let mut instances = Vec::new();
+        for number in 1..=members {
+            let ((client, client_port), (peer, peer_port)) = (bind_free_port()?, bind_free_port()?);
+            reserved.extend([client, peer]);
+            let (relay, advertised_port) = match conditions.round_trip {
+                Some(round_trip) => {
+                    let (listener, port) = bind_free_port()?;
+                    (Some(Injector::link(listener, peer_port, round_trip / 2)?), port)
+                }
+                None => (None, peer_port),
+            };
             let dir = tempfile::Builder::new()
                 .prefix("etcd-bench-")
                 .tempdir_in(parent)
                 .with_context(|| format!("cannot make a directory below {}", parent.display()))?;
-            Ok(Instance {
-                name: name(index),
+            instances.push(Instance {
+                name: format!("bench{number}"),
                 dir,
-                client_port: ports[0],
-                peer_port: ports[1],
-                initial_cluster: initial_cluster.clone(),
-            })
-        };
-        ports.chunks(2).enumerate().map(instance).collect()
+                client_port,
+                peer_port,
+                initial_cluster: String::new(),
+                advertised_peer_url: url(conditions.peer_tls, advertised_port),
+                conditions,
+                certificates: certificates.clone(),
+                _relay: relay,
+            });
+        }
+        let urls: Vec<_> = instances
+            .iter()
+            .map(|member| format!("{}={}", member.name, member.advertised_peer_url))
+            .collect();
+        for instance in &mut instances {
+            instance.initial_cluster = urls.join(",");
+        }
+        Ok(instances)
+    }
+
+    fn tls_files(&self) -> TlsFiles {
+        let certificates = self.certificates.as_deref().filter(|_| self.conditions.client_tls);
+        certificates.map(Certificates::client_files).unwrap_or_default()
     }
 
     pub(crate) fn endpoint(&self) -> String {
@@ -255,11 +312,10 @@ impl Instance {
     }
 }
 
-/// Free ports. All are bound at the same time, so that they differ.
-fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let sockets: Vec<_> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    sockets.iter().map(|socket| Ok(socket.local_addr()?.port())).collect()
+fn bind_free_port() -> Result<(TcpListener, u16)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let port = listener.local_addr()?.port();
+    Ok((listener, port))
 }
 
 /// The times of a server's start, counted from the start of its process.
@@ -284,7 +340,9 @@ pub(crate) struct Server {
     name: String,
     child: Child,
     endpoint: String,
+    tls_files: TlsFiles,
     log: PathBuf,
+    _sync_delay: Option<Injector>,
 }
 
 impl Server {
@@ -319,18 +377,24 @@ impl Server {
     fn spawn(command: &ServerCommand, instance: &Instance) -> Result<Server> {
         let arguments = command.arguments(instance);
         let log = File::options().create(true).append(true).open(instance.log())?;
-        let child = Command::new(&arguments[0])
-            .args(&arguments[1..])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .with_context(|| format!("cannot start {}", arguments[0]))?;
+        let mut process = Command::new(&arguments[0]);
+        process.args(&arguments[1..]).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        kill_with_parent(&mut process);
+        let failure = || format!("cannot start {}", arguments[0]);
+        let (child, sync_delay) = match instance.conditions.sync_delay {
+            Some(delay) => {
+                let (child, injector) = Injector::syncs(process, delay).with_context(failure)?;
+                (child, Some(injector))
+            }
+            None => (process.spawn().with_context(failure)?, None),
+        };
         Ok(Server {
             name: command.name.clone(),
             child,
             endpoint: instance.endpoint(),
+            tls_files: instance.tls_files(),
             log: instance.log(),
+            _sync_delay: sync_delay,
         })
     }
 
@@ -340,6 +404,11 @@ impl Server {
 
     pub(crate) fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// The files that clients of this server need.
+    pub(crate) fn tls_files(&self) -> &TlsFiles {
+        &self.tls_files
     }
 
     fn did_not_start(&self) -> String {
@@ -378,6 +447,8 @@ impl Server {
 /// Waits until the server at `index` responds. `servers` are all members of its cluster: it cannot respond without them.
 fn wait_until_ready(servers: &mut [Server], index: usize, begun: Instant) -> Result<StartTimes> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let tls = servers[index].tls_files.read()?;
+    let endpoint = Endpoint { address: servers[index].endpoint.clone(), tls };
     let mut listening = None;
     loop {
         for server in &mut *servers {
@@ -387,8 +458,7 @@ fn wait_until_ready(servers: &mut [Server], index: usize, begun: Instant) -> Res
             }
         }
         let server = &servers[index];
-        let error = match runtime.block_on(first_response(&server.endpoint, begun, &mut listening))
-        {
+        let error = match runtime.block_on(first_response(&endpoint, begun, &mut listening)) {
             Ok(first_answer) => {
                 let listening = listening.expect("the call had a connection");
                 return Ok(StartTimes { listening, first_answer, cpu: cpu_time(server.pid())? });
@@ -412,10 +482,17 @@ impl Drop for Server {
 
 /// The time until the server responds to a read. Sets `listening` when it accepts the first connection.
 async fn first_response(
-    endpoint: &str,
+    endpoint: &Endpoint,
     begun: Instant,
     listening: &mut Option<Duration>,
 ) -> Result<Duration, CallError> {
+    // A server may listen long before it completes a TLS handshake.
+    if endpoint.tls.is_some()
+        && listening.is_none()
+        && TcpStream::connect(&endpoint.address).await.is_ok()
+    {
+        *listening = Some(begun.elapsed());
+    }
     let mut channel = Channel::connect(endpoint).await?;
     listening.get_or_insert_with(|| begun.elapsed());
     let request = RangeRequest { key: ALL_KEYS.0, ..RangeRequest::default() };
@@ -436,6 +513,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn cpu_time_includes_threads_that_have_ended() {
         const WORK: Duration = Duration::from_millis(100);
         let pid = std::process::id();
@@ -484,7 +562,7 @@ mod tests {
 
     #[test]
     fn placeholders_are_replaced_or_flags_added() {
-        let instance = Instance::new(&std::env::temp_dir()).unwrap();
+        let instance = Instance::new(&std::env::temp_dir(), Conditions::default()).unwrap();
         let own: ServerCommand = "x=server --at {client} --data={dir}".parse().unwrap();
         let own = own.arguments(&instance);
         assert_eq!(own[2], instance.client_port.to_string());
@@ -500,7 +578,7 @@ mod tests {
 
     #[test]
     fn the_members_of_a_cluster_know_each_other() {
-        let instances = Instance::cluster(&std::env::temp_dir(), 3).unwrap();
+        let instances = Instance::cluster(&std::env::temp_dir(), 3, Conditions::default()).unwrap();
         let urls: Vec<_> = instances
             .iter()
             .map(|member| format!("{}=http://127.0.0.1:{}", member.name, member.peer_port))
@@ -521,6 +599,23 @@ mod tests {
     }
 
     #[test]
+    fn each_tls_option_secures_only_its_own_listener() {
+        for (client_tls, peer_tls) in [(true, false), (false, true)] {
+            let conditions = Conditions { peer_tls, client_tls, ..Conditions::default() };
+            let flags = member_flags(&Instance::new(&std::env::temp_dir(), conditions).unwrap());
+            let has = |start: &str| flags.iter().any(|flag| flag.starts_with(start));
+            assert_eq!(
+                ["--listen-client-urls=https", "--client-cert-auth"].map(has),
+                [client_tls; 2]
+            );
+            assert_eq!(
+                ["--listen-peer-urls=https", "--peer-client-cert-auth"].map(has),
+                [peer_tls; 2]
+            );
+        }
+    }
+
+    #[test]
     fn a_cluster_needs_placeholders_for_the_other_members_or_none() {
         let check = |line: &str| line.parse::<ServerCommand>().unwrap().check_cluster();
         check("x=server --more").unwrap();
@@ -531,7 +626,7 @@ mod tests {
 
     #[test]
     fn a_cluster_does_not_start_without_one_of_its_members() {
-        let instances = Instance::cluster(&std::env::temp_dir(), 3).unwrap();
+        let instances = Instance::cluster(&std::env::temp_dir(), 3, Conditions::default()).unwrap();
         let command = "sh=sh -c '[ $0 = bench2 ] && echo no disk && exit 3; exec sleep 60' {name}";
         let error = Server::start_cluster(&command.parse().unwrap(), &instances).err().unwrap();
         let text = format!("{error:#}");
@@ -540,7 +635,7 @@ mod tests {
 
     #[test]
     fn a_failed_start_is_reported_with_the_log() {
-        let instance = Instance::new(&std::env::temp_dir()).unwrap();
+        let instance = Instance::new(&std::env::temp_dir(), Conditions::default()).unwrap();
         let command: ServerCommand = "sh=sh -c 'echo no such flag; exit 3'".parse().unwrap();
         let error = Server::start(&command, &instance).err().expect("the process ends");
         let text = format!("{error:#}");

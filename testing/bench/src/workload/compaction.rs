@@ -6,12 +6,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use prost::Message;
 use retcd_api::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest, RangeResponse};
 
 use super::preload::Preload;
 use super::put::Put;
-use crate::client::{Channel, Method};
+use crate::client::{Method, call};
+use crate::endpoint::Endpoint;
 use crate::engine::{Extent, Load, Measurement, drive};
 use crate::keys::ALL_KEYS;
 
@@ -60,7 +60,7 @@ impl Compact {
 }
 
 /// Compacts up to the current revision, and waits until the revisions are deleted.
-fn compact_all(endpoint: &str) -> Result<()> {
+fn compact_all(endpoint: &Endpoint) -> Result<()> {
     let request = RangeRequest { key: ALL_KEYS.0, ..RangeRequest::default() };
     let newest: RangeResponse = call(endpoint, Method::Range, &request)?;
     let revision = newest.header.context("a response without a header")?.revision;
@@ -68,16 +68,4 @@ fn compact_all(endpoint: &str) -> Result<()> {
     call::<CompactionResponse>(endpoint, Method::Compact, &request)
         .context("the compaction failed")?;
     Ok(())
-}
-
-/// Makes one call on a new connection.
-pub(super) fn call<A: Message + Default>(
-    endpoint: &str,
-    method: Method,
-    request: &impl Message,
-) -> Result<A> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    Ok(runtime.block_on(async {
-        Channel::connect(endpoint).await?.call_decoded(method, request).await
-    })?)
 }

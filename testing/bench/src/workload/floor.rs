@@ -24,6 +24,7 @@ use tokio::task::{LocalSet, spawn_local};
 
 use super::put::Put;
 use crate::client::frame;
+use crate::endpoint::Endpoint;
 use crate::engine::{Extent, Load, Measurement, Tally, drive};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -120,8 +121,9 @@ fn echo_times(log: Option<Log>, load: &Load, window: Duration) -> Result<Measure
             }
         })
     });
-    let endpoint = bound.recv().context("the echo server did not start")?.to_string();
-    let load = Load { endpoints: vec![endpoint], pids: Vec::new(), ..load.clone() };
+    let address = bound.recv().context("the echo server did not start")?.to_string();
+    let load =
+        Load { endpoints: vec![Endpoint { address, tls: None }], pids: Vec::new(), ..load.clone() };
     let measured = drive(&Put {}, &load, Extent::For(window));
     // Fails only if the server has failed, whose error `join` returns.
     let _ = stop.send(());

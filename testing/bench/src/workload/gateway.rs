@@ -31,7 +31,7 @@ impl Workload for GatewayPut {
 
     fn operation(&self, client: usize, load: &Load) -> GatewayWriter {
         GatewayWriter {
-            endpoint: load.endpoints[client % load.endpoints.len()].clone(),
+            endpoint: load.endpoints[client % load.endpoints.len()].address.clone(),
             keys: load.key_stream(client),
             value: BASE64_STANDARD.encode(keys::value(load.value_size)),
             connection: None,
@@ -106,7 +106,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl GatewayWatches {
     pub(crate) fn run(&self, load: &Load) -> Result<IdleWatches> {
-        let endpoint = &load.endpoints[0];
+        let endpoint = &load.endpoints[0].address;
         let mut writer = connect(endpoint)?;
         measure(
             load,

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use super::lease::LeaseKeepAlive;
 use super::put::Put;
 use crate::client::{CallError, Channel, Method, Windows};
+use crate::endpoint::Endpoint;
 use crate::engine::{Extent, Load, Measurement, drive};
 use crate::keys::ALL_KEYS;
 use crate::process::memory;
@@ -114,7 +115,7 @@ impl Lists {
 }
 
 /// Reads the list of all keys. `speed`: bytes per second; 0 for no limit.
-async fn read_all(endpoint: String, speed: u64, read: Arc<AtomicU64>) -> Result<(), CallError> {
+async fn read_all(endpoint: Endpoint, speed: u64, read: Arc<AtomicU64>) -> Result<(), CallError> {
     let mut channel = Channel::connect_with(&endpoint, Windows::DEFAULT).await?;
     let request =
         RangeRequest { key: ALL_KEYS.0, range_end: ALL_KEYS.1, ..RangeRequest::default() };

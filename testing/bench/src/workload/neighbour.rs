@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 
 use super::put::Put;
+use crate::endpoint::Endpoint;
 use crate::engine::{Extent, Load, Measurement, drive};
 
 /// The share of its limit that a well-behaved neighbour uses.
@@ -58,7 +59,10 @@ impl Neighbour {
             return Ok(Window { others: put(load)?, admitted: 0.0 });
         };
         let neighbour = Load {
-            endpoints: self.limited_endpoints.clone(),
+            endpoints: Endpoint::parse_all(
+                &self.limited_endpoints,
+                load.endpoints[0].tls.as_ref(),
+            )?,
             clients: load.clients.max((tried * REFUSAL_WAIT_MAX.as_secs_f64()) as usize),
             rate: Some(tried),
             ..load.clone()

@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use retcd_api::etcdserverpb::{StatusRequest, StatusResponse};
 
-use super::compaction::call;
 use super::put::{Put, Writer};
 use crate::cli::duration;
-use crate::client::{CallError, Channel, Method};
+use crate::client::{CallError, Channel, Method, call};
 use crate::engine::{Extent, Load, Measurement, Operation, Workload, drive};
 use crate::process::memory;
 
