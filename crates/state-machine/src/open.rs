@@ -25,6 +25,7 @@ use crate::flush::Pending;
 use crate::lease::Lessor;
 use crate::limits::LimitTable;
 use crate::mvcc::index::{Entry, Index, Version};
+use crate::mvcc::runs::{Runs, RunsBuilder};
 use crate::mvcc::tail::Tail;
 use crate::mvcc::{Compactions, KeyValue, RecordKey, Revision};
 use crate::recent_reads::RecentReads;
@@ -47,9 +48,9 @@ pub(crate) fn open(
     let revision = rows.last.main.max(compacted).max(1);
 
     lessor.restore(stored_leases(&*backend)?);
-    let (index, sizes) = rows.into_index(lessor);
+    let (index, sizes, runs) = rows.into_index(lessor);
 
-    let mut compactions = Compactions::new(finished);
+    let mut compactions = Compactions::new(finished, runs);
     if scheduled > finished {
         compactions.resume(scheduled);
     }
@@ -107,6 +108,7 @@ struct Rows {
     all: Vec<Row>,
     bytes: u64,
     last: Revision,
+    runs: RunsBuilder,
 }
 
 impl Rows {
@@ -151,6 +153,7 @@ impl Rows {
         self.keys.extend_from_slice(&newer.keys);
         let moved = newer.all.into_iter();
         self.all.extend(moved.map(|row| Row { key_start: row.key_start + offset, ..row }));
+        self.runs.append(newer.runs);
         self.bytes += newer.bytes;
         self.last = self.last.max(newer.last);
         self
@@ -184,10 +187,12 @@ impl Rows {
         self.keys.extend_from_slice(kv.key);
         // As [`Version::put_bytes`] counts an empty record.
         self.bytes += len.max(1) as u64;
+        let version = Version::new(revision, is_tombstone, len);
+        self.runs.push(version, len);
         self.all.push(Row {
             key_start,
             key_len,
-            version: Version::new(revision, is_tombstone, len),
+            version,
             create: kv.create_revision,
             number: kv.version,
             lease: kv.lease,
@@ -200,19 +205,25 @@ impl Rows {
         &self.keys[start..start + row.key_len as usize]
     }
 
-    /// Builds the index, counts records and bytes, and attaches keys to their leases.
-    fn into_index(self, lessor: &mut Lessor) -> (Index, Sizes) {
+    /// Builds the index, counts records and bytes, finds the runs, and attaches keys to their leases.
+    fn into_index(self, lessor: &mut Lessor) -> (Index, Sizes, Runs) {
         let mut sizes = Sizes { records: self.all.len() as u64, bytes: self.bytes, live_bytes: 0 };
         let order = self.sorted();
-        let mut order = order.into_iter().map(|position| &self.all[position]).peekable();
+        let mut order =
+            order.into_iter().map(|position| (position, &self.all[position])).peekable();
+        let mut has_history = vec![false; self.all.len()];
         // The versions of one key are adjacent, oldest first, and become one entry.
         let entries = std::iter::from_fn(|| {
-            let first = order.next()?;
+            let (oldest, first) = order.next()?;
             let key = self.key(first);
             let mut entry = Entry::new(first.version, first.create, first.number, None);
             entry.set_lease(first.lease);
-            while let Some(row) = order.next_if(|row| self.key(row) == key) {
+            while let Some((position, row)) = order.next_if(|(_, row)| self.key(row) == key) {
+                has_history[position] = true;
                 entry.restore(row.version, row.create, row.number, row.lease);
+            }
+            if entry.newest != first.version || !entry.is_live() {
+                has_history[oldest] = true;
             }
             sizes.live_bytes += entry.newest.put_bytes();
             let is_attached = entry.is_live() && entry.lease() != 0;
@@ -222,7 +233,8 @@ impl Rows {
             }
             Some((key, entry))
         });
-        (Index::from_sorted(entries), sizes)
+        let index = Index::from_sorted(entries);
+        (index, sizes, self.runs.finish(&has_history))
     }
 
     /// The positions of all rows by key, and by revision within a key.

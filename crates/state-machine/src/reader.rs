@@ -691,6 +691,12 @@ impl Reader {
         self.shared.hash_kv(revision)
     }
 
+    /// Reads about `records` of the records that compactions have skipped, for their hashes. Returns true if more remain: until
+    /// then [`compaction_hashes`](Self::compaction_hashes) lacks these hashes, and [`hash_kv`](Self::hash_kv) completes them on demand.
+    pub fn compaction_hash_step(&self, records: usize) -> Result<bool, Failure> {
+        self.shared.compaction_hash_step(records)
+    }
+
     /// The last compactions' hashes, newest first, as the corruption check compares them.
     pub fn compaction_hashes(&self) -> Vec<HashKv> {
         self.shared.hashes.lock().newest_first()

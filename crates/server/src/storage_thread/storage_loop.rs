@@ -106,6 +106,8 @@ pub(crate) struct StorageLoop {
     compaction_due: Instant,
     /// When the running compaction began, and how many keys it has dropped.
     compacting: Option<(Instant, u64)>,
+    /// Compactions may have skipped records that their hashes still need.
+    is_hashing: bool,
     purged: Option<Instant>,
     /// The newest log segment at the last purge.
     segment: Option<wal::SegmentName>,
@@ -162,6 +164,7 @@ impl StorageLoop {
             trimmed: Instant::now(),
             compaction_due: Instant::now(),
             compacting: None,
+            is_hashing: false,
             purged: None,
             segment: None,
             importer,
@@ -245,7 +248,7 @@ impl StorageLoop {
         }
         if self.settings.log_bytes.is_some() {
             flush.min(EAGER_PURGE_INTERVAL)
-        } else if self.has_compaction() {
+        } else if self.has_compaction() || self.is_hashing {
             flush.min(self.compaction_due.saturating_duration_since(Instant::now()))
         } else {
             flush
@@ -271,6 +274,12 @@ impl StorageLoop {
         if self.has_compaction() && Instant::now() >= self.compaction_due {
             let pause = self.compact()?;
             self.compaction_due = Instant::now() + pause;
+            self.is_hashing = true;
+        } else if self.is_hashing && Instant::now() >= self.compaction_due {
+            self.is_hashing = self.reader.compaction_hash_step(self.settings.compaction_records)?;
+            if self.is_hashing {
+                self.compaction_due = Instant::now() + self.settings.compaction_pause;
+            }
         }
         if self.started.elapsed() >= UPGRADE_DELAY
             && self.defragmentation.is_none()

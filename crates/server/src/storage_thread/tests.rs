@@ -41,6 +41,17 @@ use crate::disk_space::DiskSpace;
 type Content = BTreeMap<&'static str, Vec<(Vec<u8>, Vec<u8>)>>;
 
 #[test]
+fn the_hash_of_the_first_compaction_is_completed_in_the_background() {
+    let mut member = Fixture::start(&full_batch(3000));
+    let reader = member.machine.reader();
+    let expected = member.run(member.storage.hash_kv(0)).unwrap().unwrap();
+    member.compact();
+    member.flush();
+    wait_until(|| !reader.compaction_hashes().is_empty());
+    assert_eq!(reader.compaction_hashes(), [expected]);
+}
+
+#[test]
 fn an_exported_database_is_imported_byte_for_byte() {
     let mut member = Fixture::start(&full_batch(40));
     member.put("more", "of it");

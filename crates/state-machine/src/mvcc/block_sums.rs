@@ -14,15 +14,15 @@
 //! - The blocks hold exactly the puts that a read at [`BlockSums::revision`] finds, each once, in revision order.
 //!   Between two compactions these are all the records up to that revision on the disk, but for tombstones at it.
 //! - They take about 40 bytes for a hundred records, and are never written: the first compaction after a start fills
-//!   them.
+//!   them, mostly with [runs](super::runs) whose sums follow later.
 
 use super::Revision;
 use super::hash::StoredRecord;
 
 /// The largest block. A smaller one takes more memory, a larger one more time when one of its records is dropped.
-const BLOCK_RECORDS: u32 = 128;
+pub(super) const BLOCK_RECORDS: u32 = 128;
 /// A block with so many bytes gets no more records, and is not joined with others.
-const BLOCK_BYTES: u64 = 64 << 10;
+pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 
 /// The blocks, in revision order.
 #[derive(Debug)]
@@ -37,11 +37,19 @@ pub(crate) struct BlockSums {
 struct Block {
     /// Not above the first record, and above those of the block before.
     first: Revision,
-    sum: Sum,
+    part: Part,
     records: u32,
     bytes: u32,
     /// The [bits](superseded_bit) of records that are no longer needed.
     superseded: u64,
+}
+
+/// What adjacent records contribute to a hash.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Part {
+    Sum(Sum),
+    /// The position of a skipped run, whose sum may not be known yet.
+    Run(u32),
 }
 
 impl Default for BlockSums {
@@ -66,6 +74,12 @@ impl BlockSums {
         }
         let first = record.version.revision();
         self.open.get_or_insert_with(|| (first, RunningSum::default())).1.add(record);
+    }
+
+    /// Adds a whole block above all others.
+    pub(crate) fn push_block(&mut self, first: Revision, part: Part, records: u32, bytes: u32) {
+        self.end_block();
+        self.blocks.push(Block { first, part, records, bytes, superseded: 0 });
     }
 
     /// The next record begins a new block.
@@ -100,20 +114,29 @@ impl BlockSums {
         self.blocks[block].superseded & superseded_bit(revision) != 0
     }
 
-    /// Replaces the content of a block by the records that are left of it.
-    pub(crate) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
-        let mut sum = RunningSum::default();
-        for record in records {
-            sum.add(record);
-        }
-        let block = &mut self.blocks[block];
-        *block = Block::new(block.first, &sum);
+    pub(crate) fn part(&self, block: usize) -> Part {
+        self.blocks[block].part
     }
 
-    /// The CRC of bytes with the CRC `before`, followed by all blocks that begin up to main revision `until`.
-    pub(crate) fn append_to(&self, before: u32, until: i64) -> u32 {
-        let blocks = self.blocks.iter().take_while(|block| block.first.main <= until);
-        blocks.fold(before, |crc, block| block.sum.append_to(crc))
+    /// Replaces the content of a block by the records that are left of it.
+    pub(crate) fn replace(&mut self, block: usize, records: &[StoredRecord]) {
+        let block = &mut self.blocks[block];
+        *block = Block::new(block.first, &RunningSum::of(records));
+    }
+
+    /// The parts of all blocks that begin up to main revision `until`.
+    pub(crate) fn parts(&self, until: i64) -> impl Iterator<Item = Part> {
+        self.blocks
+            .iter()
+            .take_while(move |block| block.first.main <= until)
+            .map(|block| block.part)
+    }
+
+    /// Replaces the references to runs by their sums.
+    pub(crate) fn resolve(&mut self, sum: impl Fn(Part) -> Sum) {
+        for block in &mut self.blocks {
+            block.part = Part::Sum(sum(block.part));
+        }
     }
 
     /// The compaction at `revision` is finished. Joins blocks that have become small.
@@ -127,22 +150,23 @@ impl Block {
     fn new(first: Revision, sum: &RunningSum) -> Self {
         Block {
             first,
-            sum: sum.sum(),
+            part: Part::Sum(sum.sum()),
             records: sum.records,
             bytes: u32::try_from(sum.bytes).unwrap_or(u32::MAX),
             superseded: 0,
         }
     }
 
-    /// Adds the next block to this one, unless both together are too large.
+    /// Adds the next block to this one, unless both together are too large, or a sum is unknown.
     fn join(&mut self, next: &Block) -> bool {
+        let (Part::Sum(sum), Part::Sum(next_sum)) = (self.part, next.part) else { return false };
         let records = self.records + next.records;
         let bytes = self.bytes.saturating_add(next.bytes);
         let is_one_empty = self.records == 0 || next.records == 0;
         if !is_one_empty && (records > BLOCK_RECORDS || u64::from(bytes) > BLOCK_BYTES) {
             return false;
         }
-        (self.sum, self.records, self.bytes) = (self.sum.then(next.sum), records, bytes);
+        (self.part, self.records, self.bytes) = (Part::Sum(sum.then(next_sum)), records, bytes);
         true
     }
 }
@@ -161,6 +185,14 @@ pub(crate) struct RunningSum {
 }
 
 impl RunningSum {
+    pub(crate) fn of(records: &[StoredRecord]) -> Self {
+        let mut sum = RunningSum::default();
+        for record in records {
+            sum.add(record);
+        }
+        sum
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes == 0
     }
@@ -231,6 +263,7 @@ mod tests {
 
     use super::*;
     use crate::mvcc::index::Version;
+    use crate::mvcc::runs::Runs;
 
     fn record(main: i64, len: usize) -> StoredRecord {
         let kv = vec![main.to_le_bytes()[0]; len];
@@ -287,7 +320,8 @@ mod tests {
                 next = sums.next_superseded(block + 1);
             }
             sums.finish(round);
-            assert_eq!(sums.append_to(7, i64::MAX), crc(&records));
+            let parts = sums.parts(i64::MAX).map(|part| Runs::default().sum(part));
+            assert_eq!(parts.fold(7, |crc, sum| sum.append_to(crc)), crc(&records));
         }
         assert_eq!(records.len(), 99 * 10 + 300);
         assert!(sums.blocks.len() < 30, "{} blocks", sums.blocks.len());

@@ -9,21 +9,26 @@
 //! 3. Tombstones are dropped. On disk they must outlive what they delete, or a restart in between would bring it back.
 //!
 //! So the work depends on what has changed since the last compaction, and not on the number of keys. After a start all
-//! records are new to the first compaction: it also drops what an interrupted one has left, and fills the blocks.
+//! records are new to the first compaction: it also drops what an interrupted one has left, and fills the blocks. But it
+//! skips the [runs](super::runs) in which the start has found no history, and treats their records as old ones.
 //!
 //! A record is dropped from the index first, and then from the disk. A reader that found the version in the index before,
 //! but not its record on disk, was overtaken by this, and starts again.
 //!
-//! Every compaction has a hash, over the old records that it keeps and all new ones.
+//! Every compaction has a hash, over the old records that it keeps and all new ones. The hash is published once
+//! the skipped runs are summed; no compaction waits for that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::block_sums::{BlockSums, RunningSum};
-use super::hash::{HashKv, SLICE_BYTES, empty_hash, stored_records};
+use super::block_sums::{BlockSums, Part};
+use super::hash::{
+    HashKv, Hashes, SLICE_BYTES, StoredRecord, end_of, stored_records, stored_records_before,
+};
 use super::index::{Dropped, Version};
+use super::runs::{Parts, Runs};
 use super::{KeyValue, RecordKey, Revision};
 use crate::backend::{Backend, Batch, Failure};
 use crate::flush::meta_change;
@@ -74,12 +79,15 @@ struct Job {
 struct Progress {
     next: Next,
     /// Of all records above the previous compaction.
-    new_records: RunningSum,
+    new_records: Parts,
     /// Those to drop at the end.
     tombstones: VecDeque<Revision>,
     /// The last batch was handed out; by the next call it is on disk.
     is_done: bool,
     sums: BlockSums,
+    runs: Runs,
+    /// The hashes of finished compactions that wait for the sums of runs, oldest first. Their field `hash` is not set.
+    pending_hashes: VecDeque<(HashKv, Parts)>,
 }
 
 /// What the next slice is made of.
@@ -99,8 +107,9 @@ impl Default for Next {
 }
 
 impl Compactions {
-    pub(crate) fn new(finished: i64) -> Self {
-        Compactions { jobs: VecDeque::new(), finished, progress: Arc::default() }
+    pub(crate) fn new(finished: i64, runs: Runs) -> Self {
+        let progress = Arc::new(Mutex::new(Progress { runs, ..Progress::default() }));
+        Compactions { jobs: VecDeque::new(), finished, progress }
     }
 
     /// Queues the work of a compaction that follows the one at `previous`. They run in order, so no record above
@@ -172,8 +181,19 @@ impl Shared {
         Ok(CompactionStep::Work(batch))
     }
 
-    /// Reads a slice of new records and returns those to drop. The others are added to the blocks. Old records that
-    /// are superseded leave the index, and are noted in their blocks.
+    /// Sums a slice of the skipped runs. Returns true if more remain.
+    pub(crate) fn compaction_hash_step(&self, records: usize) -> Result<bool, Failure> {
+        let (progress, backend) = {
+            let store = self.store.read();
+            (Arc::clone(&store.compactions.progress), Arc::clone(&store.backend))
+        };
+        let mut progress = progress.lock();
+        progress.runs.sum_slice(&*backend, records.max(1))?;
+        self.publish_hashes(&mut progress);
+        Ok(!progress.runs.is_summed())
+    }
+
+    /// Reads a slice of new records, skipping the runs between them, and returns those to drop.
     fn compact_new(
         &self,
         job: Job,
@@ -182,11 +202,50 @@ impl Shared {
         from: Revision,
         limit: usize,
     ) -> Result<(Vec<RecordKey>, Option<Next>), Failure> {
-        let Progress { sums, new_records, tombstones, .. } = progress;
-        let old = sums.revision();
         // From the last compaction's own revision on: it has kept the tombstones there.
-        let from = from.max(Revision::new(old, 0));
-        let (slice, is_end) = stored_records(backend, from, job.target, limit)?;
+        let mut from = from.max(Revision::new(progress.sums.revision(), 0));
+        let mut dropped = Vec::new();
+        let (mut records, mut bytes) = (0, 0);
+        while records < limit && bytes < SLICE_BYTES {
+            // The hash treats the records up to the previous compaction differently, so a run across it is read.
+            let above_blocks = from.max(end_of(progress.sums.revision()));
+            let run = progress.runs.peek(above_blocks, end_of(job.previous), end_of(job.target));
+            let end = run.map_or(end_of(job.target), |run| run.first);
+            if from < end {
+                let (slice, is_end) = stored_records_before(backend, from, end, limit - records)?;
+                dropped.extend(self.examine_new(job, progress, &slice));
+                if !is_end && let Some(last) = slice.last() {
+                    from = last.version.next();
+                    break;
+                }
+                records += slice.len();
+                bytes += slice.iter().map(|record| record.kv.len()).sum::<usize>();
+            }
+            let Some(run) = run else {
+                progress.sums.end_block();
+                return Ok((dropped, progress.after(0)));
+            };
+            let part = progress.runs.skip();
+            progress.sums.push_block(run.first, part, run.records, run.bytes);
+            if run.first.main > job.previous {
+                progress.new_records.push(part);
+            }
+            from = run.end;
+        }
+        Ok((dropped, Some(Next::New(from))))
+    }
+
+    /// Returns the new records to drop. The others are added to the blocks. Old records that are superseded leave the index,
+    /// and are noted in their blocks.
+    fn examine_new(
+        &self,
+        job: Job,
+        progress: &mut Progress,
+        slice: &[StoredRecord],
+    ) -> Vec<RecordKey> {
+        let Progress { sums, runs, new_records, tombstones, .. } = progress;
+        let old = sums.revision();
+        let has_old_records = old >= 0 || runs.has_skipped();
         let (mut dropped, mut unneeded) = (Vec::new(), Vec::new());
         for records in slice.chunks(CHANGES) {
             let store = self.store.read();
@@ -204,7 +263,7 @@ impl Shared {
                 }
                 let entry = store.index.get(key);
                 if let Some(before) = entry.and_then(|entry| entry.before(version))
-                    && before.main <= old
+                    && (before.main <= old || runs.is_skipped(before.revision()))
                     && !before.is_tombstone()
                 {
                     sums.supersede(before.revision());
@@ -214,7 +273,7 @@ impl Shared {
                     unneeded.push((key, version));
                     // The last compaction's own tombstones go at once: they lie between the records of a block, and what
                     // they delete is gone.
-                    if version.is_tombstone() && version.main > old && old >= 0 {
+                    if version.is_tombstone() && version.main > old && has_old_records {
                         tombstones.push_back(version.revision());
                     } else {
                         dropped.push(record.record_key());
@@ -225,11 +284,7 @@ impl Shared {
             }
         }
         self.drop_from_index(&unneeded);
-        if !is_end && let Some(last) = slice.last() {
-            return Ok((dropped, Some(Next::New(last.version.next()))));
-        }
-        sums.end_block();
-        Ok((dropped, progress.after(0)))
+        dropped
     }
 
     /// Reads blocks with superseded records, from `block` on, and returns these records. The others are summed again.
@@ -250,7 +305,10 @@ impl Shared {
         {
             let sums = &mut progress.sums;
             let (first, count) = sums.extent(block);
-            let (mut stored, _) = stored_records(backend, first, job.previous, count)?;
+            let (mut stored, _) = stored_records(backend, first, job.target, count)?;
+            if let Part::Run(position) = sums.part(block) {
+                progress.runs.set_sum(position as usize, &stored);
+            }
             records += stored.len();
             bytes += stored.iter().map(|record| record.kv.len()).sum::<usize>();
             let store = self.store.read();
@@ -281,25 +339,47 @@ impl Shared {
     }
 
     fn finish_job(&self, progress: &mut Progress) {
-        let Progress { mut sums, new_records, .. } = std::mem::take(progress);
+        (progress.next, progress.is_done) = (Next::default(), false);
+        progress.tombstones.shrink_to_fit();
+        let mut parts = std::mem::take(&mut progress.new_records);
         let Some(job) = self.store.read().compactions.jobs.front().copied() else { return };
-        let hash = new_records.sum().append_to(sums.append_to(empty_hash(), job.previous));
-        let has_keys = job.is_hash_complete && self.has_key_at(job.target);
+        if job.is_hash_complete {
+            parts.prepend(progress.sums.parts(job.previous));
+            let has_keys = self.has_key_at(job.target);
+            let hash = HashKv {
+                hash: 0,
+                compact_revision: job.previous,
+                hash_revision: job.target,
+                current_revision: self.store.read().revision,
+                has_keys,
+            };
+            if progress.pending_hashes.len() == Hashes::MAX {
+                progress.pending_hashes.pop_front();
+            }
+            progress.pending_hashes.push_back((hash, parts));
+        }
+        self.publish_hashes(progress);
+        let Progress { sums, runs, .. } = progress;
+        if runs.has_skipped() && runs.is_summed() {
+            sums.resolve(|part| runs.sum(part));
+            runs.forget_skipped();
+        }
         sums.finish(job.target);
-        progress.sums = sums;
         let mut store = self.store.write();
         store.compactions.jobs.pop_front();
         store.compactions.finished = job.target;
-        if job.is_hash_complete {
-            self.hashes.lock().store(HashKv {
-                hash,
-                compact_revision: job.previous,
-                hash_revision: job.target,
-                current_revision: store.revision,
-                has_keys,
-            });
-        }
         self.gauges.update(&store);
+    }
+
+    /// Completes the pending hashes, if all skipped runs are summed.
+    fn publish_hashes(&self, progress: &mut Progress) {
+        if !progress.runs.is_summed() {
+            return;
+        }
+        for (pending, parts) in progress.pending_hashes.drain(..) {
+            let hash = parts.hash(&progress.runs);
+            self.hashes.lock().store(HashKv { hash, ..pending });
+        }
     }
 }
 

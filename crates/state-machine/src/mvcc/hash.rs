@@ -37,7 +37,7 @@ pub(crate) struct Hashes {
 }
 
 impl Hashes {
-    const MAX: usize = 10;
+    pub(super) const MAX: usize = 10;
 
     pub(crate) fn store(&mut self, hash: HashKv) {
         self.stored.push_back(hash);
@@ -93,6 +93,21 @@ pub(crate) fn stored_records(
     to: i64,
     limit: usize,
 ) -> Result<(Vec<StoredRecord>, bool), Failure> {
+    stored_records_before(backend, from, end_of(to), limit)
+}
+
+/// A bound above all records of a main revision, and below those of the next one.
+pub(super) fn end_of(main: i64) -> Revision {
+    Revision::new(main, i64::MAX)
+}
+
+/// Like [`stored_records`], for the records below `end`.
+pub(super) fn stored_records_before(
+    backend: &dyn Backend,
+    from: Revision,
+    end: Revision,
+    limit: usize,
+) -> Result<(Vec<StoredRecord>, bool), Failure> {
     let mut records = Vec::new();
     let mut bytes = 0;
     let mut is_end = true;
@@ -102,7 +117,7 @@ pub(crate) fn stored_records(
             damage = Some(Failure::new("a key of bucket `key` is no revision"));
             return ControlFlow::Break(());
         };
-        if revision.main > to {
+        if revision >= end {
             return ControlFlow::Break(());
         }
         if records.len() >= limit || bytes > SLICE_BYTES {
@@ -182,6 +197,9 @@ impl Shared {
             let (flushed, level) = (store.tail.flushed_revision(), store.cluster.rules_level());
             (store.revision, store.compacted, Arc::clone(&store.backend), flushed, level)
         };
+        if (1..=compacted).contains(&requested) {
+            while self.compaction_hash_step(usize::MAX)? {}
+        }
         // 0 is no revision, but asks for the newest one. There may have been a compaction at 0 all the same.
         let stored = (requested > 0).then(|| self.hashes.lock().get(requested)).flatten();
         if let Some(stored) = stored {

@@ -23,6 +23,7 @@ pub(crate) mod range;
 pub(crate) mod range_stream;
 mod record;
 mod revision;
+pub(crate) mod runs;
 pub(crate) mod scan;
 pub(crate) mod tail;
 pub(crate) mod txn;

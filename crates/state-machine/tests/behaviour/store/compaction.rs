@@ -38,6 +38,8 @@ enum Step {
     Compact(i64),
     Flush(usize),
     Work(usize, usize),
+    /// Sums so many skipped records.
+    Hash(usize),
     Restart,
 }
 
@@ -53,6 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0..500_i64).prop_map(Step::Compact),
         4 => (1..100_000_usize).prop_map(Step::Flush),
         6 => (1..300_usize, 1..20_usize).prop_map(|(records, steps)| Step::Work(records, steps)),
+        1 => (1..400_usize).prop_map(Step::Hash),
         1 => Just(Step::Restart),
     ]
 }
@@ -110,13 +113,15 @@ struct World {
     finished: i64,
     /// The compaction that the last restart has interrupted.
     resumed: Option<i64>,
+    /// The expected hashes of the compactions since the last restart, with their revisions and `has_keys`.
+    hashes: Vec<(i64, u32, bool)>,
 }
 
 impl World {
     fn new() -> Self {
         let config = Config { quota_bytes: None, ..Config::default() };
         let member = Member::new(config);
-        World { member, history: Records::new(), finished: -1, resumed: None }
+        World { member, history: Records::new(), finished: -1, resumed: None, hashes: Vec::new() }
     }
 
     fn put(&mut self, key: usize) {
@@ -163,7 +168,12 @@ impl World {
                     self.check_finished();
                 }
             }
+            Step::Hash(records) => {
+                self.member.reader().compaction_hash_step(records).unwrap();
+            }
             Step::Restart => {
+                self.check_hashes();
+                self.hashes.clear();
                 self.member.restart();
                 let contents = self.member.backend.contents();
                 let [scheduled, finished] =
@@ -185,14 +195,14 @@ impl World {
         self.history.extend(stored(&self.member));
     }
 
-    /// Compares what is stored, and the new hash, when a compaction was finished.
+    /// Compares what is stored, and notes the expected hash, when a compaction was finished.
     fn check_finished(&mut self) {
         let reader = self.member.reader();
         let finished = reader.finished_compaction_revision();
         if finished == self.finished {
             return;
         }
-        self.finished = finished;
+        let previous = std::mem::replace(&mut self.finished, finished);
         // The next compaction may have begun already.
         let (stored, needed) = (stored(&self.member), reader.compacted_revision());
         let without = |all: &Records, some: &Records| {
@@ -200,14 +210,36 @@ impl World {
         };
         assert_eq!(without(&stored, &kept(&self.history, finished)), None, "kept by {finished}");
         assert_eq!(without(&kept(&self.history, needed), &stored), None, "dropped by {finished}");
-        let hashes = reader.compaction_hashes();
-        if self.resumed.take() == Some(finished) {
-            return assert!(hashes.is_empty());
+        if self.resumed.take() != Some(finished) {
+            let has_keys = !found_at(&self.history, finished).is_empty();
+            self.hashes.push((finished, hash(&self.history, previous, finished), has_keys));
         }
-        assert_eq!(hashes[0].hash_revision, finished);
-        let expected = hash(&self.history, hashes[0].compact_revision, finished);
-        assert_eq!(hashes[0].hash, expected);
-        assert_eq!(hashes[0].has_keys, !found_at(&self.history, finished).is_empty());
+    }
+
+    fn check_hashes(&self) {
+        let reader = self.member.reader();
+        while reader.compaction_hash_step(100).unwrap() {}
+        let hashes = reader.compaction_hashes().into_iter();
+        let hashes: Vec<_> = hashes.map(|it| (it.hash_revision, it.hash, it.has_keys)).collect();
+        assert_eq!(hashes, self.hashes.iter().rev().take(10).copied().collect::<Vec<_>>());
+    }
+
+    /// Compacts all history in slices of ten records, and returns the number of slices.
+    fn compact(&mut self) -> usize {
+        self.step(Step::Compact(0));
+        self.flush(usize::MAX, usize::MAX);
+        let mut slices = 0;
+        while let CompactionStep::Work(batch) = self.member.reader().compaction_step(10).unwrap() {
+            self.member.backend.commit(&batch).unwrap();
+            slices += 1;
+        }
+        self.check_finished();
+        slices
+    }
+
+    fn flush_and_restart(&mut self) {
+        self.flush(usize::MAX, usize::MAX);
+        self.step(Step::Restart);
     }
 
     /// Finishes all work, and compares the index with one that is built from the disk.
@@ -217,6 +249,7 @@ impl World {
             self.member.compact(100, 1);
             self.check_finished();
         }
+        self.check_hashes();
         let rebuilt =
             StateMachine::open(self.member.backend.clone(), self.member.config.clone()).unwrap();
         let (reader, rebuilt) = (self.member.reader(), rebuilt.reader());
@@ -269,44 +302,90 @@ proptest! {
         }
         world.finish();
     }
+
+    #[test]
+    fn compactions_that_skip_runs_have_the_same_results(
+        before in proptest::collection::vec(step(), 0..4),
+        after in proptest::collection::vec(step(), 1..30),
+    ) {
+        let mut world = World::new();
+        (0..KEYS).for_each(|key| world.put(key));
+        for step in before {
+            world.step(step);
+        }
+        world.finish();
+        (KEYS..KEYS + 300).for_each(|key| world.put(key));
+        world.flush_and_restart();
+        for step in after {
+            world.step(step);
+        }
+        world.finish();
+    }
+}
+
+#[test]
+fn the_first_compaction_after_a_start_does_not_depend_on_the_number_of_keys() {
+    for was_compacted in [false, true] {
+        let slices = [1280, 3840].map(|keys| {
+            let mut world = World::new();
+            (0..keys).for_each(|key| world.put(key));
+            if was_compacted {
+                world.compact();
+            }
+            world.put(3);
+            world.flush_and_restart();
+            world.put(500);
+            let slices = world.compact();
+            world.finish();
+            slices
+        });
+        assert_eq!(slices[0], slices[1]);
+    }
+}
+
+#[test]
+fn a_hash_is_completed_on_demand_after_later_compactions_have_dropped_its_records() {
+    let mut world = World::new();
+    (0..KEYS).for_each(|key| world.put(key));
+    world.flush_and_restart();
+    for round in 0..12 {
+        world.put(round * 40);
+        world.compact();
+    }
+    let reader = world.member.reader();
+    assert_eq!(reader.compaction_hashes(), []);
+    for (revision, hash, _) in &world.hashes[2..] {
+        assert_eq!(reader.hash_kv(*revision).unwrap().hash, *hash);
+    }
+    world.put(KEYS - 1);
+    world.compact();
+    world.finish();
 }
 
 #[test]
 fn a_compaction_reads_what_has_changed() {
     let mut world = World::new();
     (0..KEYS).for_each(|key| world.put(key));
-    let compact = |world: &mut World| {
-        world.step(Step::Compact(0));
-        world.flush(usize::MAX, usize::MAX);
-        let steps =
-            std::iter::from_fn(|| match world.member.reader().compaction_step(10).unwrap() {
-                CompactionStep::Work(batch) => {
-                    world.member.backend.commit(&batch).unwrap();
-                    Some(())
-                }
-                CompactionStep::Idle | CompactionStep::NotFlushed | CompactionStep::Held => None,
-            });
-        let steps = steps.count();
-        world.check_finished();
-        steps
-    };
-    assert_eq!(compact(&mut world), KEYS / 10, "the first one reads everything");
+    assert_eq!(world.compact(), KEYS / 10, "all records are new");
     world.put(3);
     world.put(4);
-    assert_eq!(compact(&mut world), 2, "new records, and a block of old ones");
-    assert_eq!(compact(&mut world), 0, "it is refused");
+    assert_eq!(world.compact(), 2, "new records, and a block of old ones");
+    assert_eq!(world.compact(), 0, "it is refused");
     world.put(3);
     world.put(3);
-    assert_eq!(compact(&mut world), 2);
+    assert_eq!(world.compact(), 2);
 }
 
 #[test]
 fn a_deleted_key_does_not_come_back_when_a_compaction_is_interrupted() {
-    for steps in 0..8 {
+    for (steps, is_run) in (0..8).flat_map(|steps| [(steps, false), (steps, true)]) {
         let mut world = World::new();
         (0..3).for_each(|key| world.put(key));
         world.step(Step::Compact(0));
         world.finish();
+        if is_run {
+            world.step(Step::Restart);
+        }
         world.step(Step::Delete { first: 0, count: 1 });
         world.put(1);
         world.step(Step::Compact(0));
