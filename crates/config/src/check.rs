@@ -37,6 +37,8 @@ const MIN_WATCH_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A database thread that commits more often does nothing else.
 const MIN_COMMIT_INTERVAL: Duration = Duration::from_millis(1);
+/// The default time between backend commits under a light, steady load, which limits the wear of flash storage.
+const LIGHT_LOAD_COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// Go's longest duration, in years of 365 days.
 const MAX_YEARS: u64 = 292;
 /// More entries than any log has; the rest is room for sums.
@@ -147,6 +149,11 @@ pub(super) fn check(
         backend_batch_interval: settings
             .duration("backend-batch-interval")
             .max(MIN_COMMIT_INTERVAL),
+        backend_batch_interval_max: if settings.is_given_nonzero("backend-batch-interval") {
+            settings.duration("backend-batch-interval").max(MIN_COMMIT_INTERVAL)
+        } else {
+            LIGHT_LOAD_COMMIT_INTERVAL
+        },
         backend_batch_limit: not_negative(&settings, "backend-batch-limit")?,
         bootstrap_defrag_threshold_bytes: Some(
             settings.uint("bootstrap-defrag-threshold-megabytes").saturating_mul(1 << 20),

@@ -66,7 +66,7 @@ pub static FLAGS: &[Flag] = &[
     flag("memory-mlock", "false", Bool, Member, "memory-mlock", "keep in RAM what is in use, pages of the database once they were read: no swapping. Needs the right to lock any amount (LimitMEMLOCK=infinity or CAP_IPC_LOCK) and RAM for the whole database"),
     flag("quota-backend-bytes", "0", Int, Member, "quota-backend-bytes", "backend size limit; 0 = {zero} (2 GiB), negative = no limit, above 8 GiB warns").zero_is("2147483648"),
     flag("backend-bbolt-freelist-type", "", Text, Member, "backend-bbolt-freelist-type", "accepted without meaning: the backend has no free list"),
-    flag("backend-batch-interval", "0s", Duration, Member, "backend-batch-interval", "longest wait before a backend commit; 0 = {zero}").zero_is("1s"),
+    flag("backend-batch-interval", "0s", Duration, Member, "backend-batch-interval", "longest wait before a backend commit; 0 = {zero}, or 10s under a light, steady load").zero_is("1s"),
     flag("backend-batch-limit", "0", Int, Member, "backend-batch-limit", "accepted without meaning: the backend commits by time and bytes, behind the log").zero_is("10000"),
     flag("max-txn-ops", "128", Uint, Member, "max-txn-ops", "most compares or operations in one txn branch"),
     flag("max-request-bytes", "1572864", Uint, Member, "max-request-bytes", "largest accepted proposal (1.5 MiB); gRPC receive limit is this + 512 KiB; above 10 MiB warns"),

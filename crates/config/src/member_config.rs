@@ -87,6 +87,8 @@ pub struct Config {
     pub quota_backend_bytes: Option<u64>,
     /// Longer than etcd's 100 ms by default: the WAL is the durability, and no request waits for the backend.
     pub backend_batch_interval: Duration,
+    /// The interval under a light, steady load. It is longer only if no interval is configured.
+    pub backend_batch_interval_max: Duration,
     pub backend_batch_limit: u64,
     /// Defragment at start when this much can be freed, in bytes; none: never.
     pub bootstrap_defrag_threshold_bytes: Option<u64>,

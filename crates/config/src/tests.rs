@@ -832,3 +832,11 @@ fn flags_that_do_not_go_with_the_kind_of_member_are_refused() {
         "--join and --force-new-cluster cannot be used together"
     );
 }
+
+#[test]
+fn only_the_default_batch_interval_is_extended_under_light_load() {
+    let longest = |line| configured(line).backend_batch_interval_max.as_secs();
+    assert_eq!(longest(""), 10);
+    assert_eq!(longest("--backend-batch-interval=0s"), 10);
+    assert_eq!(longest("--backend-batch-interval=1s"), 1);
+}

@@ -95,6 +95,11 @@ impl Reader {
         self.shared.gauges.pending_bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether the next flush changes more than keys and leases, such as members, versions, users or alarms.
+    pub fn has_pending_metadata(&self) -> bool {
+        self.shared.store.read().pending.has_metadata()
+    }
+
     /// Bytes of the database file as of the last flush.
     pub fn size(&self) -> Size {
         self.shared.gauges.size()

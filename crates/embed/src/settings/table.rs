@@ -24,7 +24,7 @@ settings! {
     max_wals(u64) = "max-wals";
     /// `--quota-backend-bytes`: backend size limit; 0 = 2147483648 (2 GiB), negative = no limit, above 8 GiB warns. Default: `0`.
     quota_backend_bytes(i64) = "quota-backend-bytes";
-    /// `--backend-batch-interval`: longest wait before a backend commit; 0 = 1s. Default: `0s`.
+    /// `--backend-batch-interval`: longest wait before a backend commit; 0 = 1s, or 10s under a light, steady load. Default: `0s`.
     backend_batch_interval(duration) = "backend-batch-interval";
     /// `--max-txn-ops`: most compares or operations in one txn branch. Default: `128`.
     max_txn_ops(u64) = "max-txn-ops";

@@ -215,7 +215,10 @@ impl Member {
 fn storage_settings(config: &Config, profile: &MemberProfile) -> storage_thread::Settings {
     let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
     storage_thread::Settings {
-        flush_interval: config.backend_batch_interval,
+        flush: storage_thread::FlushPolicy {
+            interval: config.backend_batch_interval,
+            interval_max: config.backend_batch_interval_max,
+        },
         compaction_records: count(config.compaction_batch_limit),
         compaction_pause: config.compaction_sleep_interval,
         snapshot_entries: config.snapshot_count,

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_state_machine::ReadError;
@@ -51,6 +52,8 @@ pub(crate) struct StorageHandle {
     is_abandoned: Arc<AtomicBool>,
     /// A Raft snapshot is due when this entry is applied.
     snapshot_due: Arc<AtomicU64>,
+    /// When entries were last applied.
+    last_apply: Arc<Mutex<Instant>>,
     /// The highest index that is durable in the log. The database must not be flushed beyond it.
     logged_index: Arc<AtomicU64>,
     /// The revision of the last compaction whose records are removed.
@@ -63,6 +66,7 @@ pub(crate) struct StorageHandle {
 impl StorageHandle {
     /// Called when the commit loop has applied the entries up to `index`. Requests a flush if a Raft snapshot is due.
     pub(crate) fn applied(&self, index: u64) {
+        *self.last_apply.lock() = Instant::now();
         let due = self.snapshot_due.load(Ordering::Relaxed);
         // Request the flush only once: the storage thread then sets the index of the next snapshot.
         let order = Ordering::Relaxed;
@@ -191,6 +195,7 @@ pub(crate) struct StorageRequests {
     pub(super) is_flush_requested: Arc<AtomicBool>,
     pub(super) is_abandoned: Arc<AtomicBool>,
     pub(super) snapshot_due: Arc<AtomicU64>,
+    pub(super) last_apply: Arc<Mutex<Instant>>,
     pub(super) logged_index: Arc<AtomicU64>,
     pub(super) compacted: watch::Sender<i64>,
     pub(super) disk_space: Arc<DiskSpace>,
@@ -208,6 +213,7 @@ pub(crate) fn channel(
     let is_flush_requested = Arc::new(AtomicBool::new(false));
     let is_abandoned = Arc::new(AtomicBool::new(false));
     let snapshot_due = Arc::new(AtomicU64::new(u64::MAX));
+    let last_apply = Arc::new(Mutex::new(Instant::now()));
     // No limit at first: the entries applied at startup come from the log.
     let logged_index = Arc::new(AtomicU64::new(u64::MAX));
     let handle = StorageHandle {
@@ -215,6 +221,7 @@ pub(crate) fn channel(
         is_flush_requested: is_flush_requested.clone(),
         is_abandoned: is_abandoned.clone(),
         snapshot_due: snapshot_due.clone(),
+        last_apply: last_apply.clone(),
         logged_index: logged_index.clone(),
         compacted,
         exports: Exports::default(),
@@ -229,6 +236,7 @@ pub(crate) fn channel(
             is_flush_requested,
             is_abandoned,
             snapshot_due,
+            last_apply,
             logged_index,
             compacted,
             disk_space,

@@ -3,6 +3,7 @@
 //! The loop ([`StorageLoop`]) writes the applied state to the database every second or 16 MiB, removes compacted
 //! records in slices between the commits, keeps the value cache within its limit, saves Raft snapshots so that old
 //! segments of the log can be removed, and answers requests about storage itself. No put and no range waits for it.
+//! Under a light load it writes less often ([`FlushPolicy`]).
 //!
 //! # Sending and receiving databases
 //! The database on disk is LMDB. retcd members with the same key fetch that file as it is
@@ -50,6 +51,7 @@ mod defragment;
 mod error;
 mod exporter;
 mod exports;
+mod flush_policy;
 mod handle;
 mod importer;
 mod received;
@@ -61,6 +63,7 @@ mod tests;
 pub(crate) use defragment::defragment_at_start;
 pub(crate) use exporter::{Destination, Export, Exporter, snapshot_of};
 pub(crate) use exports::Hold;
+pub(crate) use flush_policy::FlushPolicy;
 pub(crate) use handle::{StorageHandle, channel};
 pub(crate) use importer::Importer;
 pub(crate) use received::{applied_index, recover};

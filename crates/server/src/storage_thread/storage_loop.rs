@@ -22,6 +22,7 @@ use retcd_telemetry::metrics::Metrics;
 use super::defragment::Defragmentation;
 use super::error::Error;
 use super::exporter::snapshot_of;
+use super::flush_policy::FlushPolicy;
 use super::handle::{Install, Request, StorageRequests};
 use super::importer::Importer;
 use super::rekeying::{Need, Rekeying};
@@ -56,7 +57,7 @@ const CACHE_SLICE_KEYS: usize = 4096;
 /// The storage thread's part of the configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Settings {
-    pub(crate) flush_interval: Duration,
+    pub(crate) flush: FlushPolicy,
     /// Records that one compaction slice looks at.
     pub(crate) compaction_records: usize,
     /// Pause between compaction slices.
@@ -97,6 +98,8 @@ pub(crate) struct StorageLoop {
     settings: Settings,
     started: Instant,
     last_flush: Instant,
+    /// The time after `last_flush` at which the periodic flush is due.
+    flush_after: Duration,
     /// The earliest retry of a Raft snapshot that failed on a full disk.
     snapshot_due: Instant,
     defragmentation: Option<Defragmentation>,
@@ -154,6 +157,7 @@ impl StorageLoop {
             reader,
             snapshots,
             requests,
+            flush_after: settings.flush.interval,
             settings,
             started: Instant::now(),
             last_flush: Instant::now(),
@@ -241,7 +245,7 @@ impl StorageLoop {
         if self.defragmentation.is_some() {
             return Duration::ZERO;
         }
-        let flush = self.settings.flush_interval.saturating_sub(self.last_flush.elapsed());
+        let flush = self.flush_after.saturating_sub(self.last_flush.elapsed());
         let flush = self.rekeying.until_due().map_or(flush, |due| due.min(flush));
         if self.is_warming {
             return flush.min(WARMING_PAUSE);
@@ -261,8 +265,10 @@ impl StorageLoop {
 
     fn run_due_tasks(&mut self) -> Result<(), Failure> {
         let is_requested = self.requests.is_flush_requested.swap(false, Ordering::AcqRel);
-        if is_requested || self.last_flush.elapsed() >= self.settings.flush_interval {
-            self.flush()?;
+        if is_requested || self.last_flush.elapsed() >= self.flush_after {
+            if is_requested || !self.defer_flush() {
+                self.flush()?;
+            }
             self.reader.cache_offered();
             while self.reader.evict(CACHE_SLICE_KEYS) {}
             let is_due = self.writer.is_snapshot_due(self.settings.snapshot_entries);
@@ -313,9 +319,29 @@ impl StorageLoop {
         self.requests.snapshot_due.store(if is_ahead { due } else { u64::MAX }, Ordering::Relaxed);
     }
 
+    /// Defers the periodic flush if the policy allows it, and neither a retry nor a Raft snapshot needs it. Returns true if so.
+    fn defer_flush(&mut self) -> bool {
+        if self.writer.is_delayed() || self.writer.is_snapshot_due(self.settings.snapshot_entries) {
+            return false;
+        }
+        let since_flush = self.last_flush.elapsed();
+        let since_apply = self.requests.last_apply.lock().elapsed();
+        let deferral =
+            self.settings.flush.deferral(self.reader.pending_bytes(), since_flush, since_apply);
+        let Some(deferral) = deferral else { return false };
+        // Offline tools read members and versions from the database alone.
+        if self.reader.has_pending_metadata() {
+            return false;
+        }
+        self.flush_after = since_flush + deferral;
+        self.report_free_space();
+        true
+    }
+
     /// Writes everything that was applied until now. Returns false when the file cannot grow.
     fn flush(&mut self) -> Result<bool, Failure> {
         self.last_flush = Instant::now();
+        self.flush_after = self.settings.flush.interval;
         let is_written = self.writer.flush(&mut self.database)?;
         self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
         self.report_free_space();

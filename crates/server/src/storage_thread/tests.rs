@@ -52,6 +52,21 @@ fn the_hash_of_the_first_compaction_is_completed_in_the_background() {
 }
 
 #[test]
+fn roles_are_pending_metadata_but_keys_are_not() {
+    let mut member = Fixture::start(&full_batch(1));
+    let reader = member.machine.reader();
+    member.put("a", "1");
+    member.flush();
+    member.put("a", "2");
+    assert!(!reader.has_pending_metadata());
+    let role = pb::AuthRoleAddRequest { name: "reader".into() };
+    member.apply(&pb::InternalRaftRequest { auth_role_add: Some(role), ..Default::default() });
+    assert!(reader.has_pending_metadata());
+    member.flush();
+    assert!(!reader.has_pending_metadata());
+}
+
+#[test]
 fn an_exported_database_is_imported_byte_for_byte() {
     let mut member = Fixture::start(&full_batch(40));
     member.put("more", "of it");
@@ -612,7 +627,10 @@ impl Fixture {
             log_bytes: 0,
             importer: Importer::new(&layout, Options::default(), metrics.clone(), memory()),
             settings: Settings {
-                flush_interval: Duration::from_secs(3600),
+                flush: FlushPolicy {
+                    interval: Duration::from_secs(3600),
+                    interval_max: Duration::from_secs(3600),
+                },
                 compaction_records: 1000,
                 compaction_pause: Duration::ZERO,
                 snapshot_entries,
