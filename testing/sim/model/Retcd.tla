@@ -106,7 +106,8 @@ SendWithoutSync(m, copies) ==
 (* which lags behind the log. Both are learnt again.                       *)
 
 \* The disk between two images: entries are written in order, and replace
-\* those they conflict with. A log of a later term raises the term.
+\* those they conflict with. A log of a later term raises the term. Writes may
+\* reach the disk in another order; Log.tla shows that a start reads a prefix.
 Torn(old, new) ==
     LET logs == {old.log} \cup
                 {SubSeq(new.log, 1, n) :
