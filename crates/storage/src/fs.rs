@@ -85,7 +85,8 @@ pub trait DirectFile: Send + Sync + Debug {
     /// The unit of writes: a power of two, in bytes.
     fn block_bytes(&self) -> usize;
 
-    /// Overwrites blocks within the file. They are durable on return, if earlier writes to the file are.
+    /// Overwrites blocks within the file. They are durable on return, if earlier buffered writes to the file are. Calls for
+    /// different blocks may overlap.
     ///
     /// Offset, length and address of `blocks` are multiples of [`DirectFile::block_bytes`].
     ///
@@ -144,8 +145,8 @@ pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
 }
 
-/// The first `len` bytes, where `len` is known to be within.
-fn prefix(bytes: &[u8], len: u64) -> &[u8] {
+/// The first `len` bytes, or all if there are fewer.
+pub(crate) fn prefix(bytes: &[u8], len: u64) -> &[u8] {
     usize::try_from(len).ok().and_then(|len| bytes.get(..len)).unwrap_or(bytes)
 }
 

@@ -12,7 +12,8 @@
 //! - After a failed sync the writes may never become durable, although they can be read until the crash, as with a page
 //!   cache that drops pages which it could not write.
 //! - A disk may be full: then a write does as much as fits, in whole sectors. Only the length of files takes room.
-//! - A write past the page cache is a write of whole sectors and a sync of it.
+//! - A write past the page cache is a write of whole sectors and a sync of only these. So a crash may leave a later write
+//!   without an earlier one.
 //! - Directories are durable at once: a missing one would only make a start fail, which tests nothing of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -251,6 +252,19 @@ struct SimFile {
 }
 
 impl SimFile {
+    /// Makes writes durable with `sync`, unless a fault is injected.
+    fn sync_with(&self, sync: impl FnOnce(&mut Inode)) -> io::Result<()> {
+        self.with(|disk| {
+            disk.change()?;
+            if disk.fails(disk.faults.sync_error_per_million) {
+                disk.lose(self.id);
+                return Err(io_error(libc::EIO));
+            }
+            sync(disk.inode(self.id));
+            Ok(())
+        })
+    }
+
     /// Runs with the file, when the handle is still alive.
     fn with<T>(&self, run: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
         let mut disk = self.disk.lock();
@@ -299,15 +313,7 @@ impl File for SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.with(|disk| {
-            disk.change()?;
-            if disk.fails(disk.faults.sync_error_per_million) {
-                disk.lose(self.id);
-                return Err(io_error(libc::EIO));
-            }
-            disk.inode(self.id).sync();
-            Ok(())
-        })
+        self.sync_with(Inode::sync)
     }
 
     fn size(&self) -> io::Result<u64> {
@@ -357,11 +363,17 @@ impl DirectFile for SimFile {
             disk.direct_write_count += 1;
             let inode = disk.inode(self.id);
             assert!(from + blocks.len() <= inode.bytes.len(), "a direct write extends the file");
-            Ok(!inode.writes.is_empty())
+            let is_after = |write: &Write| matches!(write, Write::Bytes { offset, .. } if *offset >= from + blocks.len());
+            Ok(!inode.writes.iter().all(is_after))
         })?;
         self.write_at(blocks, offset)?;
         // Earlier writes stay in the page cache, and this one may depend on them.
-        if has_earlier_writes { Ok(()) } else { self.sync() }
+        if has_earlier_writes {
+            return Ok(());
+        }
+        self.sync_with(|inode| {
+            inode.writes.pop().expect("the blocks were written").apply(&mut inode.durable);
+        })
     }
 }
 

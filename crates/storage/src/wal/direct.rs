@@ -1,4 +1,4 @@
-//! Direct I/O for the log. For a few records, a direct write takes less CPU than a buffered write and a sync.
+//! Direct I/O for the log. For a few records and for bulk data, a direct write takes less CPU than a buffered write and a sync.
 //!
 //! Direct writes consist of whole blocks. So the log's last, partial block stays in the writer's buffer, and the next write begins with it:
 //!
@@ -13,41 +13,54 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::fs::{DirectFile, Fs};
 
-/// Larger writes go through the page cache, which is as fast at this size and faster above it.
-const BYTES_MAX: usize = 8 << 10;
+/// Writes between these sizes go through the page cache, which is faster for them and lets a restart read the log from memory.
+const SMALL_BYTES_MAX: usize = 8 << 10;
+pub(super) const BULK_BYTES_MIN: usize = 512 << 10;
 
 /// The last segment, open for direct I/O.
 #[derive(Debug)]
 pub(super) struct DirectSegment {
-    file: Box<dyn DirectFile>,
-    /// The write buffer, with an extra block so that the data can start at a block-aligned address.
-    memory: Vec<u8>,
+    pub(super) file: Arc<dyn DirectFile>,
 }
 
 impl DirectSegment {
     /// Returns `None` if direct I/O is not available for the file.
     pub(super) fn open(fs: &dyn Fs, path: &Path) -> Option<Self> {
-        let file = fs.open_direct(path).ok().filter(|file| file.block_bytes() <= BYTES_MAX)?;
-        let memory = vec![0; BYTES_MAX + file.block_bytes()];
-        Some(DirectSegment { file, memory })
+        let file =
+            fs.open_direct(path).ok().filter(|file| file.block_bytes() <= SMALL_BYTES_MAX)?;
+        Some(DirectSegment { file: file.into() })
     }
 
     pub(super) fn block_bytes(&self) -> usize {
         self.file.block_bytes()
     }
 
-    /// Overwrites blocks durably. Returns false, without writing, if they exceed [`BYTES_MAX`].
-    pub(super) fn write(&mut self, blocks: &[u8], offset: u64) -> io::Result<bool> {
-        let start = self.memory.as_ptr().align_offset(self.file.block_bytes());
-        let aligned = self.memory.get_mut(start..).and_then(|rest| rest.get_mut(..blocks.len()));
-        let Some(aligned) = aligned.filter(|_| blocks.len() <= BYTES_MAX) else {
+    /// Overwrites blocks durably. Returns false, without writing, if their size suits the page cache better. `blocks` keeps its content.
+    pub(super) fn write(&self, blocks: &mut Vec<u8>, offset: u64) -> io::Result<bool> {
+        if (SMALL_BYTES_MAX + 1..BULK_BYTES_MIN).contains(&blocks.len()) {
             return Ok(false);
-        };
-        aligned.copy_from_slice(blocks);
-        self.file.write_blocks(aligned, offset)?;
-        Ok(true)
+        }
+        let start = align(blocks, self.block_bytes());
+        let result = self.file.write_blocks(&blocks[start..], offset);
+        blocks.drain(..start);
+        result.map(|()| true)
     }
+}
+
+/// Moves the content of `bytes` to an address that is a multiple of `block_bytes`, and returns its new start. Large allocations are usually
+/// aligned already.
+pub(super) fn align(bytes: &mut Vec<u8>, block_bytes: usize) -> usize {
+    let distance = |bytes: &[u8]| bytes.as_ptr().addr().wrapping_neg() % block_bytes;
+    if distance(bytes) == 0 {
+        return 0;
+    }
+    bytes.reserve(block_bytes);
+    let (start, len) = (distance(bytes), bytes.len());
+    bytes.resize(start + len, 0);
+    bytes.copy_within(..len, start);
+    start
 }

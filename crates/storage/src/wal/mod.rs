@@ -17,7 +17,8 @@
 //! Writing
 //! - [`Wal::append`] encodes into one buffer; [`Wal::flush`] writes it with one `pwrite` and, if requested, one
 //!   `fdatasync`. Nothing is durable before `flush(true)` has returned.
-//! - Small batches use direct I/O if the file system supports it, and need no separate sync (`direct`).
+//! - Small and very large batches use direct I/O if the file system supports it, and need no separate sync (`direct`).
+//! - A batch that is padded to whole blocks may be written while other such batches are ([`BlockWrite`]).
 //! - A background thread fills the next segment with zeros in advance, so that a sync writes only data, and needs
 //!   neither an allocation nor a journal commit.
 //! - On a full disk the log goes on in its last segment, as long as anything fits. A write that does not fit leaves no
@@ -28,7 +29,7 @@
 //! Reading
 //! - A later entry of the same index replaces the earlier one and all after it; a gap is an error.
 //! - A tail that was torn by a crash (incomplete, or with a sector that was never written) is copied to `*.wal.broken`
-//!   and cut off. Any other damage is an error with file and offset.
+//!   and cut off, with the writes that were in flight after it (`separator`). Any other damage is an error with file and offset.
 //! - The crc covers only `data`, so the structure around it must be exactly as the encoder would write it.
 //!
 //! The format is that of etcd's `server/storage/wal`. With keys, the data of entries is encrypted (`encrypted.rs`).
@@ -43,6 +44,7 @@ mod reader;
 mod record;
 mod salvage;
 mod segment;
+mod separator;
 mod writer;
 
 pub use encrypted::{FormerKeys, check_encrypted_after, check_keys, purge_former_keys};
@@ -55,4 +57,5 @@ pub use salvage::{Fragment, Salvaged, salvage};
 pub use segment::{
     SEGMENT_BYTES, SegmentName, exists, list as list_segments, newest_segment, purge,
 };
-pub use writer::{Flushed, Options, Wal};
+pub use separator::WRITES_MAX;
+pub use writer::{BlockWrite, Flushed, Options, Wal};

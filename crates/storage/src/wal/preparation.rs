@@ -12,12 +12,17 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::direct::align;
 use super::error::{Error, Operation};
 use super::segment;
 use crate::fs::{self, Access, File, Fs};
 
 /// Bytes of zeros written per sync. Kept small, since a sync of the log may have to wait for such a sync.
 const BYTES_PER_SYNC: u64 = 4 << 20;
+const DIRECT_BYTES_PER_SYNC: usize = 2 << 20;
+/// A paced fill writes at most 25 MB per second, a fifth of the throughput of a small network disk.
+const PACED_BYTES_PER_SYNC: u64 = 256 << 10;
+const PACED_PAUSE: Duration = Duration::from_millis(10);
 /// On a small disk the segment size is halved at most this many times.
 const HALVINGS_MAX: u32 = 4;
 /// The retry interval while the disk is full.
@@ -45,6 +50,36 @@ impl Shortage {
     }
 }
 
+/// How a segment is filled with zeros.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fill {
+    /// Through the page cache, whose pages the log's buffered writes reuse.
+    Cached,
+    /// With direct I/O, for a log that bypasses the page cache.
+    Direct,
+    /// Likewise, and slowly, so that the log's syncs do not queue behind the zeros.
+    Paced,
+}
+
+/// The parameters of a fill that is running.
+#[derive(Debug)]
+pub(super) struct Control {
+    uses_direct_io: bool,
+    is_paced: AtomicBool,
+    is_cancelled: AtomicBool,
+}
+
+impl Control {
+    pub(super) fn new(fill: Fill) -> Self {
+        let is_paced = AtomicBool::new(fill == Fill::Paced);
+        Control {
+            uses_direct_io: fill != Fill::Cached,
+            is_paced,
+            is_cancelled: AtomicBool::new(false),
+        }
+    }
+}
+
 /// The state of the next segment.
 #[derive(Debug)]
 enum State {
@@ -61,7 +96,7 @@ struct Shared {
     state: Mutex<State>,
     /// Signalled when the state or `is_cancelled` changes.
     changed: Condvar,
-    is_cancelled: AtomicBool,
+    control: Control,
 }
 
 /// The handle of the preparing thread. Dropping it stops the thread, and removes the file unless it was taken.
@@ -79,12 +114,13 @@ impl Preparation {
         fs: &Arc<dyn Fs>,
         path: PathBuf,
         size_bytes: u64,
+        fill: Fill,
         shortage: Shortage,
     ) -> Option<Self> {
         let shared = Arc::new(Shared {
             state: Mutex::new(State::Working),
             changed: Condvar::new(),
-            is_cancelled: AtomicBool::new(false),
+            control: Control::new(fill),
         });
         let thread = std::thread::Builder::new()
             .name("wal-prepare".to_owned())
@@ -94,6 +130,11 @@ impl Preparation {
             })
             .ok()?;
         Some(Preparation { fs: Arc::clone(fs), path, shared, thread: Some(thread) })
+    }
+
+    /// Ends the pauses of a paced fill.
+    pub(super) fn hurry(&self) {
+        self.shared.control.is_paced.store(false, Ordering::Relaxed);
     }
 
     /// Whether [`take`](Self::take) would wait.
@@ -124,7 +165,7 @@ impl Drop for Preparation {
     fn drop(&mut self) {
         {
             let _state = self.shared.state.lock();
-            self.shared.is_cancelled.store(true, Ordering::Relaxed);
+            self.shared.control.is_cancelled.store(true, Ordering::Relaxed);
             self.shared.changed.notify_all();
         }
         let is_over = self.thread.take().is_none_or(|thread| thread.join().is_ok());
@@ -137,7 +178,7 @@ impl Drop for Preparation {
 
 fn run(fs: &dyn Fs, path: &Path, size_bytes: u64, shared: &Shared, shortage: &Shortage) {
     loop {
-        let result = prepare(fs, path, size_bytes, &shared.is_cancelled, shortage);
+        let result = prepare(fs, path, size_bytes, &shared.control, shortage);
         let mut state = shared.state.lock();
         *state = match result {
             Ok(Some(file)) => State::Ready(file),
@@ -148,10 +189,10 @@ fn run(fs: &dyn Fs, path: &Path, size_bytes: u64, shared: &Shared, shortage: &Sh
         if !matches!(*state, State::DiskFull) {
             return;
         }
-        if !shared.is_cancelled.load(Ordering::Relaxed) {
+        if !shared.control.is_cancelled.load(Ordering::Relaxed) {
             shared.changed.wait_for(&mut state, RETRY_INTERVAL);
         }
-        if shared.is_cancelled.load(Ordering::Relaxed) {
+        if shared.control.is_cancelled.load(Ordering::Relaxed) {
             return;
         }
     }
@@ -162,10 +203,10 @@ pub(super) fn prepare(
     fs: &dyn Fs,
     path: &Path,
     size_bytes: u64,
-    is_cancelled: &AtomicBool,
+    control: &Control,
     shortage: &Shortage,
 ) -> Result<Option<Box<dyn File>>, Error> {
-    match create(fs, path, size_bytes, is_cancelled) {
+    match create(fs, path, size_bytes, control) {
         Ok(file) => {
             shortage.set(None);
             Ok(Some(file))
@@ -192,7 +233,7 @@ pub(super) fn create(
     fs: &dyn Fs,
     path: &Path,
     size_bytes: u64,
-    is_cancelled: &AtomicBool,
+    control: &Control,
 ) -> Result<Box<dyn File>, Error> {
     let failed = |offset| move |error| Error::io(Operation::Write, path, offset, error);
     // Check the free space first: a failed attempt would briefly fill the disk for other writers.
@@ -200,11 +241,70 @@ pub(super) fn create(
     let size_bytes = fitting(size_bytes, free).ok_or_else(|| failed(0)(fs::disk_full()))?;
     let file = segment::open_locked(fs, path, Access::Replace)?;
     let mut offset = 0;
-    while offset < size_bytes && !is_cancelled.load(Ordering::Relaxed) {
+    if control.uses_direct_io {
+        offset = fill_directly(fs, path, file.as_ref(), size_bytes, control).map_err(failed(0))?;
+    }
+    while offset < size_bytes && !control.is_cancelled.load(Ordering::Relaxed) {
         let end = (offset + BYTES_PER_SYNC).min(size_bytes);
         fs::write_zeros(file.as_ref(), offset, end).map_err(failed(offset))?;
         file.sync().map_err(|error| Error::io(Operation::Sync, path, offset, error))?;
         offset = end;
     }
     Ok(file)
+}
+
+/// Writes whole blocks of zeros durably. Returns how many bytes that were: none without direct I/O.
+fn fill_directly(
+    fs: &dyn Fs,
+    path: &Path,
+    file: &dyn File,
+    size_bytes: u64,
+    control: &Control,
+) -> std::io::Result<u64> {
+    let Ok(direct) = fs.open_direct(path) else { return Ok(0) };
+    // The caller writes and syncs the last block, which also makes the size durable.
+    let (block, mut offset) = (direct.block_bytes(), 0);
+    let end = size_bytes.saturating_sub(1) / block as u64 * block as u64;
+    let mut zeros = vec![0; DIRECT_BYTES_PER_SYNC];
+    let start = align(&mut zeros, block);
+    file.set_size(end)?;
+    while offset < end && !control.is_cancelled.load(Ordering::Relaxed) {
+        let mut len = end - offset;
+        if control.is_paced.load(Ordering::Relaxed) {
+            std::thread::sleep(PACED_PAUSE);
+            len = len.min(PACED_BYTES_PER_SYNC);
+        }
+        let blocks = fs::prefix(&zeros[start..], len);
+        match direct.write_blocks(blocks, offset) {
+            Err(error) if fs::is_unsupported(&error) => break,
+            written => written?,
+        }
+        offset += blocks.len() as u64;
+    }
+    Ok(offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+    use crate::fs::RealFs;
+
+    #[test]
+    fn every_fill_allocates_the_whole_segment() {
+        let dir = tempfile::tempdir().unwrap();
+        for size in [100, 8192, 3_000_000] {
+            let blocks = [Fill::Cached, Fill::Direct, Fill::Paced].map(|fill| {
+                let path = dir.path().join(format!("{fill:?}-{size}"));
+                create(&RealFs, &path, size, &Control::new(fill)).unwrap();
+                let bytes = std::fs::read(&path).unwrap();
+                assert!(bytes.len() as u64 == size && fs::is_zero(&bytes), "{fill:?}");
+                path.metadata().unwrap().blocks()
+            });
+            // A file system may compress zeros.
+            let is_allocated = blocks.map(|blocks| blocks * 512 >= size);
+            assert!(!is_allocated[0] || is_allocated == [true; 3], "{size}: {blocks:?}");
+        }
+    }
 }

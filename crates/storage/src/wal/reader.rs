@@ -17,10 +17,11 @@ use retcd_mutants::{Mutant, is_on};
 use super::encrypted;
 use super::error::{Error, Operation};
 use super::record::{
-    self, FrameLength, HEAD_BYTES_MAX, LENGTH_BYTES, RecordType, decode_entry, decode_length_field,
-    decode_record, decode_state,
+    self, CRC_FRAME_BYTES, FrameLength, HEAD_BYTES_MAX, LENGTH_BYTES, RecordType, decode_entry,
+    decode_length_field, decode_record, decode_state,
 };
 use super::segment::{self, SegmentName};
+use super::separator::Remainder;
 use crate::encryption::{KeyId, Keys, OpenError};
 use crate::fs::{Access, File, Fs};
 
@@ -215,13 +216,16 @@ impl Reader {
         }
     }
 
-    /// The next record; `None` at the end of the log, then see [`Reader::torn_tail`].
+    /// The next record that is not a separator; `None` at the end of the log, then see [`Reader::torn_tail`].
     ///
     /// # Errors
     /// [`Error::Damaged`] for anything but a torn tail.
     pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
         loop {
+            self.skip_separators();
             match self.next_frame()? {
+                Frame::Record(item)
+                    if item.kind == RecordType::Crc && self.records > HEADER_RECORDS => {}
                 Frame::Record(item) => return Ok(Some(item)),
                 Frame::End if self.records < HEADER_RECORDS => {
                     return Err(self.damaged("the segment ends within its header"));
@@ -258,6 +262,30 @@ impl Reader {
     /// The state with which a writer continues: segments, offset in the last one, running crc.
     pub(super) fn into_parts(self) -> (Vec<Segment>, u64, u32) {
         (self.segments, self.offset, self.crc)
+    }
+
+    /// Checks the bytes after the last record of a log that no process writes. Returns the offset from which they are zero.
+    pub(super) fn check_remainder(&self) -> Result<u64, Error> {
+        let segment = &self.segments[self.current];
+        let remainder = Remainder::scan(segment.file.as_ref(), self.offset)
+            .map_err(|error| Error::io(Operation::Read, &segment.path, self.offset, error))?;
+        if !remainder.may_be_torn() {
+            return Err(self.damaged("synced records are missing, and later records follow them"));
+        }
+        Ok(remainder.end)
+    }
+
+    /// Skips the intact separators that are in the window. A padded write ends with up to 256 of them.
+    fn skip_separators(&mut self) {
+        let frame = |offset| self.window.piece(offset, CRC_FRAME_BYTES);
+        let first = frame(self.offset);
+        if self.records >= HEADER_RECORDS && first.and_then(record::crc_of_frame) == Some(self.crc)
+        {
+            let size = self.size.unwrap_or_default();
+            while self.offset + CRC_FRAME_BYTES as u64 <= size && frame(self.offset) == first {
+                self.offset += CRC_FRAME_BYTES as u64;
+            }
+        }
     }
 
     fn is_in_last(&self) -> bool {
@@ -482,6 +510,8 @@ pub(super) struct Replay {
     pub(super) replayed: Replayed,
     /// Index of the last entry or snapshot record.
     pub(super) last_index: u64,
+    /// The last segment has only zeros from this offset on.
+    pub(super) zeros_from: u64,
 }
 
 /// Replays a log from the snapshot on. Of the entries up to `applied` only the newest data is kept.
@@ -495,6 +525,7 @@ pub(super) fn replay(
     while let Some(item) = reader.next_item()? {
         fold.add(&item, keys)?;
     }
+    let zeros_from = reader.check_remainder()?;
     if !fold.found_snapshot {
         return Err(Error::SnapshotNotFound { dir: reader.dir.clone(), index: from.index });
     }
@@ -506,7 +537,7 @@ pub(super) fn replay(
         data_bytes: fold.read_bytes,
         torn_tail: reader.torn_tail(),
     };
-    Ok(Replay { replayed, last_index: fold.last_index })
+    Ok(Replay { replayed, last_index: fold.last_index, zeros_from })
 }
 
 struct Fold<'a> {

@@ -18,6 +18,8 @@ pub(super) const LENGTH_BYTES: u64 = 8;
 const ALIGNMENT: usize = 8;
 /// The longest start of a record, up to its data: kind 2 bytes, crc 6, length of the data 11.
 pub(super) const HEAD_BYTES_MAX: u64 = 19;
+/// The size of the frame of a crc record.
+pub(super) const CRC_FRAME_BYTES: usize = 16;
 /// Flag in the top byte of a length field with padding.
 const PADDED: u64 = 0x80;
 
@@ -93,9 +95,26 @@ impl Encoder {
         Encoder { crc }
     }
 
-    /// The crc record at the start of a segment, which has only the running value.
+    /// A crc record, which has only the running value. It starts a segment, or separates two writes.
     pub(super) fn crc(&self, out: &mut Vec<u8>) {
         frame(out, RecordType::Crc, self.crc, None);
+    }
+
+    /// Appends at least one crc record, and as many as make the length of `out` a multiple of `block_bytes`.
+    pub(super) fn pad(&self, out: &mut Vec<u8>, block_bytes: usize) {
+        if !out.len().is_multiple_of(CRC_FRAME_BYTES) {
+            // Protobuf allows leading zeros in a varint. With seven bytes for the crc, the frame takes 24 bytes.
+            let crc = (0..6).map(|group| (u64::from(self.crc) >> (7 * group) & 0x7f) as u8 | 0x80);
+            out.extend_from_slice(&length_field(10).to_le_bytes());
+            out.extend([1 << 3, RecordType::Crc.number(), 2 << 3].into_iter().chain(crc));
+            out.extend_from_slice(&[0; 7]);
+        }
+        let start = out.len();
+        self.crc(out);
+        let end = out.len().next_multiple_of(block_bytes);
+        while out.len() < end {
+            out.extend_from_within(start..out.len().min(start + end - out.len()));
+        }
     }
 
     pub(super) fn metadata(&mut self, out: &mut Vec<u8>, metadata: &[u8]) {
@@ -220,6 +239,16 @@ pub(super) fn decode_record(bytes: &Bytes) -> Option<Record> {
     };
     let data = data.map(|data| bytes.slice_ref(data));
     (data.is_some() || fields.bytes.is_empty()).then_some(Record { kind, crc, data })
+}
+
+/// The value of the crc record whose frame starts `bytes`, if there is one.
+pub(super) fn crc_of_frame(bytes: &[u8]) -> Option<u32> {
+    let (field, rest) = bytes.split_first_chunk()?;
+    let length = decode_length_field(u64::from_le_bytes(*field))?;
+    let mut fields = Fields { bytes: rest.get(..usize::try_from(length.record).ok()?)? };
+    let is_crc = fields.number(1)? == u64::from(RecordType::Crc.number());
+    let crc = u32::try_from(fields.number(2)?).ok()?;
+    (is_crc && fields.bytes.is_empty()).then_some(crc)
 }
 
 /// Whether the first bytes of a record (all, or [`HEAD_BYTES_MAX`]) are consistent with its length: they contain the

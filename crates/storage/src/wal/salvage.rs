@@ -12,7 +12,8 @@ use retcd_api::walpb;
 
 use super::error::{Error, Operation};
 use super::record::{
-    Record, RecordType, decode_entry, decode_length_field, decode_record, decode_state,
+    CRC_FRAME_BYTES, Record, RecordType, decode_entry, decode_length_field, decode_record,
+    decode_state,
 };
 use super::segment;
 use super::{Reader, encrypted};
@@ -91,7 +92,7 @@ fn first_damage(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<(), Error> {
             RecordType::Metadata | RecordType::Crc => {}
         }
     }
-    Ok(())
+    reader.check_remainder().map(drop)
 }
 
 fn read_file(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {
@@ -126,7 +127,6 @@ impl Salvage {
         self.segment_key = None;
         // The segment's first record supplies the running CRC.
         let mut crc = None;
-        let mut before = None;
         let mut at = 0;
         let mut last = End::Abrupt;
         loop {
@@ -136,7 +136,7 @@ impl Salvage {
                 let rest = bytes.get(at..).unwrap_or_default();
                 return if !rest.is_empty() && is_zero(rest) { last } else { End::Abrupt };
             }
-            last = End::BadRecord;
+            let before = std::mem::replace(&mut last, End::BadRecord);
             let Some(length) = decode_length_field(field) else { break };
             let start = at + LENGTH_FIELD;
             let end = usize::try_from(length.record).ok().and_then(|len| start.checked_add(len));
@@ -152,13 +152,15 @@ impl Salvage {
                 None => record.kind == RecordType::Crc,
                 Some(crc) => crc32c::crc32c_append(crc, data) == record.crc,
             };
-            // Continue from the stored CRC even after a mismatch. The CRC does not cover the record type, so a metadata record that does
-            // not follow a CRC record is another record with a flipped bit.
+            // Continue from the stored CRC even after a mismatch. The CRC does not cover the record type, so a metadata record
+            // after the segment's header is another record with a flipped bit.
             crc = Some(record.crc);
-            let is_misplaced =
-                record.kind == RecordType::Metadata && before != Some(RecordType::Crc);
-            before = Some(record.kind);
-            if !is_whole || is_misplaced || self.record(record).is_none() {
+            let is_after_header = start > CRC_FRAME_BYTES + LENGTH_FIELD;
+            let is_misplaced = record.kind == RecordType::Metadata && is_after_header;
+            if is_whole && record.kind == RecordType::Crc && is_after_header {
+                // A separator does not show that the record before it is intact.
+                last = before;
+            } else if !is_whole || is_misplaced || self.record(record).is_none() {
                 self.end_fragment();
             } else {
                 last = End::Zeros;

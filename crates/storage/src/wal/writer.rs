@@ -1,9 +1,10 @@
 //! Writer of the log: batches entries, writes and syncs them, and starts new segments.
 
+mod block_write;
+
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,9 +12,10 @@ use retcd_api::raftpb::HardState;
 use retcd_api::walpb;
 use retcd_mutants::{Mutant, is_on};
 
-use super::direct::DirectSegment;
+pub use self::block_write::BlockWrite;
+use super::direct::{BULK_BYTES_MIN, DirectSegment};
 use super::error::{Error, Operation};
-use super::preparation::{self, Preparation, Shortage};
+use super::preparation::{self, Control, Fill, Preparation, Shortage};
 use super::reader::{Reader, Replayed, Segment, replay};
 use super::record::{Encoder, EntryRef};
 use super::segment::{self, SEGMENT_BYTES, SegmentName};
@@ -23,8 +25,8 @@ use crate::fs::{self, Access, File, Fs};
 
 /// Capacity that the batch buffer keeps for the next batch, in bytes: several of the largest messages of Raft.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
-/// Bytes that are read at once when the tail is cleared.
-const CLEARED_AT_ONCE_BYTES: usize = 256 << 10;
+/// Bytes that are read at once when a torn segment is copied.
+const COPIED_AT_ONCE_BYTES: usize = 256 << 10;
 
 /// Options of a writer.
 #[derive(Debug, Clone)]
@@ -63,6 +65,7 @@ pub struct Flushed {
 
 /// A log that is open for appending. It holds the locks of its segments.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct Wal {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
@@ -78,6 +81,9 @@ pub struct Wal {
     allocated: u64,
     /// The size at which the last segment is full. It is smaller on a small disk.
     full_at: u64,
+    /// The bytes of bulk writes and of block writes in the last segment. They predict how the next segment is written.
+    bulk_bytes: u64,
+    padded_bytes: u64,
     encoder: Encoder,
     /// Encrypts with the last segment's key; `None` if that segment is unencrypted.
     sealer: Option<Sealer>,
@@ -91,6 +97,12 @@ pub struct Wal {
     written: usize,
     /// Whether the last segment has bytes that were written but not synced.
     is_dirty: bool,
+    /// The next record is the first after a synced write.
+    needs_separator: bool,
+    /// The number of block writes that have begun and not ended.
+    running: usize,
+    /// The block writes that the next flush must repeat.
+    refused: Vec<BlockWrite>,
     hard_state: HardState,
     last_index: u64,
     next: Option<Preparation>,
@@ -126,6 +138,8 @@ impl Wal {
             offset: 0,
             allocated: 0,
             full_at: 0,
+            bulk_bytes: 0,
+            padded_bytes: 0,
             encoder: Encoder::new(0),
             sealer: None,
             has_data: false,
@@ -133,6 +147,9 @@ impl Wal {
             buffer: Vec::new(),
             written: 0,
             is_dirty: false,
+            needs_separator: false,
+            running: 0,
+            refused: Vec::new(),
             hard_state: HardState::default(),
             last_index: 0,
             next: None,
@@ -142,8 +159,8 @@ impl Wal {
         wal.encoder.crc(&mut wal.buffer);
         wal.encoder.metadata(&mut wal.buffer, metadata);
         wal.encoder.snapshot(&mut wal.buffer, &walpb::Snapshot::default());
-        let (path, cancel) = (temporary_path(dir, 0), AtomicBool::new(false));
-        let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &cancel)
+        let (path, control) = (temporary_path(dir, 0), Control::new(Fill::Cached));
+        let file = preparation::create(wal.fs.as_ref(), &path, wal.options.segment_bytes, &control)
             .inspect_err(|_| {
                 // The first error is returned.
                 let _ = wal.fs.remove(&path);
@@ -193,6 +210,8 @@ impl Wal {
             offset,
             allocated: offset,
             full_at: 0,
+            bulk_bytes: 0,
+            padded_bytes: 0,
             encoder: Encoder::new(crc),
             sealer,
             has_data: key.is_some(),
@@ -200,6 +219,9 @@ impl Wal {
             buffer: Vec::new(),
             written: 0,
             is_dirty: true,
+            needs_separator: false,
+            running: 0,
+            refused: Vec::new(),
             hard_state: found.replayed.hard_state,
             last_index: found.last_index,
             next: None,
@@ -209,7 +231,7 @@ impl Wal {
         if found.replayed.torn_tail.is_some() {
             wal.cut_torn_tail()?;
         }
-        wal.clear_tail()?;
+        wal.clear_tail(found.zeros_from)?;
         // If the previous process was killed, the replayed records may be only in the page cache. Sync before treating them as durable.
         wal.sync()?;
         wal.open_direct()?;
@@ -234,6 +256,7 @@ impl Wal {
         entries: impl Iterator<Item = EntryRef<'a>>,
     ) -> Result<(), Error> {
         self.check()?;
+        self.add_separator();
         for entry in entries {
             if !entry.is_plausible() {
                 return self.refuse(format!("entry {} of term {}", entry.index, entry.term));
@@ -285,9 +308,15 @@ impl Wal {
         if snapshot.index > 0 && snapshot.conf_state.is_none() {
             return Err(Error::SnapshotWithoutConfState { index: snapshot.index });
         }
+        self.add_separator();
         self.encoder.snapshot(&mut self.buffer, snapshot);
         self.last_index = self.last_index.max(snapshot.index);
         Ok(())
+    }
+
+    /// Puts a separator before the next record, if all records are durable. A start can then detect that the disk has lost some of them.
+    pub fn separate(&mut self) {
+        self.needs_separator |= !self.is_dirty && self.batch_bytes() == 0;
     }
 
     /// Unlocks the segments that are not needed to read the entries after `index`, so that [`purge`] may remove them.
@@ -323,6 +352,12 @@ impl Wal {
         self.last_index
     }
 
+    fn add_separator(&mut self) {
+        if std::mem::take(&mut self.needs_separator) {
+            self.encoder.crc(&mut self.buffer);
+        }
+    }
+
     fn encode(&mut self, entry: EntryRef<'_>) {
         if !self.has_data && !entry.data.is_empty() {
             (self.sealer, self.has_data) = (Sealer::current(&self.options.keys), true);
@@ -353,6 +388,8 @@ impl Wal {
     }
 
     fn try_flush(&mut self, sync: bool) -> Result<Flushed, Error> {
+        assert_eq!(self.running, 0, "a flush does not overlap block writes");
+        self.repeat_refused()?;
         let bytes = self.batch_bytes();
         let syncs = sync && (self.is_dirty || bytes > 0);
         if syncs {
@@ -394,6 +431,9 @@ impl Wal {
             }
         }
         self.offset += bytes;
+        if bytes >= BULK_BYTES_MIN as u64 {
+            self.bulk_bytes += bytes;
+        }
         self.allocated = self.allocated.max(self.offset);
         self.keep_last_block();
         Ok(if self.is_dirty { Duration::ZERO } else { start.elapsed() })
@@ -415,8 +455,8 @@ impl Wal {
     }
 
     fn write_buffer(&mut self, start: u64, is_direct: bool) -> std::io::Result<bool> {
-        if let Some(direct) = self.direct.as_mut().filter(|_| is_direct) {
-            match direct.write(&self.buffer, start) {
+        if let Some(direct) = self.direct.as_ref().filter(|_| is_direct) {
+            match direct.write(&mut self.buffer, start) {
                 Ok(false) => {}
                 // Some file systems reject direct I/O only at the first write.
                 Err(error) if fs::is_unsupported(&error) => self.direct = None,
@@ -433,7 +473,8 @@ impl Wal {
         self.written = len % self.block_bytes();
         self.buffer.copy_within(len - self.written.., 0);
         self.buffer.truncate(self.written);
-        self.buffer.shrink_to(BUFFER_KEPT_BYTES);
+        // A bulk write is usually followed by others.
+        self.buffer.shrink_to(BUFFER_KEPT_BYTES * if self.bulk_bytes > 0 { 3 } else { 1 });
     }
 
     /// The unit of writes, in bytes: 1 without direct writes.
@@ -469,7 +510,8 @@ impl Wal {
     /// log continues in this segment, and the next flush tries again.
     fn cut(&mut self) -> Result<(), Error> {
         let Some(file) = self.take_next()? else { return Ok(()) };
-        let before = (self.encoder.clone(), std::mem::take(&mut self.buffer), self.written);
+        let before = (self.encoder.clone(), self.buffer.clone(), self.written);
+        self.buffer.clear();
         self.written = 0;
         let result = self.cut_to(file);
         if let Err(error) = &result
@@ -525,6 +567,7 @@ impl Wal {
         self.has_data = false;
         self.direct = DirectSegment::open(self.fs.as_ref(), &path);
         self.keep_last_block();
+        (self.bulk_bytes, self.padded_bytes) = (0, 0);
         self.segments.push_back(Segment { name, path, file });
         Ok(())
     }
@@ -535,7 +578,17 @@ impl Wal {
         if is_due && self.next.is_none() && self.options.prepares_in_background {
             let path = temporary_path(&self.dir, self.tail().name.sequence + 1);
             let (size, shortage) = (self.options.segment_bytes, self.shortage.clone());
-            self.next = Preparation::start(&self.fs, path, size, shortage);
+            let fill = match self.offset / 2 {
+                half if self.padded_bytes > half => Fill::Paced,
+                half if self.bulk_bytes > half => Fill::Direct,
+                _ => Fill::Cached,
+            };
+            self.next = Preparation::start(&self.fs, path, size, fill, shortage);
+        }
+        if let Some(next) = &self.next
+            && (self.offset >= self.full_at / 4 * 3 || self.has_former_key())
+        {
+            next.hurry();
         }
     }
 
@@ -543,8 +596,8 @@ impl Wal {
     fn take_next(&mut self) -> Result<Option<Box<dyn File>>, Error> {
         let Some(preparation) = &mut self.next else {
             let path = temporary_path(&self.dir, self.tail().name.sequence + 1);
-            let (size, cancel) = (self.options.segment_bytes, AtomicBool::new(false));
-            return preparation::prepare(self.fs.as_ref(), &path, size, &cancel, &self.shortage);
+            let (size, control) = (self.options.segment_bytes, Control::new(Fill::Cached));
+            return preparation::prepare(self.fs.as_ref(), &path, size, &control, &self.shortage);
         };
         let file = preparation.take()?;
         if file.is_some() {
@@ -576,32 +629,20 @@ impl Wal {
     }
 
     /// Overwrites all bytes after the last record with zeros, and extends the segment to its full size: old bytes must never be
-    /// read as records. Parts that are zero already are only read. If the disk is full, the segment keeps its size.
-    fn clear_tail(&mut self) -> Result<(), Error> {
+    /// read as records. If the disk is full, the segment keeps its size.
+    fn clear_tail(&mut self, zeros_from: u64) -> Result<(), Error> {
         let tail = self.tail();
         let failed = |error| Error::io(Operation::Write, &tail.path, self.offset, error);
         let size = tail.file.size().map_err(failed)?;
-        let mut buffer = vec![0; CLEARED_AT_ONCE_BYTES];
-        let mut offset = self.offset;
-        while offset < size {
-            let read = tail.file.read_at(&mut buffer, offset).map_err(failed)?;
-            if read == 0 {
-                break;
-            }
-            let end = offset + read as u64;
-            if !fs::is_zero(&buffer[..read]) {
-                fs::write_zeros(tail.file.as_ref(), offset, end).map_err(failed)?;
-            }
-            offset = end;
-        }
-        let space = self.fs.free_bytes(&self.dir).map_err(failed)?.saturating_add(offset);
+        fs::write_zeros(tail.file.as_ref(), self.offset, zeros_from.min(size)).map_err(failed)?;
+        let space = self.fs.free_bytes(&self.dir).map_err(failed)?.saturating_add(size);
         let full_size =
-            offset.max(preparation::fitting(self.options.segment_bytes, space).unwrap_or(0));
-        self.allocated = match fs::write_zeros(tail.file.as_ref(), offset, full_size) {
+            size.max(preparation::fitting(self.options.segment_bytes, space).unwrap_or(0));
+        self.allocated = match fs::write_zeros(tail.file.as_ref(), size, full_size) {
             Err(error) if fs::is_shortage(&error) => {
                 tracing::warn!(%error, file = %tail.path.display(), "no room to extend the segment");
-                tail.file.set_size(offset).map_err(failed)?;
-                offset
+                tail.file.set_size(size).map_err(failed)?;
+                size
             }
             written => written.map(|()| full_size).map_err(failed)?,
         };
@@ -654,7 +695,7 @@ fn sync_dir(fs: &dyn Fs, dir: &Path) -> Result<(), Error> {
 
 fn copy(fs: &dyn Fs, from: &Segment, to: &Path) -> Result<(), Error> {
     let target = segment::open(fs, to, Access::Replace)?;
-    let mut buffer = vec![0; CLEARED_AT_ONCE_BYTES];
+    let mut buffer = vec![0; COPIED_AT_ONCE_BYTES];
     let mut offset = 0;
     loop {
         let read = from

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use prost::Message;
 use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata};
-use retcd_api::raftpb::{ConfChange, Entry, EntryType};
+use retcd_api::raftpb::{ConfChange, Entry, EntryType, HardState};
 use retcd_api::walpb;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
@@ -108,6 +108,16 @@ fn etcd_continues_a_log_that_we_opened() {
     let (mut wal, replayed) = Wal::open(Arc::new(RealFs), &dir, &from, Options::default()).unwrap();
     // A new term, as a member writes that saw an election it did not win.
     let mut state = replayed.hard_state;
+    // Separators and padding precede it. The records of the two votes differ by 8 bytes, so both sizes of padding frames occur.
+    for vote in [0, 0, 1 << 56] {
+        state.term += 1;
+        wal.append(Some(&HardState { vote, ..state }), std::iter::empty()).unwrap();
+        if let Some(mut write) = wal.begin_block_write() {
+            write.run();
+            wal.end_block_write(write).unwrap();
+        }
+        wal.separate();
+    }
     state.term += 5;
     wal.append(Some(&state), std::iter::empty()).unwrap();
     wal.flush(true).unwrap();

@@ -116,9 +116,9 @@ proptest! {
     /// Whatever the file system of the temporary directory supports.
     #[test]
     fn neither_do_those_of_this_machine(
-        segment_bytes in 20_000..600_000_u64,
+        segment_bytes in 20_000..2_000_000_u64,
         steps in prop::collection::vec(step(20_000), 1..30),
-        large in 200_000..400_000_usize,
+        large in 200_000..900_000_usize,
     ) {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::new(Arc::new(RealFs), &dir.path().join("wal"), segment_bytes);
@@ -131,7 +131,7 @@ proptest! {
 #[test]
 fn a_synced_batch_is_written_directly_where_that_is_possible() {
     let flush = |entry_bytes, sync| Step::Flush { entry_bytes, sync };
-    let (mut log, fs) = Log::on_simulated_disk(DirectWrites::Supported, 1 << 20);
+    let (mut log, fs) = Log::on_simulated_disk(DirectWrites::Supported, 2 << 20);
     let mut direct_after = |step| {
         let before = fs.direct_write_count();
         log.run(&step);
@@ -141,7 +141,8 @@ fn a_synced_batch_is_written_directly_where_that_is_possible() {
     assert_eq!(direct_after(flush(300, false)), 0, "needs no sync");
     assert_eq!(direct_after(flush(300, true)), 0, "is synced together with the one before");
     assert_eq!(direct_after(flush(300, true)), 1);
-    assert_eq!(direct_after(flush(500_000, true)), 0, "is too large");
+    assert_eq!(direct_after(flush(500_000, true)), 0, "has a medium size");
+    assert_eq!(direct_after(flush(600_000, true)), 1);
     assert_eq!(direct_after(flush(300, true)), 1);
     assert_eq!(direct_after(Step::Reopen), 0);
     assert_eq!(direct_after(flush(300, true)), 1);
