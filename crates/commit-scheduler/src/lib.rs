@@ -6,8 +6,11 @@
 //! At most one thread is the *driver*, which takes turns until the loop is idle. Two threads help if the driver is stuck in a write
 //! or an apply: the slow-disk thread takes the turns, and the commit thread runs a stuck background thread's runtime.
 //!
+//! If all syncs are slow, the driver offloads its writes to the [`LogThreads`], and a log thread takes the turn after its write.
+//!
 //! All state is under one lock, which is never held during a call to the [`Member`]. The tests run this code under a model checker.
 
+mod log_threads;
 mod policy;
 mod scheduler;
 #[cfg(test)]
@@ -15,6 +18,7 @@ mod tests;
 
 use std::time::Duration;
 
+pub use log_threads::LogThreads;
 pub use policy::{Client, Mode, Policy};
 pub use scheduler::Scheduler;
 
@@ -25,6 +29,9 @@ pub trait Member {
 
     /// Runs the pending write, takes a turn that calls [`Scheduler::take`], and applies the committed entries.
     fn advance(&self, mode: Mode) -> Progress;
+
+    /// Makes the background thread call [`Scheduler::drive_background`] at `due`, in place of the time that was set before.
+    fn set_timer(&self, due: Duration);
 
     /// Makes the next [`advance`](Self::advance) write a buffered commit index.
     fn write_commit_index(&self);

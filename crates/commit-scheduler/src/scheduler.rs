@@ -46,6 +46,9 @@ struct State<Q> {
     needs_commit_thread: bool,
     needs_background: bool,
     needs_slow_disk: bool,
+    /// An offloaded write has ended since the commit thread last stalled.
+    has_written: bool,
+    is_stalled: bool,
     is_stopped: bool,
     /// Wakes the background runtime, on whichever thread runs it.
     runtime: Option<Waker>,
@@ -94,12 +97,17 @@ impl<Q: Default> Scheduler<Q> {
         (state.proposals, state.batch_slots, state.needs_turn) = (0, 0, false);
     }
 
+    pub fn policy(&self) -> Policy {
+        self.policy
+    }
+
     pub fn inspect<T>(&self, read: impl FnOnce(&Q) -> T) -> T {
         read(&self.state.lock().queue)
     }
 
-    pub fn set_last_sync(&self, took: Duration) {
-        self.state.lock().situation.last_sync = Some(took);
+    pub fn set_last_sync(&self, took: Duration, offloads: bool) {
+        let situation = &mut self.state.lock().situation;
+        (situation.last_sync, situation.offloads) = (Some(took), offloads);
     }
 
     pub fn set_sole_voter(&self, is_sole_voter: bool) {
@@ -141,7 +149,7 @@ impl<Q: Default> Scheduler<Q> {
                 drop(state);
                 runtime.into_iter().for_each(Waker::wake);
             }
-            Mode::CommitThread | Mode::SlowDisk => self.wake_commit_thread(state),
+            Mode::CommitThread | Mode::SlowDisk | Mode::LogThread => self.wake_commit_thread(state),
         }
         false
     }
@@ -183,15 +191,27 @@ impl<Q: Default> Scheduler<Q> {
         if state.needs_background { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Takes turns on the background thread. Returns when this must be called again, if ever.
-    pub fn drive_background(&self, member: &impl Member) -> Option<Duration> {
+    /// Takes turns on the background thread, on request or when the [timer](Member::set_timer) has expired.
+    pub fn drive_background(&self, member: &impl Member) {
         let stuck_at = member.now() + self.stuck_after;
         let mut state = self.state.lock();
-        (state.needs_background, state.runtime) = (false, None);
+        // If another thread is the driver, it takes the turn.
+        (state.needs_turn, state.needs_background, state.runtime) = (true, false, None);
         if state.watchdog.replace(stuck_at).is_none() {
             self.commit_thread.notify_one();
         }
-        self.drive(state, member, Mode::Background)
+        self.drive(state, member, Mode::Background);
+    }
+
+    /// Takes turns on a log thread whose write has ended, or leaves them to the driver.
+    pub fn drive_after_write(&self, member: &impl Member) {
+        let mut state = self.state.lock();
+        (state.needs_turn, state.has_written) = (true, true);
+        if state.is_stalled {
+            self.commit_thread.notify_one();
+        }
+        self.wake_slow_disk(&mut state);
+        self.drive(state, member, Mode::LogThread);
     }
 
     /// Leaves the background thread's pending and future turns to the commit thread.
@@ -215,6 +235,11 @@ impl<Q: Default> Scheduler<Q> {
         for _ in 0..self.policy.turns_max {
             drop(state);
             progress = member.advance(mode);
+            if mode != Mode::Inline
+                && let Progress::Idle { due: Some(due), .. } = progress
+            {
+                member.set_timer(due);
+            }
             state = self.state.lock();
             if let Progress::Idle { batch_slots, .. } = progress {
                 state.batch_slots = batch_slots;
@@ -229,12 +254,15 @@ impl<Q: Default> Scheduler<Q> {
         state.runtime.take_if(|_| mode == Mode::Background).into_iter().for_each(Waker::wake);
         match progress {
             _ if state.needs_commit_thread => self.wake_commit_thread(state),
-            Progress::Idle { due, .. } => return due,
+            Progress::Idle { due, .. } if mode == Mode::Inline => return due,
+            Progress::Idle { due, .. } if due.is_none() || state.situation.has_background => {}
             Progress::Declined => {
                 state.needs_turn = true;
                 self.dispatch(state, None);
             }
-            Progress::Busy | Progress::Stalled | Progress::Ended => self.wake_commit_thread(state),
+            Progress::Idle { .. } | Progress::Busy | Progress::Stalled | Progress::Ended => {
+                self.wake_commit_thread(state);
+            }
         }
         None
     }
@@ -249,7 +277,12 @@ impl<Q: Default> Scheduler<Q> {
                     self.wait_to_drive(member, due, has_unwritten);
                 }
                 Progress::Stalled | Progress::Declined => {
-                    self.commit_thread.wait_for(&mut self.state.lock(), STALL_PAUSE);
+                    let mut state = self.state.lock();
+                    if !state.has_written {
+                        state.is_stalled = true;
+                        self.commit_thread.wait_for(&mut state, STALL_PAUSE);
+                    }
+                    (state.is_stalled, state.has_written) = (false, false);
                 }
                 Progress::Ended => return,
             }

@@ -35,6 +35,15 @@ impl Node {
         self.commit_index().min(self.persisted_index())
     }
 
+    /// Whether this member leads, and the followers that have synced `index` are a quorum without it.
+    pub fn is_on_quorum_of_followers(&self, index: u64) -> bool {
+        let (members, voters) = (self.library.members(), &self.conf_state.voters);
+        let has_synced = |id: &&u64| {
+            **id != self.id() && members.get(**id).is_some_and(|it| it.matched >= index)
+        };
+        self.is_leader() && voters.iter().filter(has_synced).count() > voters.len() / 2
+    }
+
     /// Limits the caller's applied index to entries that the library has output and that are durable.
     pub(crate) fn applied_for_library(&self, applied: u64) -> u64 {
         applied.min(self.committed_output.by_library).min(self.logged_index())

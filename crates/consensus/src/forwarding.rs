@@ -62,7 +62,7 @@ impl Node {
     pub(crate) fn may_group(&self, message: &eraftpb::Message) -> bool {
         let is_normal =
             |entry: &eraftpb::Entry| entry.entry_type == eraftpb::EntryType::EntryNormal;
-        let may_wait = self.is_disk_idle_or_fast() || self.is_transferring();
+        let may_wait = self.is_turn_imminent() || self.is_transferring();
         self.is_leader() && may_wait && message.entries.iter().all(is_normal)
     }
 

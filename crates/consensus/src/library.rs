@@ -296,8 +296,9 @@ impl Library {
         self.0.raft.leader_id = raft::INVALID_ID;
     }
 
-    pub(crate) fn has_read_round(&self) -> bool {
-        self.0.raft.read_only.pending_read_count() > 0
+    /// The number of requests in the running read rounds.
+    pub(crate) fn pending_reads(&self) -> usize {
+        self.0.raft.read_only.pending_read_count()
     }
 
     /// Queues a read without sending heartbeats. The library answers it when a later read is confirmed.

@@ -39,13 +39,15 @@ pub struct Node {
     pub(crate) waiting_reads: Vec<Message>,
     /// The number of read rounds that this process has started.
     pub(crate) read_rounds: u64,
+    /// See [`set_overlaps_reads`](Node::set_overlaps_reads).
+    pub(crate) overlaps_reads: bool,
     /// Used only while this member leads.
     pub(crate) notices: CommitNotices,
     /// The position acknowledged to the current leader since the last tick.
     pub(crate) confirmed: Option<Confirmed>,
     pub(crate) has_watchers: bool,
-    /// See [`set_writes_fast`](Node::set_writes_fast).
-    writes_fast: bool,
+    /// See [`set_turns_are_prompt`](Node::set_turns_are_prompt).
+    turns_are_prompt: bool,
     pub(crate) forwarding: Forwarding,
     pub(crate) relay: Relay,
     /// `None` unless this member is an arbiter.
@@ -121,10 +123,11 @@ impl Node {
             library: Library::new(&raft_config, log)?,
             waiting_reads: Vec::new(),
             read_rounds: 0,
+            overlaps_reads: false,
             notices: CommitNotices::default(),
             confirmed: None,
             has_watchers: false,
-            writes_fast: false,
+            turns_are_prompt: false,
             forwarding: Forwarding::default(),
             relay: Relay::new(config),
             arbiter: config.is_arbiter.then(Arbiter::default),
@@ -273,10 +276,10 @@ impl Node {
         usize::try_from(self.last_index() - self.commit_index()).unwrap_or(usize::MAX)
     }
 
-    /// Sets whether log writes are fast enough for forwarded proposals to wait for the current write. Otherwise they are
-    /// replicated at once.
-    pub fn set_writes_fast(&mut self, writes_fast: bool) {
-        self.writes_fast = writes_fast;
+    /// Sets whether the caller proposes promptly even during a write, because writes are fast or run on other threads. Otherwise proposals
+    /// that are forwarded during a write are replicated at once.
+    pub fn set_turns_are_prompt(&mut self, turns_are_prompt: bool) {
+        self.turns_are_prompt = turns_are_prompt;
     }
 
     /// Whether [`take_output`](Node::take_output) may be called, and would return any work.
@@ -483,9 +486,9 @@ impl Node {
         self.lost_index > self.last_index()
     }
 
-    /// Whether no write is in flight, or writes are fast.
-    pub(crate) fn is_disk_idle_or_fast(&self) -> bool {
-        self.in_flight.is_empty() || self.writes_fast
+    /// Whether no write is in flight, or writes do not delay the caller.
+    pub(crate) fn is_turn_imminent(&self) -> bool {
+        self.in_flight.is_empty() || self.turns_are_prompt
     }
 
     /// Whether an output may be taken while others are being written. They must share a term: otherwise entries that one leader

@@ -4,7 +4,7 @@
 //! the index. A follower forwards the request. A new leader knows its commit index only after an entry of its own term
 //! is committed; the library drops reads until then, here they wait for that (as in etcd).
 //!
-//! Requests that arrive during a round share the next round. The library would start one per request, although a round confirms
+//! Requests that arrive during a round share the next round, unless rounds [overlap](Node::set_overlaps_reads). A round confirms
 //! all earlier requests. The heartbeats carry the round number instead of a request's context: etcd members retry a request
 //! with the same context, and a late response to an earlier round must not confirm a later one.
 //!
@@ -21,7 +21,7 @@ use crate::node::Node;
 use crate::{ReadState, convert, extensions};
 
 /// Read requests that may wait for a new leader's first commit or for the next round. More are dropped, and retried by
-/// their senders. Each member has one request at a time for all of its reads, so there are usually few.
+/// their senders. The reads of a member share a few requests, so the limit is rarely reached.
 const WAITING_READS_MAX: usize = 1024;
 /// The prefix of the context in a round's heartbeats.
 const ROUND: &str = "round ";
@@ -58,6 +58,11 @@ impl Node {
         self.add_term_to_forwarded();
         self.update();
         true
+    }
+
+    /// Sets whether a request starts a round while others are running. That costs messages, and saves half a round trip on average.
+    pub fn set_overlaps_reads(&mut self, overlaps_reads: bool) {
+        self.overlaps_reads = overlaps_reads;
     }
 
     /// Steps a read request of this member or of a follower.
@@ -101,11 +106,13 @@ impl Node {
         self.library.outbox().push(answer);
     }
 
-    /// Whether the leader has committed an entry of its term and no round is running. A round that lost its messages continues
+    /// Whether the leader has committed an entry of its term and need not wait for a round. A round that lost its messages continues
     /// with the next heartbeats. A sole voter needs no rounds.
     fn may_start_reads(&self) -> bool {
-        let has_round = self.library.has_read_round() && !self.library.members().is_singleton();
-        self.is_commit_of_term() && !has_round
+        let pending_max = if self.overlaps_reads { WAITING_READS_MAX } else { 0 };
+        let may_start =
+            self.library.pending_reads() <= pending_max || self.library.members().is_singleton();
+        self.is_commit_of_term() && may_start
     }
 
     /// Starts a round for all reads that wait; drops them when this member no longer leads.

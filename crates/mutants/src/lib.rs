@@ -22,6 +22,8 @@ mutants! {
     // Order and durability.
     /// Writes count as durable before they are synced.
     AcknowledgeBeforeSync,
+    /// An overlapping write counts as durable before the earlier writes are.
+    AcknowledgeOutOfOrder,
     /// Votes and acknowledgements to other members leave before the sync that they promise.
     PromiseBeforeSync,
     /// Votes are not written to the log.

@@ -15,6 +15,8 @@
 //! entries that the other members commit are applied and answered before the local log has them, and the outputs of these turns
 //! form the next write. During a slow apply, votes and entries are still written, so elections and replication continue.
 //!
+//! If all syncs are slow, step 1 only hands the write to another thread ([`CommitLoop::offloads`]), and turns never wait for the disk.
+//!
 //! A hard state that only moves the commit index needs no sync: it is written with the next batch, or when the member
 //! has been idle for a moment.
 //!
@@ -25,6 +27,7 @@
 //! nothing is acknowledged meanwhile.
 
 mod apply;
+mod grouping;
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -39,21 +42,21 @@ use retcd_consensus::{Audience, Node, Output, Refusal, Role};
 use retcd_failpoints::hit;
 use retcd_mutants::{Mutant, checks_invariants, is_on};
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::{Applied, StateMachine};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::Wal;
 
 pub use self::apply::Apply;
+use self::grouping::{Grouping, Wait};
 use crate::environment::CommitEnvironment;
-use crate::log_writer::{Ended, LogWriter, Unwritten, Write};
+use crate::log_writer::{Ended, LogWriter, SyncSettings, Unwritten, Write};
 use crate::memory_log::MemoryLog;
 use crate::replica::Replica;
 use crate::requests::{Backlog, Command, Proposal, Requests, Waiter, data_bytes};
 
 /// The refusal of writes while the disk of the log is full.
 pub const LOG_IS_FULL: &str = "etcdserver: no space left on this member's disk for its log";
-/// A group of this many proposals is proposed without waiting for the previous group.
-const GROUP_COUNT: usize = 16;
 /// The retry interval of proposals during a leader transfer. Only local state is polled.
 const TRANSFER_POLL: Duration = Duration::from_millis(10);
 
@@ -82,8 +85,7 @@ pub struct Settings {
     pub catch_up_entries: u64,
     /// The time from a request to its [deadline](Waiter::deadline).
     pub request_timeout: Duration,
-    /// `--unsafe-no-fsync`: a crash of the machine may lose what was acknowledged.
-    pub is_unsynced: bool,
+    pub sync: SyncSettings,
     /// The group commit window: a proposal may be held for batching until this long after the previous group was proposed.
     pub group_wait: Duration,
     /// How long a commit notice may be delayed for a follower without waiting clients.
@@ -106,11 +108,11 @@ pub struct CommitLoop<R> {
     /// Proposals that wait for a leader, or for the group before them.
     held: Vec<Proposal<R>>,
     held_bytes: usize,
-    /// When this leader proposed its last group, and how long that group took to commit.
-    group_began: Duration,
-    group_took: Duration,
-    is_group_open: bool,
-    concurrency: Concurrency,
+    grouping: Grouping,
+    /// The commit index at the end of the last write.
+    committed_by_last_write: u64,
+    /// False on a leader whose followers keep up and are a quorum by themselves.
+    is_disk_awaited: bool,
     /// When the commit index last changed, and since when a commit notice has been pending.
     committed_at: Duration,
     notice_since: Option<Duration>,
@@ -132,24 +134,6 @@ pub struct CommitLoop<R> {
 /// By request id.
 type Waiters<R> = HashMap<u64, Proposed<R>, BuildHasherDefault<IdHasher>>;
 
-/// Recent counts of concurrent proposals, which predict the size of the next group. For a single client the count is 1.
-#[derive(Default)]
-struct Concurrency {
-    last: [usize; 8],
-    next: usize,
-}
-
-impl Concurrency {
-    fn add(&mut self, count: usize) {
-        self.last[self.next] = count;
-        self.next = (self.next + 1) % self.last.len();
-    }
-
-    fn max(&self) -> usize {
-        self.last.into_iter().max().unwrap_or_default()
-    }
-}
-
 /// A call whose request is in the log, or on its way to the leader.
 struct Proposed<R> {
     waiter: Waiter<R>,
@@ -167,20 +151,21 @@ impl<R: Copy + Ord> CommitLoop<R> {
         snapshots: Snapshots,
         settings: Settings,
     ) -> Self {
+        // An arbiter keeps a fixed number of segments for lagging members, and padding would shorten that history.
+        let may_pad = replica.kind() != MemberKind::Arbiter;
         CommitLoop {
             replica,
             applied_index: machine.applied_index(),
             machine: Some(machine),
             committed: VecDeque::new(),
             applying_count: 0,
-            writer: LogWriter::new(wal, snapshots, settings.is_unsynced),
+            writer: LogWriter::new(wal, snapshots, settings.sync, may_pad),
             requests: Requests::default(),
             held: Vec::new(),
             held_bytes: 0,
-            group_began: Duration::ZERO,
-            group_took: Duration::MAX,
-            is_group_open: false,
-            concurrency: Concurrency::default(),
+            grouping: Grouping::new(settings.group_wait, settings.sync.interval),
+            committed_by_last_write: 0,
+            is_disk_awaited: true,
             committed_at: Duration::ZERO,
             notice_since: None,
             due: None,
@@ -201,8 +186,18 @@ impl<R: Copy + Ord> CommitLoop<R> {
     }
 
     /// Whether a write has begun and not ended.
-    pub fn is_writing(&self) -> bool {
+    fn is_writing(&self) -> bool {
         self.writer.is_writing()
+    }
+
+    /// Whether the next write should run on another thread, while turns continue.
+    pub fn offloads(&self) -> bool {
+        self.writer.offloads()
+    }
+
+    /// Whether a thread that takes turns is in a write or an apply.
+    pub fn is_blocked(&self) -> bool {
+        self.writer.is_writing_inline() || self.is_applying()
     }
 
     /// How long the last write of entries or votes took, if there was one.
@@ -239,6 +234,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
     ) -> Result<(), Failure> {
         if let Ended::Written(received) = self.writer.end(write, environment)? {
             self.replica.write_ended();
+            if self.is_writing() {
+                self.replica.write_begins(environment.now());
+            }
             if let Some(snapshot) = received {
                 self.install(&snapshot, environment)?;
             }
@@ -271,7 +269,9 @@ impl<R: Copy + Ord> CommitLoop<R> {
         environment.take_requests(&mut requests, self.backlog());
         let (is_idle, is_closed) = (requests.is_empty(), requests.is_closed);
         self.drop_given_up(&mut requests);
-        let output = self.turn_raft(&mut requests, environment);
+        let now = environment.now();
+        let output = self.turn_raft(&mut requests, now, environment);
+        let paced_until = self.writer.pace(now);
         self.requests = requests;
         if let Some(output) = output {
             self.process_output(output, environment)?;
@@ -280,7 +280,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
         if !is_idle || self.has_to_write() || self.has_to_apply() {
             return Ok(Progress::Busy);
         }
-        if is_closed && !self.is_writing() && !self.is_applying() {
+        if is_closed && paced_until.is_none() && !self.is_writing() && !self.is_applying() {
             self.write_commit_index();
             if let Some(mut write) = self.begin_write(environment)? {
                 write.run();
@@ -294,8 +294,8 @@ impl<R: Copy + Ord> CommitLoop<R> {
             hit("raftAfterSave");
             self.replica.write_ended();
         }
-        let (has_unwritten, due, batch_slots) =
-            (self.writer.has_unwritten(), self.due, self.batch_slots);
+        let (has_unwritten, batch_slots) = (self.writer.has_unwritten(), self.batch_slots);
+        let due = self.due.into_iter().chain(paced_until).min();
         Ok(Progress::Idle { has_unwritten, due, batch_slots })
     }
 
@@ -360,6 +360,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
     fn turn_raft(
         &mut self,
         requests: &mut Requests<R>,
+        now: Duration,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) -> Option<Output> {
         let replica = self.replica.clone();
@@ -367,14 +368,20 @@ impl<R: Copy + Ord> CommitLoop<R> {
         let mut raft = replica.raft();
         if let Some(written) = &written {
             raft.persisted(written.number);
+            if written.has_entries() && self.writer.has_slow_syncs() {
+                let index =
+                    std::mem::replace(&mut self.committed_by_last_write, raft.commit_index());
+                self.is_disk_awaited = !raft.is_on_quorum_of_followers(index);
+            }
         }
         raft.applied(self.applied_index);
         raft.set_has_watchers(environment.has_watchers());
-        raft.set_writes_fast(self.write_took().is_some_and(|took| took < self.settings.group_wait));
+        let writes_fast = self.write_took().is_some_and(|took| took < self.settings.group_wait);
+        raft.set_turns_are_prompt(writes_fast || self.writer.offloads());
         (self.due, self.batch_slots) = (None, 0);
-        self.propose(&mut raft, requests, environment);
+        self.propose(&mut raft, requests, now, environment);
         self.run_commands(&mut raft, requests, environment);
-        self.send_commit_index(&mut raft, environment.now());
+        self.send_commit_index(&mut raft, now);
         // A received database is installed as soon as it is written, so the entries before it must be applied by then.
         let must_wait = raft.is_restoring() && (self.is_applying() || self.has_to_apply());
         let output = (raft.has_output() && !must_wait).then(|| raft.take_output());
@@ -403,11 +410,12 @@ impl<R: Copy + Ord> CommitLoop<R> {
         &mut self,
         raft: &mut Node,
         requests: &mut Requests<R>,
+        now: Duration,
         environment: &mut impl CommitEnvironment<ReplyTo = R>,
     ) {
         let proposals = &mut requests.proposals;
         if !self.held.is_empty() && raft.leader() != 0 {
-            self.take_held(proposals, environment.now());
+            self.take_held(proposals, now);
         }
         let leading_term = raft.is_leader().then(|| raft.term());
         if !is_on(Mutant::DeposedLeaderRevokes) {
@@ -416,12 +424,20 @@ impl<R: Copy + Ord> CommitLoop<R> {
             });
         }
         let count = proposals.len() + raft.forwarded_count();
-        if count == 0 {
-            return;
-        }
-        if raft.is_leader() && self.waits_for_group(raft, count, environment.now()) {
+        let wait = if self.writer.has_slow_syncs() && raft.leader() != 0 {
+            self.grouping.with_slow_syncs(raft.is_leader(), count, now)
+        } else if raft.is_leader() {
+            self.grouping.with_fast_syncs(raft, self.replica.is_sole_voter(), count, now)
+        } else {
+            None
+        };
+        if let Some(Wait { until, batch_slots }) = wait.filter(|_| !requests.is_closed) {
+            (self.due, self.batch_slots) = (Some(until), batch_slots);
             self.held_bytes += data_bytes(proposals);
             self.held.append(proposals);
+            return;
+        }
+        if count == 0 {
             return;
         }
         environment.proposed(proposals);
@@ -438,37 +454,12 @@ impl<R: Copy + Ord> CommitLoop<R> {
             Err(refusal) => {
                 if refusal == Refusal::LeaderTransfer {
                     // If the transfer fails, no other event may wake the loop.
-                    self.due = Some(environment.now() + TRANSFER_POLL);
+                    self.due = Some(now + TRANSFER_POLL);
                 }
                 self.held_bytes += data_bytes(proposals);
                 self.held.append(proposals);
             }
         }
-    }
-
-    /// Whether `count` proposals should wait for more proposals, or for the previous group to commit.
-    fn waits_for_group(&mut self, raft: &Node, count: usize, now: Duration) -> bool {
-        let wait = self.settings.group_wait;
-        let is_replicating = raft.is_replicating();
-        if !is_replicating && std::mem::take(&mut self.is_group_open) {
-            self.group_took = now.saturating_sub(self.group_began);
-        }
-        let until = self.group_began + wait;
-        let expected = if is_replicating && self.group_took < wait {
-            GROUP_COUNT
-        } else {
-            self.concurrency.max().min(GROUP_COUNT)
-        };
-        // For a sole voter, grouping saves only a write.
-        let is_worth_it = !self.replica.is_sole_voter() || expected > 2;
-        if now < until && count < expected && is_worth_it {
-            (self.due, self.batch_slots) = (Some(until), expected - count - 1);
-            return true;
-        }
-        self.group_began = now;
-        self.is_group_open = true;
-        self.concurrency.add(count + raft.uncommitted_count());
-        false
     }
 
     /// Sends the commit index at once to followers with waiting clients. The others get it with the next entries, after
@@ -570,7 +561,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             self.replica.write_begins(environment.now());
         }
         self.log.add(&persist.entries);
-        self.writer.push(Unwritten { number, persist, messages })
+        self.writer.push(Unwritten { number, persist, messages }, self.is_disk_awaited)
     }
 
     /// Installs the received database. The log already confirms its snapshot, so after a crash the next start completes the

@@ -40,6 +40,9 @@ pub trait Environment {
         self.wake_commit_loop();
     }
 
+    /// Schedules a call of [`Replica::begin_read_round`](crate::Replica::begin_read_round), in place of an earlier scheduled call.
+    fn begin_read_round_at(&mut self, due: Duration);
+
     /// Answers reads whose read index is applied, or lease confirmations whose read index is known.
     fn answer_reads(&mut self, reads: Vec<Self::ReplyTo>);
 
@@ -143,6 +146,10 @@ pub struct LogWrite<'a> {
     pub took: Duration,
     /// The time spent in the sync; `None` if the write was not synced.
     pub sync_took: Option<Duration>,
+    /// Another write was in flight when this write began.
+    pub has_overlapped: bool,
+    /// The next writes are [offloaded](crate::CommitLoop::offloads).
+    pub has_slow_syncs: bool,
 }
 
 /// What the storage loop needs: the member's database.

@@ -5,42 +5,50 @@
 //!              └── nothing to sync, and nothing before it ──────────────────────┘
 //! ```
 //!
-//! A [`Write`] owns the log while it runs, so the commit loop can continue while a slow disk works.
+//! The commit loop can continue while a [`Write`] runs. If syncs are slow, writes are *offloaded* to other threads, and several may be
+//! in flight (`overlap`). They end in any order, and count as written strictly in the order in which they began (`write`).
 //!
 //! If the disk is full, the batch stays in the buffer, and the next write retries it.
 
+mod overlap;
+mod write;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use retcd_api::raftpb::{Entry, HardState, Message, Snapshot};
 use retcd_api::walpb;
 use retcd_consensus::Persist;
 use retcd_failpoints::hit;
-use retcd_mutants::{Mutant, checks_invariants, is_on};
+use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::backend::Failure;
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Flushed, Wal};
+use retcd_storage::wal::{EntryRef, Wal};
 
-use crate::environment::{CommitEnvironment, LogWrite};
+use self::overlap::Overlap;
+pub(crate) use self::write::Ended;
+use self::write::InFlight;
+pub use self::write::Write;
+use crate::environment::CommitEnvironment;
+use crate::pacing::{LatencyDetector, RateLimit};
 use crate::start::wal_record;
 
 /// The most bytes that may be queued during a write. Above this limit the commit loop waits for the disk.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// The approximate memory overhead of an output or an entry.
 const OVERHEAD_BYTES: usize = 128;
+/// The number of offloaded syncs that may begin at once. It absorbs the jitter between a leader's groups.
+const SYNC_BURST: u32 = 4;
 
-/// One write of the log, with its sync.
-pub struct Write {
-    wal: Box<Wal>,
-    syncs: bool,
-    began: Duration,
-    result: Option<Result<Flushed, wal::Error>>,
-}
-
-impl Write {
-    /// Blocks until the disk is done.
-    pub fn run(&mut self) {
-        self.result = Some(self.wal.flush(self.syncs));
-    }
+/// How the log is synced.
+#[derive(Debug, Clone, Copy)]
+pub struct SyncSettings {
+    /// `--unsafe-no-fsync`: a crash of the machine may lose what was acknowledged.
+    pub is_unsynced: bool,
+    /// Writes are offloaded while their syncs take at least this long.
+    pub slow_from: Duration,
+    /// The least average interval between offloaded syncs.
+    pub interval: Duration,
 }
 
 /// The part of an output that depends on the disk.
@@ -68,13 +76,22 @@ pub(crate) struct Batch {
     snapshot: Option<walpb::Snapshot>,
 }
 
-/// How a write has ended.
-pub(crate) enum Ended {
-    DiskFull,
-    /// The write succeeded. If it included a received snapshot, that snapshot's database must be installed now.
-    Written(Option<walpb::Snapshot>),
+impl Batch {
+    pub(crate) fn has_entries(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
+    fn concat(earlier: Option<Batch>, later: Option<Batch>) -> Option<Batch> {
+        earlier.into_iter().chain(later).reduce(|mut all, later| {
+            debug_assert!(all.number < later.number, "outputs are written in order");
+            join(&mut all.entries, later.entries);
+            join(&mut all.messages, later.messages);
+            Batch { number: later.number, ..all }
+        })
+    }
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub(crate) struct LogWriter {
     /// `None` while a [`Write`] has it.
     wal: Option<Box<Wal>>,
@@ -94,6 +111,16 @@ pub(crate) struct LogWriter {
     is_full: bool,
     /// The duration of the last write that needed a sync.
     took: Option<Duration>,
+    /// Oldest first.
+    in_flight: VecDeque<InFlight>,
+    /// The buffer needs a synced write that overlaps no other.
+    needs_flush: bool,
+    is_flush_offloaded: bool,
+    slow_syncs: LatencyDetector,
+    sync_limit: RateLimit,
+    paced_until: Option<Duration>,
+    may_pad: bool,
+    overlap: Overlap,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,11 +133,17 @@ enum Buffer {
 }
 
 impl LogWriter {
-    pub(crate) fn new(wal: Wal, snapshots: Snapshots, is_unsynced: bool) -> Self {
+    /// Writes overlap only with `may_pad`.
+    pub(crate) fn new(
+        wal: Wal,
+        snapshots: Snapshots,
+        settings: SyncSettings,
+        may_pad: bool,
+    ) -> Self {
         LogWriter {
             wal: Some(Box::new(wal)),
             snapshots,
-            is_unsynced,
+            is_unsynced: settings.is_unsynced,
             queued: Vec::new(),
             queued_bytes: 0,
             batch: None,
@@ -120,19 +153,15 @@ impl LogWriter {
             buffer: Buffer::Empty,
             is_full: false,
             took: None,
+            in_flight: VecDeque::new(),
+            needs_flush: false,
+            is_flush_offloaded: false,
+            slow_syncs: LatencyDetector::new(settings.slow_from),
+            sync_limit: RateLimit::new(settings.interval, SYNC_BURST),
+            paced_until: None,
+            may_pad,
+            overlap: Overlap::default(),
         }
-    }
-
-    pub(crate) fn is_writing(&self) -> bool {
-        self.wal.is_none()
-    }
-
-    /// Whether a write should begin now. The previous write must be reported to Raft first, or its messages would be delayed.
-    pub(crate) fn has_to_write(&self) -> bool {
-        let has_work = self.batch.is_some()
-            || !(self.queued.is_empty() && self.saved.is_empty())
-            || self.buffer == Buffer::Due;
-        has_work && !self.is_writing() && self.written.is_none()
     }
 
     /// Whether the log's buffer holds unwritten records.
@@ -147,7 +176,7 @@ impl LogWriter {
 
     /// Whether the queue behind the running write exceeds [`QUEUED_BYTES_MAX`].
     pub(crate) fn is_congested(&self) -> bool {
-        self.is_writing() && self.queued_bytes > QUEUED_BYTES_MAX
+        self.is_writing() && self.queued_bytes > QUEUED_BYTES_MAX && self.written.is_none()
     }
 
     /// How long the last write with a sync took.
@@ -155,11 +184,14 @@ impl LogWriter {
         self.took
     }
 
-    /// Queues the next output.
-    pub(crate) fn push(&mut self, output: Unwritten) -> Result<(), Failure> {
+    /// Queues the next output. `is_awaited`: commits wait for this member's disk, so overlapping writes would speed them up.
+    pub(crate) fn push(&mut self, output: Unwritten, is_awaited: bool) -> Result<(), Failure> {
         let entries = output.persist.entries.iter();
         let bytes: usize = entries.map(|entry| entry.data.len() + OVERHEAD_BYTES).sum();
         self.queued_bytes += bytes + OVERHEAD_BYTES;
+        if is_awaited && self.is_writing() && output.must_sync() {
+            self.overlap.record_demand();
+        }
         self.queued.push(output);
         self.skip_sync()
     }
@@ -181,18 +213,14 @@ impl LogWriter {
         self.written.take()
     }
 
-    /// Buffers all queued records, and returns their write. `None` if the disk is too full for the file of a received snapshot.
-    pub(crate) fn begin(
-        &mut self,
-        environment: &mut impl CommitEnvironment,
-    ) -> Result<Option<Write>, Failure> {
-        let must_sync = self.batch.is_some() || !(self.queued.is_empty() && self.saved.is_empty());
+    /// Buffers all queued records. Returns false if the disk is too full for the file of a received snapshot.
+    fn buffer_all(&mut self, environment: &mut impl CommitEnvironment) -> Result<bool, Failure> {
         if let Some(snapshot) = self.queued.first().and_then(|first| first.persist.snapshot.clone())
             && !self.save_received(&snapshot, environment)?
         {
             self.is_full = true;
             environment.set_log_full(true);
-            return Ok(None);
+            return Ok(false);
         }
         if !self.queued.is_empty() {
             let batch = self.batch.take();
@@ -202,51 +230,7 @@ impl LogWriter {
             self.buffer_saved(&record)?;
         }
         self.buffer = Buffer::Waiting;
-        let syncs = must_sync && !self.is_unsynced && !is_on(Mutant::AcknowledgeBeforeSync);
-        let wal = self.wal.take().expect("one write at a time");
-        Ok(Some(Write { wal, syncs, began: environment.now(), result: None }))
-    }
-
-    pub(crate) fn end(
-        &mut self,
-        write: Write,
-        environment: &mut impl CommitEnvironment,
-    ) -> Result<Ended, Failure> {
-        let Write { wal, syncs, began, result } = write;
-        self.wal = Some(wal);
-        let result = result.expect("a write is run before it ends");
-        let has_free_space = !result.as_ref().is_err_and(wal::Error::is_shortage);
-        // Only an unwritten output marks the log as full. Other records can wait for the next entries.
-        if self.batch.is_some() {
-            self.is_full = !has_free_space;
-            environment.set_log_full(self.is_full);
-        }
-        if !has_free_space {
-            return Ok(Ended::DiskFull);
-        }
-        let flushed = result.map_err(|error| Failure::because("write the log", error))?;
-        self.buffer = Buffer::Empty;
-        if let Some(index) = self.release_to.take_if(|_| syncs || self.is_unsynced) {
-            self.release(index);
-        }
-        let took = environment.now().saturating_sub(began);
-        assert!(self.written.is_none(), "the previous write was reported to Raft");
-        if checks_invariants() && self.batch.is_some() {
-            assert!(syncs || self.is_unsynced, "outputs count as written only after a sync");
-        }
-        self.written = self.batch.take();
-        let batch = self.written.as_ref();
-        let snapshot = batch.and_then(|batch| batch.snapshot.clone());
-        self.took = batch.map(|_| took).or(self.took);
-        environment.log_written(LogWrite {
-            entries: batch.map_or(&[], |batch| &batch.entries),
-            snapshot_index: snapshot.as_ref().map(|snapshot| snapshot.index),
-            bytes: flushed.bytes,
-            took,
-            sync_took: syncs.then_some(flushed.sync_took),
-        });
-        self.skip_sync()?;
-        Ok(Ended::Written(snapshot))
+        Ok(true)
     }
 
     /// Lets the segments before a snapshot be removed.

@@ -8,9 +8,12 @@
 //! wait when it is sent; those that come later share the next one. Lease renewals need only the index, reads also its entries:
 //!
 //! ```text
-//!   callers ─► next ──(no request is open)──► request ─► Raft: index ─┬─► confirmations are answered
-//!                                                                     └─► applied here? ─► reads are answered
+//!   callers ─► next ─► request ─► Raft: index ─┬─► confirmations are answered
+//!                                              └─► applied here? ─► reads are answered
 //! ```
+//!
+//! Between nearby members the next request waits for the response to the previous one. If rounds are slow, requests overlap at a limited
+//! rate. The clock decides only when a request is sent, never which callers it serves.
 //!
 //! If a response is overdue or the leader changes, another request follows, with a new context. The earlier ones stay open, since
 //! their responses may only be late. A response serves the callers of its request and of all earlier ones, and never those of a
@@ -26,12 +29,19 @@ use retcd_consensus::ReadState;
 use retcd_mutants::{Mutant, is_on};
 
 use crate::environment::Environment;
+use crate::pacing::LatencyDetector;
 use crate::replica::Replica;
 
 /// The value of `awaited` while no read waits for apply.
 const NO_INDEX: u64 = u64::MAX;
 /// The most open read index requests. They span eight election timeouts; a response that takes longer is ignored.
-const REQUESTS_MAX: usize = 16;
+const REQUESTS_MAX: usize = 16 + OVERLAPPING_MAX;
+/// Rounds that take this long overlap.
+const SLOW_ROUND: Duration = Duration::from_millis(1);
+/// Overlapping requests are spread over the duration of a round in this many intervals.
+const REQUESTS_PER_ROUND: u32 = 8;
+/// With this many open requests, only a retry adds another.
+const OVERLAPPING_MAX: usize = 2 * REQUESTS_PER_ROUND as usize;
 
 /// What a caller waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +68,24 @@ struct State<R> {
     requests: VecDeque<Request<R>>,
     /// Reads that wait for their read index to be applied, oldest first.
     unapplied: VecDeque<(u64, Vec<R>)>,
+    slow_rounds: LatencyDetector,
+    /// The duration of the last round.
+    took: Duration,
+}
+
+/// When the next request is sent.
+#[derive(Debug, PartialEq, Eq)]
+enum Start {
+    Now,
+    At(Duration),
+    /// After a response, or when a caller arrives.
+    Later,
+}
+
+impl<R> State<R> {
+    fn may_send(&self) -> bool {
+        self.requests.len() < if self.slow_rounds.is_slow() { OVERLAPPING_MAX } else { 1 }
+    }
 }
 
 struct Request<R> {
@@ -95,6 +123,8 @@ impl<R> Default for Rounds<R> {
             next: Callers::default(),
             requests: VecDeque::new(),
             unapplied: VecDeque::new(),
+            slow_rounds: LatencyDetector::new(SLOW_ROUND),
+            took: Duration::ZERO,
         };
         Rounds {
             state: Mutex::new(state),
@@ -105,9 +135,10 @@ impl<R> Default for Rounds<R> {
 }
 
 impl<R: Copy + Ord> Rounds<R> {
-    /// Adds a caller. Returns whether a request can be sent now.
+    /// Adds a caller. Returns whether a request has to be sent or scheduled.
     fn join(&self, reply_to: R, need: Need) -> bool {
         let mut state = self.state.lock();
+        let is_first = state.may_send() && state.next.is_empty();
         let State { next, requests, .. } = &mut *state;
         let callers = match requests.back_mut() {
             Some(request) if is_on(Mutant::JoinRunningRound) => &mut request.callers,
@@ -117,13 +148,13 @@ impl<R: Copy + Ord> Rounds<R> {
             Need::Index => callers.confirmations.push(reply_to),
             Need::State => callers.reads.push(reply_to),
         }
-        requests.is_empty()
+        is_first || requests.is_empty()
     }
 
     /// Drops the callers that have given up; `cancelled` is sorted.
     fn forget(&self, cancelled: &[R]) {
         let mut state = self.state.lock();
-        let State { next, requests, unapplied } = &mut *state;
+        let State { next, requests, unapplied, .. } = &mut *state;
         let is_wanted = |reply_to: &R| cancelled.binary_search(reply_to).is_err();
         let mut is_needed = false;
         for callers in requests.iter_mut().map(|request| &mut request.callers).chain([next]) {
@@ -142,15 +173,23 @@ impl<R: Copy + Ord> Rounds<R> {
         });
     }
 
-    /// Opens a request with `context`, if callers wait for one and none is open.
-    fn begin(&self, context: u64, now: Duration) -> bool {
+    /// Opens a request with `context`, if callers wait for one and it is due.
+    fn begin(&self, context: u64, now: Duration) -> Start {
         let mut state = self.state.lock();
-        if !state.requests.is_empty() || state.next.is_empty() {
-            return false;
+        if !state.may_send() || state.next.is_empty() {
+            return Start::Later;
+        }
+        let due = state.requests.back().map(|last| last.sent_at + state.took / REQUESTS_PER_ROUND);
+        if let Some(due) = due.filter(|due| *due > now) {
+            return Start::At(due);
         }
         let callers = std::mem::take(&mut state.next);
         state.requests.push_back(Request { context, sent_at: now, callers });
-        true
+        Start::Now
+    }
+
+    fn is_slow(&self) -> bool {
+        self.state.lock().slow_rounds.is_slow()
     }
 
     /// Opens another request with `context`, if the response to the last one is overdue.
@@ -169,11 +208,14 @@ impl<R: Copy + Ord> Rounds<R> {
 
     /// Handles a read index response. Returns the callers that waited only for the index, or `None` if no open request has this
     /// context.
-    fn answered(&self, context: &[u8], index: u64) -> Option<Vec<R>> {
+    fn answered(&self, context: &[u8], index: u64, now: Duration) -> Option<Vec<R>> {
         let mut state = self.state.lock();
         let position = state.requests.iter().rposition(|request| {
             context == request.context.to_be_bytes() || is_on(Mutant::TakeOldReadIndex)
         })?;
+        let took = now.saturating_sub(state.requests[position].sent_at);
+        state.took = took;
+        state.slow_rounds.record(took, false);
         let served = state.requests.drain(..=position).map(|request| request.callers);
         let Callers { confirmations, reads } = served.reduce(Callers::merge)?;
         self.highest.fetch_max(index, Ordering::Release);
@@ -253,11 +295,23 @@ impl<R: Copy + Ord> Replica<R> {
         self.rounds.has_callers()
     }
 
-    fn begin_read_round(&self, environment: &mut impl Environment<ReplyTo = R>) {
+    /// Requests a read index for the waiting callers, now or when the request is due.
+    pub fn begin_read_round(&self, environment: &mut impl Environment<ReplyTo = R>) {
         let context = environment.new_request_id();
-        if self.rounds.begin(context, environment.now()) {
-            self.request_read_index(context, environment);
+        match self.rounds.begin(context, environment.now()) {
+            Start::Now => self.request_read_index(context, environment),
+            Start::At(due) => environment.begin_read_round_at(due),
+            Start::Later => {}
         }
+    }
+
+    /// Lets this leader's rounds overlap if its own reads are slow, or if a round needs a distant voter.
+    pub(crate) fn choose_read_overlap(&self, environment: &impl Environment<ReplyTo = R>) {
+        let voters = self.raft().conf_state().voters.clone();
+        let round_trips = voters.iter().filter_map(|voter| environment.round_trip(*voter));
+        let nearby = round_trips.filter(|round_trip| *round_trip < SLOW_ROUND).count();
+        let overlaps = nearby < voters.len() / 2 || self.rounds.is_slow();
+        self.raft().set_overlaps_reads(overlaps);
     }
 
     /// Requests an index again if the response is overdue; at once when the leader has changed.
@@ -294,7 +348,9 @@ impl<R: Copy + Ord> Replica<R> {
         let mut is_answered = false;
         for state in states {
             environment.read_index_answered(state);
-            if let Some(confirmations) = self.rounds.answered(&state.context, state.index) {
+            if let Some(confirmations) =
+                self.rounds.answered(&state.context, state.index, environment.now())
+            {
                 is_answered = true;
                 if !confirmations.is_empty() {
                     environment.answer_reads(confirmations);
@@ -323,23 +379,44 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_millis(500);
 
     fn answer<R: Copy + Ord>(rounds: &Rounds<R>, context: u64, index: u64) -> Option<Vec<R>> {
-        rounds.answered(&context.to_be_bytes(), index)
+        rounds.answered(&context.to_be_bytes(), index, Duration::ZERO)
     }
 
     #[test]
     fn reads_that_come_during_a_request_share_the_next() {
         let rounds = Rounds::default();
         assert!(rounds.join('a', Need::State));
-        assert!(rounds.begin(1, Duration::ZERO));
+        assert_eq!(rounds.begin(1, Duration::ZERO), Start::Now);
         assert!(!rounds.join('b', Need::State), "a request is open");
-        assert!(!rounds.begin(2, Duration::ZERO));
+        assert_eq!(rounds.begin(2, Duration::ZERO), Start::Later);
         assert_eq!(rounds.finish(|| 100), [], "there is no index yet");
         assert!(answer(&rounds, 1, 7).is_some());
         assert_eq!(rounds.finish(|| 6), [], "7 is not applied");
         assert_eq!(rounds.finish(|| 7), ['a']);
-        assert!(rounds.begin(2, Duration::ZERO));
+        assert_eq!(rounds.begin(2, Duration::ZERO), Start::Now);
         assert!(answer(&rounds, 1, 8).is_none(), "a duplicate of the earlier response");
         assert_eq!(rounds.finish(|| 100), []);
+    }
+
+    #[test]
+    fn slow_rounds_overlap_at_a_limited_rate_and_number() {
+        let (rounds, interval) = (Rounds::default(), SLOW_ROUND);
+        while !rounds.is_slow() {
+            rounds.join(0, Need::Index);
+            rounds.begin(0, Duration::ZERO);
+            rounds.answered(&[0; 8], 1, interval * REQUESTS_PER_ROUND);
+        }
+        for caller in (1..).take(OVERLAPPING_MAX) {
+            let due = interval * caller;
+            assert!(rounds.join(caller, Need::Index));
+            if caller > 1 {
+                assert_eq!(rounds.begin(caller.into(), interval * (caller - 1)), Start::At(due));
+            }
+            assert_eq!(rounds.begin(caller.into(), due), Start::Now);
+        }
+        assert!(!rounds.join(99, Need::Index), "too many requests are open");
+        assert_eq!(answer(&rounds, 3, 7), Some(vec![1, 2, 3]));
+        assert_eq!(answer(&rounds, 2, 7), None);
     }
 
     #[test]
@@ -381,7 +458,7 @@ mod tests {
         answer(&rounds, 1, 7);
         assert!(rounds.has_callers());
         assert!(rounds.join('b', Need::Index));
-        assert!(rounds.begin(2, Duration::ZERO));
+        assert_eq!(rounds.begin(2, Duration::ZERO), Start::Now);
         assert_eq!(answer(&rounds, 2, 8), Some(vec!['b']));
         assert_eq!((rounds.highest_index(), rounds.finish(|| 7)), (8, vec!['a']));
         assert!(!rounds.has_callers());
@@ -392,7 +469,7 @@ mod tests {
         let rounds = Rounds::default();
         for turn in 1..100 {
             rounds.join(turn, Need::State);
-            assert!(rounds.begin(turn, Duration::ZERO));
+            assert_eq!(rounds.begin(turn, Duration::ZERO), Start::Now);
             if turn % 2 == 0 {
                 answer(&rounds, turn, turn);
             }

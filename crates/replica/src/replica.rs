@@ -205,6 +205,7 @@ impl<R: Copy + Ord> Replica<R> {
         let is_leader = raft.is_leader();
         self.react(raft, environment);
         if is_leader {
+            self.choose_read_overlap(environment);
             self.transfer_if_disk_stalls(environment);
             if let Some(to) = preferred.flatten() {
                 environment.transfers_for_priority(to);

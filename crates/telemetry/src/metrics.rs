@@ -174,8 +174,9 @@ metrics! {
     server_snapshot_apply_in_progress_total: Gauge = one(), "etcd_server_snapshot_apply_in_progress_total", "1 while applying a received snapshot.";
     server_version: GaugeVec<1> = by(["server_version"]), "etcd_server_version", "Value 1 for the server version.";
     commit_hop_duration_seconds: HistogramVec<1> = exp_by(["hop"], 0.00001, 2.0, 20), "retcd_commit_hop_duration_seconds", "Time that a batch of writes spent at a hop of the write path: queue (wait of its oldest request), log (write and fsync), apply.";
-    commit_turns_total: CounterVec<1> = by(["thread"]), "retcd_commit_turns_total", "Passes of the loop that logs and applies requests, by thread. The threads client, background and commit are all normal; slow_disk takes over while a log write or an apply takes 10 ms or more in a cluster.";
+    commit_turns_total: CounterVec<1> = by(["thread"]), "retcd_commit_turns_total", "Passes of the loop that logs and applies requests, by thread. The threads client, background and commit are all normal, and so is log if syncs take 1.5 ms or more; slow_disk takes over while an apply or an unusually slow log write takes 10 ms or more in a cluster.";
     commit_batch_requests: Histogram = exp(1.0, 2.0, 14), "retcd_commit_batch_requests", "Requests per batch that is written to the log.";
+    disk_wal_overlapping_syncs_total: Counter = one(), "retcd_disk_wal_overlapping_syncs_total", "Syncs of the log that began while another was in flight. Grows under concurrent writes if syncs take 1.5 ms or more and the disk serves them in parallel.";
     mvcc_cached_value_bytes: Gauge = one(), "retcd_mvcc_cached_value_bytes", "Bytes of current values that are cached in memory.";
     mvcc_versions: GaugeVec<1> = by(["state"]), "retcd_mvcc_versions", "Stored versions of keys: live (the newest version of each existing key) and historic (older versions and tombstones, until they are compacted).";
     mvcc_version_bytes: GaugeVec<1> = by(["state"]), "retcd_mvcc_version_bytes", "Encoded bytes of the stored versions of keys, live and historic.";

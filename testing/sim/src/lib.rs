@@ -194,6 +194,7 @@ pub struct Counts {
     pub membership_changes: usize,
     /// Entries that a member has applied before its own log had them.
     pub applied_early: usize,
+    pub overlapping_writes: usize,
     pub databases_sent: usize,
     /// Those among them that a follower has sent in its leader's place.
     pub databases_of_followers: usize,
@@ -264,6 +265,7 @@ impl std::ops::AddAssign for Counts {
             guarded_writes,
             membership_changes,
             applied_early,
+            overlapping_writes,
             databases_sent,
             databases_of_followers,
             crashes,
@@ -290,6 +292,7 @@ impl std::ops::AddAssign for Counts {
         self.guarded_writes += guarded_writes;
         self.membership_changes += membership_changes;
         self.applied_early += applied_early;
+        self.overlapping_writes += overlapping_writes;
         self.databases_sent += databases_sent;
         self.databases_of_followers += databases_of_followers;
         self.crashes += crashes;
@@ -405,6 +408,7 @@ fn counts(world: &World) -> Counts {
         guarded_writes: locks.2,
         membership_changes: world.workload.changes,
         applied_early: checkers.applied_early,
+        overlapping_writes: checkers.overlapping_writes,
         databases_sent: world.databases_sent,
         databases_of_followers: world.databases_of_followers,
         crashes: world.crashes,

@@ -21,7 +21,7 @@ use retcd_consensus::{Config, InitialState, Output, ReadState};
 use retcd_replica::{
     Apply, Backlog, Command, CommitEnvironment, CommitLoop, DatabaseEnvironment, DatabaseWriter,
     EarlyElection, FLUSH_BYTES_MAX, LogWrite, Outcome, Progress, Proposal, Replica, Requests,
-    VacancyRequest, Waiter, Write, commit_loop, leases, start, with_snapshot,
+    SyncSettings, VacancyRequest, Waiter, Write, commit_loop, leases, start, with_snapshot,
 };
 use retcd_state_machine::backend::{Batch, Failure, MemoryBackend};
 use retcd_state_machine::cluster::{MemberKind, Vacancy};
@@ -48,6 +48,8 @@ const CATCH_UP_ENTRIES: u64 = 20;
 const SNAPSHOT_ENTRIES: u64 = 30;
 /// Steps for which the log is kept for a member to which a database was sent.
 const EXPORT_STEPS: u64 = 300;
+/// Between one and two steps.
+const BORDERLINE_SYNC: Duration = Duration::from_millis(15);
 
 /// What members may differ in.
 #[derive(Debug, Clone, Copy, Default)]
@@ -88,7 +90,11 @@ pub(crate) struct Process {
     pub(crate) hub: Hub,
     /// A write of the log beside which turns are taken.
     write: Option<Write>,
-    /// Likewise an apply, and the step at which it ends.
+    /// The writes of the log threads, and the steps at which they reach the disk.
+    offloaded: Vec<(Write, u64)>,
+    /// Its syncs are slow until they are offloaded, and then often fast, so the mode changes with writes in flight.
+    has_borderline_disk: bool,
+    /// An apply beside which turns are taken, and the step at which it ends.
     apply: Option<(Apply<u64>, u64)>,
     /// The commit loop's sync, and the storage thread's commit, end at these steps.
     synced_at: u64,
@@ -117,6 +123,8 @@ pub(crate) struct Local {
     /// Only a host that returns to a cluster of two voters looks at it.
     publishes_name: bool,
     last_id: u64,
+    /// When the next read round is due, on its clock.
+    read_round_at: Option<Duration>,
     requests: Requests<u64>,
     renewals: Renewals,
     calls: Calls,
@@ -204,10 +212,16 @@ impl Member {
     /// Power failure. A write that was on its way to the disk may have come anywhere.
     pub(crate) fn crash(&mut self, environment: &mut Environment) {
         let Some(mut process) = self.process.take() else { return };
-        let has_write = process.write.is_some() || process.commit.has_to_write();
+        let has_write = process.write.is_some()
+            || process.commit.has_to_write()
+            || !process.offloaded.is_empty();
         if has_write && environment.rng.one_in(2) {
             let fs = self.disk.fs.clone();
             fs.stop_at(fs.operations() + environment.rng.below(8));
+            while !process.offloaded.is_empty() {
+                let next = environment.rng.index(process.offloaded.len());
+                process.offloaded.swap_remove(next).0.run();
+            }
             // It ends with an error if the power fails before all is written.
             let _ = process.write_and_turn(&mut self.disk, environment);
         }
@@ -273,10 +287,16 @@ impl Process {
             stream_buffer_bytes: 400,
             hub_buffer_bytes: usize::MAX,
         };
+        // Writes are offloaded never, always, or depending on their durations.
+        let slow_from = [Duration::MAX, Duration::ZERO, BORDERLINE_SYNC][environment.rng.index(3)];
         let settings = commit_loop::Settings {
             catch_up_entries: if flags.is_arbiter() { 0 } else { CATCH_UP_ENTRIES },
             request_timeout: clock(CALL_STEPS_MAX),
-            is_unsynced: false,
+            sync: SyncSettings {
+                is_unsynced: false,
+                slow_from,
+                interval: clock(environment.rng.below(3)),
+            },
             group_wait: clock(3),
             notice_wait: clock(2),
         };
@@ -289,6 +309,8 @@ impl Process {
             writer: DatabaseWriter::new(reader.clone(), snapshots, snapshot.index, log_bytes),
             hub: Hub::new(hub, reader.revision()),
             write: None,
+            offloaded: Vec::new(),
+            has_borderline_disk: slow_from == BORDERLINE_SYNC,
             apply: None,
             early_election: None,
             synced_at: 0,
@@ -309,6 +331,7 @@ impl Process {
                 has_stamps: environment.plan.protects,
                 publishes_name: environment.plan.loses_several_disks,
                 last_id: id << 48 | incarnation << 32,
+                read_round_at: None,
                 requests: Requests::default(),
                 renewals: Renewals::default(),
                 calls: Calls::new(),
@@ -455,6 +478,15 @@ impl Process {
         disk: &mut Disk,
         environment: &mut Environment,
     ) -> Result<(), Failure> {
+        let (step, now) = (environment.now, self.clock(environment.now));
+        let around = &mut self.local.on(&self.reader, disk, environment);
+        if around.local.read_round_at.take_if(|due| *due <= now).is_some() {
+            self.replica.begin_read_round(around);
+        }
+        for (mut write, _) in self.offloaded.extract_if(.., |(_, ends_at)| *ends_at <= step) {
+            write.run();
+            self.commit.end_write(write, around)?;
+        }
         if self.synced_at <= environment.now {
             let progress = self.write_and_turn(disk, environment)?;
             if matches!(progress, Progress::Idle { has_unwritten: true, .. })
@@ -471,11 +503,20 @@ impl Process {
         environment.checkers.leads(self.id, &self.replica.raft());
         if self.commit.has_to_write() {
             let stalls = !environment.is_calm && environment.rng.one_in(60);
-            self.synced_at = environment.now + environment.rng.below(if stalls { 200 } else { 5 });
-            // Beside most slow writes, and some fast ones.
-            if environment.rng.one_in(4) != stalls {
-                let around = &mut self.local.on(&self.reader, disk, environment);
-                self.write = self.commit.begin_write(around)?;
+            let mut steps = environment.rng.below(if stalls { 200 } else { 5 });
+            if self.has_borderline_disk && !self.commit.offloads() {
+                steps = steps.max(2);
+            }
+            let ends_at = environment.now + steps;
+            // Turns are taken beside most slow writes, and some fast ones.
+            let has_turns = environment.rng.one_in(4) != stalls || self.has_borderline_disk;
+            let around = &mut self.local.on(&self.reader, disk, environment);
+            if self.commit.offloads() {
+                self.offloaded
+                    .extend(self.commit.begin_write(around)?.map(|write| (write, ends_at)));
+            } else {
+                self.synced_at = ends_at;
+                self.write = if has_turns { self.commit.begin_write(around)? } else { None };
             }
         }
         if let Some(index) = self.local.installed.take() {
@@ -508,7 +549,8 @@ impl Process {
         environment: &mut Environment,
     ) -> Result<Progress, Failure> {
         let around = &mut self.local.on(&self.reader, disk, environment);
-        if let Some(mut write) = self.commit.begin_write(around)?.or_else(|| self.write.take()) {
+        let due = if self.commit.offloads() { None } else { self.commit.begin_write(around)? };
+        if let Some(mut write) = due.or_else(|| self.write.take()) {
             write.run();
             self.commit.end_write(write, around)?;
         }
@@ -675,6 +717,10 @@ impl retcd_replica::Environment for Around<'_> {
     /// It takes a turn in every step anyway.
     fn wake_commit_loop(&mut self) {}
 
+    fn begin_read_round_at(&mut self, due: Duration) {
+        self.local.read_round_at = Some(due);
+    }
+
     fn answer_reads(&mut self, reads: Vec<u64>) {
         for call in reads {
             if !self.local.renewals.confirm(call)
@@ -797,6 +843,7 @@ impl CommitEnvironment for Around<'_> {
     }
 
     fn log_written(&mut self, write: LogWrite<'_>) {
+        self.environment.checkers.overlapping_writes += usize::from(write.has_overlapped);
         if write.sync_took.is_some() {
             if let Some(index) = write.snapshot_index {
                 self.disk.durable.replace(index);

@@ -13,7 +13,7 @@ use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::{Config, FailurePersistence, Runner, thread};
 
 use super::sync::{CLOCK, Condvar, Mutex, sleep_until};
-use crate::{Client, Member, Mode, Policy, Progress, Scheduler};
+use crate::{Client, LogThreads, Member, Mode, Policy, Progress, Scheduler};
 
 /// The schedules that each of two seeded strategies explores.
 const SCHEDULES: usize = 500;
@@ -50,6 +50,12 @@ pub(super) struct Loop {
     pub(super) has_failed: bool,
     /// Proposals wait for a group until this time.
     pub(super) group_until: Duration,
+    /// The proposals that were handed to log threads, and the last proposal of each write that has begun.
+    submitted: usize,
+    pub(super) offloaded: Vec<usize>,
+    /// Turns stall while an offloaded write is running.
+    pub(super) is_congested: bool,
+    timer: Option<Duration>,
     drivers: usize,
     is_background_ended: bool,
     background: Option<Waker>,
@@ -57,6 +63,8 @@ pub(super) struct Loop {
 
 pub(super) struct Model {
     pub(super) scheduler: Scheduler<Queue>,
+    offloads: bool,
+    log_threads: LogThreads<usize>,
     state: Mutex<Loop>,
     changed: Condvar,
     /// True while the background thread has left its runtime. Locked while another thread runs the runtime.
@@ -69,12 +77,14 @@ pub(super) fn check(setup: Setup, test: fn(&Arc<Model>)) {
         CLOCK.set(setup.has_clock.then_some(Duration::ZERO));
         let scheduler = Scheduler::new(setup.policy, Duration::from_millis(50));
         scheduler.set_sole_voter(setup.is_sole_voter);
-        scheduler.set_last_sync(SYNC);
+        let (offloads, log_threads) = (setup.policy.offload_from <= SYNC, LogThreads::new(3));
+        scheduler.set_last_sync(SYNC, offloads);
         let (state, changed, runtime) = Default::default();
-        let model = Arc::new(Model { scheduler, state, changed, runtime });
+        let model = Arc::new(Model { scheduler, offloads, log_threads, state, changed, runtime });
         let commit = model.spawn(|model| model.scheduler.run_commit_thread(model));
         let slow_disk = model.spawn(|model| model.scheduler.run_slow_disk_thread(model));
         let background = model.spawn(Model::run_background_thread);
+        let log = model.spawn_log_thread();
         test(&model);
         model.end_background();
         model.scheduler.request_turn(|queue| queue.is_closed = true);
@@ -82,6 +92,8 @@ pub(super) fn check(setup: Setup, test: fn(&Arc<Model>)) {
         commit.join().unwrap();
         model.scheduler.stop();
         slow_disk.join().unwrap();
+        model.log_threads.stop();
+        log.join().unwrap();
         let state = model.state.lock();
         let queued = model.scheduler.inspect(|queue| queue.proposals);
         assert!(state.has_failed || state.answered == state.proposed + queued);
@@ -98,6 +110,22 @@ impl Model {
     pub(super) fn spawn(self: &Arc<Self>, run: fn(&Model)) -> thread::JoinHandle<()> {
         let model = self.clone();
         thread::spawn(move || run(&model))
+    }
+
+    fn spawn_log_thread(self: &Arc<Self>) -> thread::JoinHandle<()> {
+        let model = self.clone();
+        thread::spawn(move || {
+            let write = |last| {
+                model.change(|state| state.offloaded.push(last));
+                model.wait_until(|state| !state.write_hangs);
+                model.change(|state| state.written = state.written.max(last));
+                model.scheduler.drive_after_write(&*model);
+            };
+            model.log_threads.run(write, || {
+                model.spawn_log_thread();
+                true
+            });
+        })
     }
 
     /// Proposes a request as a client thread does.
@@ -146,17 +174,18 @@ impl Model {
             if state.is_background_ended {
                 return Poll::Ready(false);
             }
+            if let Some(due) = state.timer.take() {
+                drop(state);
+                sleep_until(due);
+                return Poll::Ready(true);
+            }
             state.background = Some(context.waker().clone());
             drop(state);
             self.scheduler.poll_background(context).map(|()| true)
         })) {
-            loop {
-                *self.runtime.lock() = true;
-                let due = self.scheduler.drive_background(self);
-                *self.runtime.lock() = false;
-                let Some(due) = due else { break };
-                sleep_until(due);
-            }
+            *self.runtime.lock() = true;
+            self.scheduler.drive_background(self);
+            *self.runtime.lock() = false;
         }
         self.scheduler.end_background();
     }
@@ -165,6 +194,7 @@ impl Model {
     fn write_turn_and_apply(&self, mode: Mode) -> Progress {
         let has_to_write = |state: &Loop| {
             state.written < state.proposed
+                && !self.offloads
                 && state.writer.is_none()
                 && self.now() >= state.group_until
         };
@@ -186,11 +216,20 @@ impl Model {
             state = self.state.lock();
             (state.written, state.writer) = (last, None);
         }
+        if state.is_congested && state.written < state.submitted {
+            return Progress::Stalled;
+        }
         let mut is_closed = false;
         self.scheduler.take(|queue| {
             state.proposed += mem::take(&mut queue.proposals);
             is_closed = queue.is_closed;
         });
+        let is_grouping = state.written < state.proposed && self.now() < state.group_until;
+        if self.offloads && state.submitted < state.proposed && !is_grouping {
+            state.submitted = state.proposed;
+            self.log_threads.submit(state.proposed);
+            return Progress::Busy;
+        }
         if state.answered < state.written && state.applier.is_none() {
             if state.has_long_entries && !mode.applies_long_entries() {
                 return Progress::Stalled;
@@ -204,10 +243,9 @@ impl Model {
             (state.answered, state.applier, state.has_unwritten_index) = (last, None, true);
             return Progress::Busy;
         }
-        let is_grouping = state.written < state.proposed && self.now() < state.group_until;
         if has_to_write(&state) {
             Progress::Busy
-        } else if is_closed && !is_blocked(&state) && !is_grouping {
+        } else if is_closed && !is_blocked(&state) && state.written == state.proposed {
             Progress::Ended
         } else {
             let (due, batch_slots) = (is_grouping.then_some(state.group_until), is_grouping.into());
@@ -230,6 +268,13 @@ impl Member for Model {
         let progress = self.write_turn_and_apply(mode);
         self.change(|state| state.drivers -= drivers);
         progress
+    }
+
+    fn set_timer(&self, due: Duration) {
+        self.change(|state| {
+            state.timer = Some(due);
+            state.background.take().into_iter().for_each(Waker::wake);
+        });
     }
 
     fn write_commit_index(&self) {

@@ -20,7 +20,13 @@ fn check_clusters(has_clock: bool, test: fn(&Arc<Model>)) {
     }
 }
 
+fn offloading(has_clock: bool) -> Setup {
+    Setup { policy: Policy::forcing("log").unwrap(), is_sole_voter: false, has_clock }
+}
+
 fn check_all(has_clock: bool, test: fn(&Arc<Model>)) {
+    check(offloading(has_clock), test);
+    check(Setup { is_sole_voter: true, ..offloading(has_clock) }, test);
     check_clusters(has_clock, test);
     let mut policy = Policy::DEFAULT;
     check(Setup { policy, is_sole_voter: true, has_clock }, test);
@@ -88,6 +94,27 @@ fn a_stuck_write_stops_neither_the_background_runtime_nor_turns() {
 }
 
 #[test]
+fn offloaded_writes_overlap() {
+    check(offloading(false), |model| {
+        model.change(|state| state.write_hangs = true);
+        for count in 1..=3 {
+            model.propose();
+            model.wait_until(|state| state.offloaded.contains(&count));
+        }
+        model.change(|state| state.write_hangs = false);
+        model.wait_until(|state| state.answered == 3);
+    });
+}
+
+#[test]
+fn the_end_of_an_offloaded_write_ends_a_stall() {
+    check(offloading(false), |model| {
+        model.change(|state| state.is_congested = true);
+        propose_from_two_threads(model);
+    });
+}
+
+#[test]
 fn the_end_of_a_late_step_does_not_hide_the_next_one() {
     check_clusters(false, |model| {
         model.scheduler.tick(Duration::MAX);
@@ -105,7 +132,7 @@ fn the_end_of_a_late_step_does_not_hide_the_next_one() {
 
 #[test]
 fn a_stuck_apply_does_not_stop_writes() {
-    check_clusters(false, |model| {
+    let test = |model: &Arc<Model>| {
         model.change(|state| (state.apply_hangs, state.has_long_entries) = (true, true));
         model.propose();
         model.wait_until(|state| state.applier.is_some());
@@ -115,7 +142,9 @@ fn a_stuck_apply_does_not_stop_writes() {
         model.propose();
         model.change(|state| state.apply_hangs = false);
         model.wait_until(|state| state.answered == 3);
-    });
+    };
+    check_clusters(false, test);
+    check(offloading(false), test);
 }
 
 #[test]

@@ -222,6 +222,7 @@ fn what_the_followers_have_synced_is_committed_while_the_leader_still_writes() {
     node.take_output();
     node.step(Message { index: 2, ..answer(MessageType::MsgAppResp, 2, 1) }).unwrap();
     assert_eq!(node.commit_index(), 1, "one follower is no quorum");
+    assert!(node.is_on_quorum_of_followers(1) && !node.is_on_quorum_of_followers(2));
     confirm(&mut node, 2);
     let early = node.take_output();
     assert_eq!(indexes(&early.committed), [2]);
@@ -319,4 +320,20 @@ fn a_late_response_to_an_earlier_round_confirms_no_read() {
     assert!(!is_answered(work(&mut node)));
     node.step(response(3, &second)).unwrap();
     assert!(is_answered(work(&mut node)));
+}
+
+#[test]
+fn an_overlapping_round_confirms_the_reads_before_it_and_no_later_ones() {
+    let mut node = leader();
+    node.set_overlaps_reads(true);
+    let heartbeats = ["a", "b", "c"].map(|name| {
+        assert!(node.read_index(name.into()));
+        node.take_messages().remove(0)
+    });
+    for (round, expected) in [(1, &["a", "b"][..]), (0, &[]), (2, &["c"])] {
+        let context = heartbeats[round].context.clone();
+        node.step(Message { context, ..answer(MessageType::MsgHeartbeatResp, 2, 1) }).unwrap();
+        let reads: Vec<_> = node.take_read_states().into_iter().map(|it| it.context).collect();
+        assert_eq!(reads, expected);
+    }
 }

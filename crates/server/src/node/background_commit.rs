@@ -12,7 +12,6 @@ use tokio::task::JoinHandle;
 use super::committer::Committer;
 use super::handle::enter_runtime;
 use super::mailbox::WaitingCalls;
-use super::short_timer::ShortTimer;
 
 /// The background runtime, its mailbox number and its waiting calls while its thread takes turns. Locked while another thread runs it.
 #[derive(Default)]
@@ -50,9 +49,9 @@ pub(crate) fn run<T>(
     mut serving: JoinHandle<T>,
 ) -> Option<T> {
     enter_runtime(number);
-    let (node, scheduler) = (&committer.node, committer.node.scheduler());
-    let timer = runtime.block_on(async { ShortTimer::new() });
-    let mut due = None;
+    let scheduler = committer.node.scheduler();
+    let expiries = runtime.block_on(async { committer.timer.expiries() });
+    runtime.spawn(committer.node.clone().begin_due_read_rounds());
     loop {
         let ended = {
             let _no_store = NoStoreLock::enter();
@@ -61,7 +60,7 @@ pub(crate) fn run<T>(
                     biased;
                     ended = &mut serving => Some(ended),
                     () = poll_fn(|context| scheduler.poll_background(context)) => None,
-                    () = timer.sleep(due.map(|due| node.until(due))) => None,
+                    () = expiries.next() => None,
                 }
             })
         };
@@ -70,7 +69,7 @@ pub(crate) fn run<T>(
             return ended.ok();
         }
         let take_turns = || scheduler.drive_background(committer);
-        due = committer.background.during(runtime, number, take_turns);
+        committer.background.during(runtime, number, take_turns);
     }
 }
 

@@ -2,26 +2,32 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::thread::{self, Scope};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use retcd_commit_scheduler::{Member, Mode, Progress};
-use retcd_replica::{CommitLoop, Progress as Turn};
+use retcd_commit_scheduler::{LogThreads, Member, Mode, Progress};
+use retcd_replica::{CommitLoop, Progress as Turn, Write};
 use retcd_state_machine::LongEntry;
 use retcd_state_machine::backend::Failure;
+use retcd_storage::wal::WRITES_MAX;
 use retcd_telemetry::metrics::Counter;
 
 use super::background_commit::ParkedRuntime;
 use super::environment::ServerEnvironment;
 use super::handle::NodeHandle;
 use super::mailbox::ReplyTo;
+use super::short_timer::ShortTimer;
 
 pub(crate) struct Committer {
     pub(super) node: NodeHandle,
     /// Lock order: before Raft and the scheduler. Released during a write or an apply, so that another thread can take turns.
     commit_loop: Mutex<(CommitLoop<ReplyTo>, Environment)>,
     pub(super) background: ParkedRuntime,
-    turns: [Arc<Counter>; 4],
+    /// Expires when the background thread must take a turn.
+    pub(super) timer: ShortTimer,
+    pub(crate) log_threads: LogThreads<Write>,
+    turns: [Arc<Counter>; 5],
 }
 
 type Environment = ServerEnvironment<NodeHandle>;
@@ -30,17 +36,57 @@ type Locked<'a> = MutexGuard<'a, (CommitLoop<ReplyTo>, Environment)>;
 impl Committer {
     pub(crate) fn new(node: NodeHandle, commit_loop: CommitLoop<ReplyTo>) -> Self {
         let commit_loop = Mutex::new((commit_loop, Environment::of_commit_loop(node.clone())));
-        let threads = ["client", "background", "commit", "slow_disk"];
+        let threads = ["client", "background", "commit", "slow_disk", "log"];
         let turns = threads.map(|thread| node.metrics().commit_turns_total.with([thread]));
-        Committer { node, commit_loop, background: ParkedRuntime::default(), turns }
+        // One log thread may be the driver while the others write.
+        let (timer, log_threads) = (ShortTimer::new(), LogThreads::new(WRITES_MAX + 1));
+        Committer {
+            node,
+            commit_loop,
+            background: ParkedRuntime::default(),
+            timer,
+            log_threads,
+            turns,
+        }
+    }
+
+    /// Runs offloaded writes on this thread, and on further threads in `scope`, until the log threads are stopped.
+    pub(crate) fn run_log_thread<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
+        let _guard = self.node.fail_on_panic();
+        let spawn = || {
+            let thread = thread::Builder::new().name("log".to_owned());
+            thread.spawn_scoped(scope, || self.run_log_thread(scope)).is_ok()
+        };
+        self.log_threads.run(|write| self.run_offloaded(write), spawn);
+    }
+
+    fn run_offloaded(&self, mut write: Write) {
+        if self.node.failed().is_none() {
+            write.run();
+        }
+        self.with_loop(|locked| {
+            let (commit, environment) = self.unless_failed(locked)?;
+            commit.end_write(write, environment)
+        });
+        self.node.scheduler().drive_after_write(self);
+    }
+
+    /// Fails the member on an error or a panic, before unlocking the loop. Unwinding would leave this thread the driver forever.
+    fn with_loop<T>(&self, run: impl FnOnce(&mut Locked<'_>) -> Result<T, Failure>) -> Option<T> {
+        let mut locked = self.commit_loop.lock();
+        let result = catch_unwind(AssertUnwindSafe(|| run(&mut locked)));
+        let result = result.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")));
+        result.map_err(|failure| self.node.fail(&failure)).ok()
     }
 
     fn run_steps(&self, locked: &mut Locked<'_>, mode: Mode) -> Result<Progress, Failure> {
         let (mut commit, mut environment) = self.unless_failed(locked)?;
-        if !mode.may_advance(commit.has_to_write(), commit.is_writing() || commit.is_applying()) {
+        if !mode.may_advance(commit.has_to_write() && !commit.offloads(), commit.is_blocked()) {
             return Ok(Progress::Declined);
         }
-        if let Some(mut write) = commit.begin_write(environment)? {
+        if !commit.offloads()
+            && let Some(mut write) = commit.begin_write(environment)?
+        {
             // During an apply, report the write as slow: a fast write would clear the scheduler's `is_late`, which the apply has set.
             let took = if commit.is_applying() { Some(Duration::MAX) } else { commit.write_took() };
             self.node.scheduler().write_begins(took.unwrap_or_default());
@@ -57,6 +103,11 @@ impl Committer {
             Turn::Stalled => Progress::Stalled,
             Turn::Closed => Progress::Ended,
         };
+        if commit.offloads()
+            && let Some(write) = commit.begin_write(environment)?
+        {
+            self.log_threads.submit(write);
+        }
         let long = if mode.applies_long_entries() { LongEntry::Apply } else { LongEntry::Leave };
         while let Some(mut apply) = commit.begin_apply(environment) {
             MutexGuard::unlocked(locked, || apply.run(long))?;
@@ -84,12 +135,13 @@ impl Committer {
     }
 
     fn count_turn(&self, mode: Mode) {
-        let [client, background, commit, slow_disk] = &self.turns;
+        let [client, background, commit, slow_disk, log] = &self.turns;
         match mode {
             Mode::Inline | Mode::InlineProposal => client.increment(),
             Mode::Background => background.increment(),
             Mode::CommitThread => commit.increment(),
             Mode::SlowDisk => slow_disk.increment(),
+            Mode::LogThread => log.increment(),
         }
     }
 }
@@ -99,12 +151,12 @@ impl Member for Committer {
         self.node.now()
     }
 
-    /// Fails the member on an error or a panic, before unlocking the loop. Unwinding would leave this thread the driver forever.
     fn advance(&self, mode: Mode) -> Progress {
-        let mut locked = self.commit_loop.lock();
-        let result = catch_unwind(AssertUnwindSafe(|| self.run_steps(&mut locked, mode)));
-        let result = result.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")));
-        result.map_err(|failure| self.node.fail(&failure)).unwrap_or(Progress::Ended)
+        self.with_loop(|locked| self.run_steps(locked, mode)).unwrap_or(Progress::Ended)
+    }
+
+    fn set_timer(&self, due: Duration) {
+        self.timer.set(self.node.instant(due));
     }
 
     fn write_commit_index(&self) {

@@ -77,6 +77,10 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
         let _ = self.node().scheduler().propose(None, |_| Ok::<(), ()>(()));
     }
 
+    fn begin_read_round_at(&mut self, due: Duration) {
+        self.shared().read_timer.set(self.node().instant(due));
+    }
+
     fn answer_reads(&mut self, reads: Vec<ReplyTo>) {
         let mailboxes = &self.shared().mailboxes;
         let mut answers: Vec<Vec<_>> = mailboxes.iter().map(|_| Vec::new()).collect();
@@ -241,7 +245,10 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
         metrics.hop_took(Hop::Log, took);
         metrics.timeline.record(Hop::Log, took, entries.iter().map(request_id));
         let Some(took) = sync_took else { return };
-        self.node.scheduler().set_last_sync(took);
+        self.node.scheduler().set_last_sync(took, write.has_slow_syncs);
+        if write.has_overlapped {
+            metrics.disk_wal_overlapping_syncs_total.increment();
+        }
         metrics.disk_wal_fsync_duration_seconds.observe_duration(took);
         if took > SYNC_WARNING {
             tracing::warn!(took = %logging::took(took), expected_duration = %logging::took(SYNC_WARNING), "slow fdatasync");

@@ -32,6 +32,7 @@ use super::inline_commit;
 use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
+use super::short_timer::ShortTimer;
 use crate::damage;
 use crate::lifeline::{Failed, Lifeline};
 use crate::member_profile::MemberProfile;
@@ -59,6 +60,8 @@ pub(crate) struct Shared {
     pub(super) settings: NodeSettings,
     pub(super) reader: Reader,
     scheduler: Scheduler<Proposals>,
+    /// Expires when the next read round is due.
+    pub(super) read_timer: ShortTimer,
     pub(super) mailboxes: Mailboxes,
     pub(super) replica: Arc<Replica<ReplyTo>>,
     pub(super) storage: StorageHandle,
@@ -146,6 +149,7 @@ impl NodeHandle {
             settings,
             reader,
             scheduler,
+            read_timer: ShortTimer::new(),
             mailboxes,
             replica: Arc::new(replica),
             storage,
@@ -275,6 +279,11 @@ impl NodeHandle {
     /// A cheaper [`now`](Self::now), accurate to a few milliseconds.
     pub(crate) fn coarse_now(&self) -> Duration {
         crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
+    }
+
+    /// Converts a time on the node's clock.
+    pub(super) fn instant(&self, time: Duration) -> Instant {
+        self.shared.started + time
     }
 
     /// The time left until `time` on the node's clock; zero if it has passed.

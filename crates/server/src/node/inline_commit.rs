@@ -31,13 +31,17 @@ pub(super) fn request() {
 pub(crate) async fn run(committer: Arc<Committer>) {
     let requested = REQUESTED.with(|requested| requested.get_or_init(Arc::default).clone());
     let (node, timer) = (&committer.node, ShortTimer::new());
+    let expiries = timer.expiries();
     let mut due = None;
     loop {
         tokio::select! {
             biased;
             () = requested.notified() => {}
-            () = timer.sleep(due.map(|due| node.until(due))) => {}
+            () = expiries.next(), if due.is_some() => {}
         }
         due = client(node).and_then(|client| node.scheduler().drive_inline(&*committer, client));
+        if let Some(due) = due {
+            timer.set(node.instant(due));
+        }
     }
 }

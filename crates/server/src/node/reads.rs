@@ -21,6 +21,15 @@ impl NodeHandle {
         pending.await.map(drop)
     }
 
+    /// Begins the read rounds that were delayed by their rate limit. Ends with its runtime.
+    pub(super) async fn begin_due_read_rounds(self) {
+        let expiries = self.shared.read_timer.expiries();
+        loop {
+            expiries.next().await;
+            self.shared.replica.begin_read_round(&mut ServerEnvironment::new(&self));
+        }
+    }
+
     pub(super) fn new_read(&self) -> (Pending, ReplyTo) {
         let deadline = millis(self.now() + self.shared.settings.request_timeout);
         Pending::new(RUNTIME.get(), deadline, WaitsFor::Read)

@@ -1,37 +1,72 @@
 //! [`ShortTimer`]: waits of less than a millisecond, which tokio's timers would round up.
 
-use std::os::fd::OwnedFd;
-use std::time::Duration;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Instant;
 
+use parking_lot::Mutex;
 use tokio::io::unix::AsyncFd;
+use tokio::sync::Notify;
 
-/// A reusable timer, bound to one runtime.
+/// A reusable timer. Any thread can set it without waking the runtime that waits for it.
 pub(super) struct ShortTimer {
     /// `None` if the system has no timerfd; tokio's timers are used instead.
-    descriptor: Option<AsyncFd<OwnedFd>>,
+    descriptor: Option<OwnedFd>,
+    due: Mutex<Option<Instant>>,
+    /// Awaited only without a descriptor.
+    changed: Notify,
+}
+
+/// The expiries of a timer, on one runtime.
+pub(super) struct Expiries<'a> {
+    timer: &'a ShortTimer,
+    descriptor: Option<AsyncFd<BorrowedFd<'a>>>,
 }
 
 impl ShortTimer {
-    /// A timer of the current runtime.
+    pub(super) fn new() -> Self {
+        ShortTimer { descriptor: system::create(), due: Mutex::default(), changed: Notify::new() }
+    }
+
+    /// Replaces the time of the next expiry.
+    pub(super) fn set(&self, due: Instant) {
+        let mut current = self.due.lock();
+        if current.replace(due) != Some(due) {
+            if let Some(descriptor) = &self.descriptor {
+                system::set(descriptor, due.saturating_duration_since(Instant::now()));
+            }
+            self.changed.notify_one();
+        }
+    }
+
+    /// Registers the timer with the current runtime.
     #[allow(
         deprecated,
         reason = "deprecated for types that may change their descriptor, which this one does not"
     )]
-    pub(super) fn new() -> Self {
-        ShortTimer { descriptor: system::create().and_then(|timer| AsyncFd::new(timer).ok()) }
+    pub(super) fn expiries(&self) -> Expiries<'_> {
+        let descriptor = self.descriptor.as_ref().and_then(|it| AsyncFd::new(it.as_fd()).ok());
+        Expiries { timer: self, descriptor }
     }
+}
 
-    /// Sleeps for `duration`, or forever without one. May return early if the previous sleep was cancelled.
-    pub(super) async fn sleep(&self, duration: Option<Duration>) {
-        let Some(duration) = duration else { return std::future::pending().await };
-        if let Some(descriptor) = &self.descriptor
-            && system::set(descriptor.get_ref(), duration)
-            && let Ok(mut ready) = descriptor.readable().await
-        {
-            // The next expiry makes the descriptor ready again, so it need not be read.
-            ready.clear_ready();
-        } else {
-            tokio::time::sleep(duration).await;
+impl Expiries<'_> {
+    /// Waits for the next expiry. Cancel safe.
+    pub(super) async fn next(&self) {
+        let ShortTimer { due, changed, .. } = self.timer;
+        loop {
+            if let Some(descriptor) = &self.descriptor
+                && let Ok(mut ready) = descriptor.readable().await
+            {
+                // The next expiry makes the descriptor ready again, so it need not be read.
+                ready.clear_ready();
+            } else if let Some(due) = { *due.lock() } {
+                let _ = tokio::time::timeout_at(due.into(), changed.notified()).await;
+            } else {
+                changed.notified().await;
+            }
+            if due.lock().take_if(|due| *due <= Instant::now()).is_some() {
+                return;
+            }
         }
     }
 }
@@ -51,14 +86,14 @@ mod system {
         timerfd_create(TimerfdClockId::Monotonic, flags).ok()
     }
 
-    pub(super) fn set(timer: &OwnedFd, duration: Duration) -> bool {
+    pub(super) fn set(timer: &OwnedFd, duration: Duration) {
         // Zero would disarm the timer.
-        let it_value = Timespec::try_from(duration.max(Duration::from_nanos(1)));
-        let it_interval = Timespec { tv_sec: 0, tv_nsec: 0 };
-        it_value.is_ok_and(|it_value| {
-            let value = Itimerspec { it_interval, it_value };
-            timerfd_settime(timer, TimerfdTimerFlags::empty(), &value).is_ok()
-        })
+        let Ok(it_value) = Timespec::try_from(duration.max(Duration::from_nanos(1))) else {
+            return;
+        };
+        let value = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
+        timerfd_settime(timer, TimerfdTimerFlags::empty(), &value)
+            .expect("the arguments are valid");
     }
 }
 
@@ -71,25 +106,26 @@ mod system {
         None
     }
 
-    pub(super) fn set(_: &OwnedFd, _: Duration) -> bool {
-        false
-    }
+    pub(super) fn set(_: &OwnedFd, _: Duration) {}
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::time::Duration;
 
     use super::*;
 
     #[tokio::test(flavor = "current_thread")]
-    async fn it_waits_again_after_each_end() {
-        let timer = ShortTimer::new();
-        assert_eq!(timer.descriptor.is_some(), cfg!(target_os = "linux"));
-        for duration in [Duration::from_micros(300), Duration::ZERO, Duration::from_micros(300)] {
-            let begun = Instant::now();
-            timer.sleep(Some(duration)).await;
-            assert!(begun.elapsed() >= duration);
+    async fn it_expires_at_the_last_time_that_was_set() {
+        assert_eq!(ShortTimer::new().descriptor.is_some(), cfg!(target_os = "linux"));
+        for timer in [ShortTimer::new(), ShortTimer { descriptor: None, ..ShortTimer::new() }] {
+            let expiries = timer.expiries();
+            for micros in [300, 0, 300] {
+                let due = Instant::now() + Duration::from_micros(micros);
+                timer.set(due + Duration::from_secs(9999));
+                tokio::join!(expiries.next(), async { timer.set(due) });
+                assert!(Instant::now() >= due);
+            }
         }
     }
 }

@@ -34,6 +34,8 @@ use crate::waiting_ports::WaitingPorts;
 /// See [`commit_loop::Settings`]. Both are batching delays that wait for no response, so they do not depend on the round-trip time.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
 const NOTICE_WAIT: Duration = Duration::from_millis(10);
+/// Network disks are sold by IOPS, so overlapping syncs stay below 1,000 per second.
+const SYNC_INTERVAL: Duration = Duration::from_micros(1020);
 
 impl Member {
     /// `runtime` is for requests between members.
@@ -136,7 +138,11 @@ impl Member {
         let settings = commit_loop::Settings {
             catch_up_entries: profile.catch_up_entries,
             request_timeout: config.request_timeout(),
-            is_unsynced: config.unsafe_no_fsync,
+            sync: retcd_replica::SyncSettings {
+                is_unsynced: config.unsafe_no_fsync,
+                slow_from: node.scheduler().policy().offload_from,
+                interval: SYNC_INTERVAL,
+            },
             group_wait: GROUP_WAIT,
             notice_wait: NOTICE_WAIT,
         };

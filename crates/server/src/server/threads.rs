@@ -14,13 +14,15 @@ pub(super) struct Threads {
     node: NodeHandle,
     commit: Option<JoinHandle<()>>,
     slow_disk: Option<JoinHandle<()>>,
+    /// The first log thread, which joins the others.
+    log: Option<(JoinHandle<()>, Arc<Committer>)>,
     storage: Option<JoinHandle<()>>,
     pub(super) backup: Option<Backup>,
 }
 
 impl Threads {
     pub(super) fn new(node: NodeHandle) -> Self {
-        Threads { node, commit: None, slow_disk: None, storage: None, backup: None }
+        Threads { node, commit: None, slow_disk: None, log: None, storage: None, backup: None }
     }
 
     pub(super) fn start(
@@ -34,6 +36,9 @@ impl Threads {
                 node.fail(&failure);
             }
         })?);
+        let member = committer.clone();
+        let run = move |_: &NodeHandle| std::thread::scope(|scope| member.run_log_thread(scope));
+        self.log = Some((self.spawn("log", run)?, committer.clone()));
         let member = committer.clone();
         let run = move |node: &NodeHandle| node.scheduler().run_commit_thread(&*member);
         self.commit = Some(self.spawn("commit", run)?);
@@ -65,6 +70,10 @@ impl Drop for Threads {
         if let Some(slow_disk) = self.slow_disk.take() {
             self.node.scheduler().stop();
             let _ = slow_disk.join();
+        }
+        if let Some((log, committer)) = self.log.take() {
+            committer.log_threads.stop();
+            let _ = log.join();
         }
         if let Some(backup) = self.backup.take() {
             backup.stop();

@@ -210,7 +210,7 @@ impl Shared {
             // The hash treats the records up to the previous compaction differently, so a run across it is read.
             let above_blocks = from.max(end_of(progress.sums.revision()));
             let run = progress.runs.peek(above_blocks, end_of(job.previous), end_of(job.target));
-            let end = run.map_or(end_of(job.target), |run| run.first);
+            let end = run.map_or_else(|| end_of(job.target), |run| run.first);
             if from < end {
                 let (slice, is_end) = stored_records_before(backend, from, end, limit - records)?;
                 dropped.extend(self.examine_new(job, progress, &slice));

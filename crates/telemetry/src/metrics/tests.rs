@@ -148,6 +148,7 @@ retcd_commit_batch_requests histogram - 1/2/14
 retcd_commit_hop_duration_seconds histogram hop 0.00001/2/20
 retcd_commit_turns_total counter thread -
 retcd_disk_shortage gauge file -
+retcd_disk_wal_overlapping_syncs_total counter - -
 retcd_mvcc_cached_value_bytes gauge - -
 retcd_mvcc_history_revisions gauge - -
 retcd_mvcc_version_bytes gauge state -

@@ -31,6 +31,7 @@ pub(crate) type Violations = Vec<String>;
 pub(crate) struct Checkers {
     /// Entries that a member has applied before its own log had them.
     pub(crate) applied_early: usize,
+    pub(crate) overlapping_writes: usize,
     pub(crate) violations: Violations,
     pub(crate) agreement: Agreement,
     pub(crate) states: States,

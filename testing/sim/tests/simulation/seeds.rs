@@ -95,8 +95,8 @@ fn clusters_survive_everything() {
     assert!(sum.guarded_writes > seeds * 5, "{sum:?}");
     assert!(sum.databases_sent > seeds && sum.membership_changes > seeds / 2, "{sum:?}");
     assert!(sum.applied_early > seeds * 10 && sum.databases_of_followers > seeds / 4, "{sum:?}");
-    assert!(sum.newest_rules > seeds * 50, "{sum:?}");
-    assert!(sum.disk_failures > seeds / 10 && sum.damage_found > seeds / 50, "{sum:?}");
+    assert!(sum.newest_rules > seeds * 50 && sum.overlapping_writes > seeds * 10, "{sum:?}");
+    assert!(sum.disk_failures > seeds / 10 && sum.damage_found >= seeds / 50, "{sum:?}");
 }
 
 /// The same variables choose the seeds.

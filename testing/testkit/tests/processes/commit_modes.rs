@@ -32,6 +32,21 @@ async fn slow_disk() {
     survives_faults(3, "slow_disk", &["client", "background"]).await;
 }
 
+#[tokio::test]
+async fn log_threads() {
+    survives_faults(3, "log", &[]).await;
+}
+
+#[tokio::test]
+async fn log_threads_of_a_sole_voter() {
+    survives_faults(1, "log", &[]).await;
+}
+
+#[test]
+fn the_disk_hangs_under_the_log_threads() {
+    answers_while_its_disk_hangs(0, &forcing("log"));
+}
+
 #[test]
 fn the_disk_hangs_after_an_inline_proposal() {
     answers_while_its_disk_hangs(0, &forcing("client"));

@@ -64,7 +64,10 @@ pub(crate) fn answers_while_its_disk_hangs(leader: usize, environment: &[(&str, 
             client(&cluster, first).move_leader(cluster.id(leader)).await.unwrap();
             assert_eq!(cluster.leader().await, leader);
             let client = client(&cluster, 0);
-            client.put(put(0)).await.unwrap();
+            // A member offloads no write before its 16th sync.
+            for _ in 0..20 {
+                client.put(put(0)).await.unwrap();
+            }
 
             let hang = disk.hang();
             for number in 1..=10 {

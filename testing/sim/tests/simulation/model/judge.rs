@@ -59,6 +59,13 @@ pub(crate) fn is_available() -> bool {
     *IS_AVAILABLE
 }
 
+/// Visits all states of a module, within the bounds of its `.cfg` file.
+pub(crate) fn check_module(name: &str) {
+    let output = Command::new(TLC).arg(name).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && said.contains("No error has been found"), "{said}");
+}
+
 /// Judges traces in one run of TLC. `None` stands for an accepted one.
 #[allow(clippy::disallowed_types, reason = "TLC reads a file")]
 pub(crate) fn judge(traces: &[Vec<Line>]) -> Vec<Option<Refusal>> {

@@ -13,7 +13,7 @@ use retcd_mutants::{Mutant, switch};
 use retcd_sim::Plan;
 use retcd_sim::model::{self, Event, Kind, Line, Trace};
 
-use judge::{from_environment, is_available, json, judge};
+use judge::{check_module, from_environment, is_available, json, judge};
 
 /// Enough for every kind of run and of line.
 const TRACES: u64 = 16;
@@ -27,14 +27,14 @@ const MISTAKES: &[(Mutant, u64)] = &[
     (Mutant::PromiseBeforeSync, 0),
     (Mutant::ForgetVotes, 0),
     (Mutant::CommitAlone, 0),
-    (Mutant::DatabaseAheadOfLog, 15),
+    (Mutant::DatabaseAheadOfLog, 32),
     (Mutant::SnapshotAheadOfDatabase, 1),
     (Mutant::DatabaseAheadOfSnapshot, 2),
-    (Mutant::CutUnconfirmed, 833),
+    (Mutant::CutUnconfirmed, 1015),
     (Mutant::MembersWithoutRaft, 9),
-    (Mutant::TakeTornRecord, 53),
+    (Mutant::TakeTornRecord, 79),
     (Mutant::ForgetSegmentName, 0),
-    (Mutant::BeginLostLogAgain, 16),
+    (Mutant::BeginLostLogAgain, 66),
 ];
 /// Seeds to try per mistake.
 const MISTAKE_TRACES: u64 = 3000;
@@ -74,6 +74,14 @@ fn the_model_accepts_what_ships() {
     assert!(refused.is_empty(), "refused: {refused:?}");
     for wanted in WANTED.iter().filter(|_| count >= TRACES) {
         assert!(counts.contains_key(wanted), "no trace has {wanted}");
+    }
+}
+
+#[test]
+fn overlapping_writes_and_read_rounds_are_safe_in_any_order() {
+    if is_available() {
+        check_module("Log");
+        check_module("Reads");
     }
 }
 
