@@ -379,7 +379,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         unit => return Err(format!("unknown unit {unit:?}: use ms, s or m")),
     };
     let number: f64 = digits.parse().map_err(|_| format!("{text:?} is not a time such as 5s"))?;
-    Duration::try_from_secs_f64(number * scale).map_err(|error| error.to_string())
+    Duration::try_from_secs_f64(number * scale)
+        .map_err(|_| format!("{text:?} is negative or too long"))
 }
 
 /// The default directory for the data of servers. Not the system's temporary directory, which is often in memory.

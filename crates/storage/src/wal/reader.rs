@@ -87,7 +87,8 @@ pub fn valid_snapshots(
     dir: &Path,
     applied: u64,
 ) -> Result<Vec<walpb::Snapshot>, Error> {
-    let mut reader = Reader::open(fs, dir)?;
+    // The replay that follows checks the remainder.
+    let mut reader = Reader { checks_remainder: false, ..Reader::open(fs, dir)? };
     let mut snapshots = Vec::new();
     let mut commit = 0;
     while let Some(item) = reader.next_item()? {
@@ -181,17 +182,19 @@ pub struct Reader {
     metadata: Option<Bytes>,
     window: Window,
     is_torn: bool,
+    /// Whether reaching the end also checks the bytes after it. That is wrong for a log that is being written.
+    checks_remainder: bool,
 }
 
 impl Reader {
-    /// Opens all segments of a directory, without locks.
+    /// Opens all segments of a log that no process writes, without locks.
     ///
     /// # Errors
     /// When there is no log, a segment is missing in between or cannot be opened.
     pub fn open(fs: &dyn Fs, dir: &Path) -> Result<Self, Error> {
         let names = segment::list(fs, dir)?;
         segment::check_complete(fs, dir, &names)?;
-        Reader::of(fs, dir, &names)
+        Ok(Reader { checks_remainder: true, ..Reader::of(fs, dir, &names)? })
     }
 
     /// Opens these segments, without locks.
@@ -213,6 +216,7 @@ impl Reader {
             metadata: None,
             window: Window::default(),
             is_torn: false,
+            checks_remainder: false,
         }
     }
 
@@ -230,10 +234,10 @@ impl Reader {
                 Frame::End if self.records < HEADER_RECORDS => {
                     return Err(self.damaged("the segment ends within its header"));
                 }
-                Frame::End if self.is_in_last() => return Ok(None),
+                Frame::End if self.is_in_last() => break,
                 Frame::Torn if self.is_in_last() && self.records >= HEADER_RECORDS => {
                     self.is_torn = true;
-                    return Ok(None);
+                    break;
                 }
                 Frame::Torn => return Err(self.damaged("the segment is cut short")),
                 Frame::End => {
@@ -246,6 +250,10 @@ impl Reader {
                 }
             }
         }
+        if self.checks_remainder {
+            self.check_remainder()?;
+        }
+        Ok(None)
     }
 
     /// The end of the valid records, if the rest was torn by a crash. Known after the last record was read.
@@ -265,12 +273,19 @@ impl Reader {
     }
 
     /// Checks the bytes after the last record of a log that no process writes. Returns the offset from which they are zero.
-    pub(super) fn check_remainder(&self) -> Result<u64, Error> {
+    fn check_remainder(&self) -> Result<u64, Error> {
         let segment = &self.segments[self.current];
         let remainder = Remainder::scan(segment.file.as_ref(), self.offset)
             .map_err(|error| Error::io(Operation::Read, &segment.path, self.offset, error))?;
         if !remainder.may_be_torn() {
             return Err(self.damaged("synced records are missing, and later records follow them"));
+        }
+        if remainder.end > self.offset && !self.is_torn {
+            tracing::warn!(
+                file = %segment.path.display(),
+                offset = self.offset,
+                "the log has a gap among its last writes, as after a crash; discarding the writes after it"
+            );
         }
         Ok(remainder.end)
     }

@@ -92,7 +92,7 @@ fn first_damage(fs: &dyn Fs, dir: &Path, keys: &Keys) -> Result<(), Error> {
             RecordType::Metadata | RecordType::Crc => {}
         }
     }
-    reader.check_remainder().map(drop)
+    Ok(())
 }
 
 fn read_file(fs: &dyn Fs, path: &Path) -> Result<Bytes, Error> {

@@ -63,7 +63,11 @@ impl Workload for Preload {
 
     fn check(&self, load: &Load) -> Result<()> {
         ensure!(self.batch > 0 && self.times > 0, "--batch and --times must be positive");
-        ensure!(self.batch <= load.keys.count(), "a transaction must not put one key twice");
+        ensure!(
+            self.batch <= load.keys.count(),
+            "--keys must be at least {}: a transaction must not put one key twice",
+            self.batch
+        );
         Ok(())
     }
 

@@ -87,6 +87,9 @@ fn a_lost_sector_before_the_last_writes_is_damage() {
             let fs = fs.copy();
             assert!(fs.damage(&recent.file, |bytes| bytes[sector * 512..][..512].fill(0)));
             assert!(open(&fs).unwrap_err().is_damage(), "sector {sector}");
+            let mut reader = Reader::open(&fs, Path::new(DIR)).unwrap();
+            let mut items = std::iter::from_fn(|| reader.next_item().transpose());
+            assert!(items.any(|item| item.is_err()), "an export would end at sector {sector}");
             let salvaged = wal::salvage(&fs, Path::new(DIR), 0, &Keys::default()).unwrap();
             assert!(salvaged.damage.is_some(), "sector {sector}");
         }
