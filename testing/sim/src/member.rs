@@ -329,7 +329,7 @@ impl Process {
                 ticks: 0,
                 is_log_full: false,
                 has_stamps: environment.plan.protects,
-                publishes_name: environment.plan.loses_several_disks,
+                publishes_name: environment.plan.has_newcomers,
                 last_id: id << 48 | incarnation << 32,
                 read_round_at: None,
                 requests: Requests::default(),
