@@ -6,7 +6,7 @@
 //! At most one thread is the *driver*, which takes turns until the loop is idle. Two threads help if the driver is stuck in a write
 //! or an apply: the slow-disk thread takes the turns, and the commit thread runs a stuck background thread's runtime.
 //!
-//! If all syncs are slow, the driver offloads its writes to the [`LogThreads`], and a log thread takes the turn after its write.
+//! If most syncs are slow, the driver offloads its writes to the [`LogThreads`], and a log thread takes the turn after its write.
 //!
 //! All state is under one lock, which is never held during a call to the [`Member`]. The tests run this code under a model checker.
 

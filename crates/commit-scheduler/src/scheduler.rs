@@ -48,6 +48,7 @@ struct State<Q> {
     needs_slow_disk: bool,
     /// An offloaded write has ended since the commit thread last stalled.
     has_written: bool,
+    /// The commit thread pauses before it retries a stalled loop.
     is_stalled: bool,
     is_stopped: bool,
     /// Wakes the background runtime, on whichever thread runs it.

@@ -15,7 +15,7 @@
 //! entries that the other members commit are applied and answered before the local log has them, and the outputs of these turns
 //! form the next write. During a slow apply, votes and entries are still written, so elections and replication continue.
 //!
-//! If all syncs are slow, step 1 only hands the write to another thread ([`CommitLoop::offloads`]), and turns never wait for the disk.
+//! If most syncs are slow, step 1 only hands the write to another thread ([`CommitLoop::offloads`]), and turns never wait for the disk.
 //!
 //! A hard state that only moves the commit index needs no sync: it is written with the next batch, or when the member
 //! has been idle for a moment.
@@ -111,7 +111,7 @@ pub struct CommitLoop<R> {
     grouping: Grouping,
     /// The commit index at the end of the last write.
     committed_by_last_write: u64,
-    /// False on a leader whose followers keep up and are a quorum by themselves.
+    /// Whether commits wait for this member's disk. False on a leader whose followers keep up and are a quorum by themselves.
     is_disk_awaited: bool,
     /// When the commit index last changed, and since when a commit notice has been pending.
     committed_at: Duration,

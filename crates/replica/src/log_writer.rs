@@ -111,13 +111,14 @@ pub(crate) struct LogWriter {
     is_full: bool,
     /// The duration of the last write that needed a sync.
     took: Option<Duration>,
-    /// Oldest first.
+    /// The block writes that do not count as durable yet, oldest first.
     in_flight: VecDeque<InFlight>,
     /// The buffer needs a synced write that overlaps no other.
     needs_flush: bool,
     is_flush_offloaded: bool,
     slow_syncs: LatencyDetector,
     sync_limit: RateLimit,
+    /// The time until which `sync_limit` delays the next sync, as of the last turn or write.
     paced_until: Option<Duration>,
     may_pad: bool,
     overlap: Overlap,
