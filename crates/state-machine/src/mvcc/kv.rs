@@ -60,9 +60,12 @@ impl<'a> KeyValue<'a> {
 
     /// The encoded message in shared bytes; `scratch` saves an allocation.
     pub fn to_encoded(&self, scratch: &mut Vec<u8>) -> Encoded {
-        scratch.clear();
+        // Large allocations are page-aligned, so without this offset both copies would move a value forward by a few bytes within its
+        // page. On AMD Zen 3, `memcpy` is six times slower for such addresses.
+        const OFFSET: usize = 2048;
+        scratch.resize(OFFSET, 0);
         self.encode(scratch);
-        Encoded::from(scratch.as_slice())
+        Encoded::from(&scratch[OFFSET..])
     }
 
     /// The same without its value.
@@ -169,6 +172,9 @@ mod tests {
             prop_assert_eq!(&encoded, &expected);
             prop_assert_eq!(kv.encoded_len(), encoded.len());
             prop_assert_eq!(KeyValue::decode(&encoded), Some(kv));
+            for _ in 0..2 {
+                prop_assert_eq!(&*kv.to_encoded(&mut encoded), &expected[..], "with a used scratch buffer");
+            }
         }
     }
 
