@@ -24,7 +24,9 @@ use crate::{Role, convert};
 
 /// An arbiter steps down after this many election timeouts in which no follower makes progress.
 const IDLE_TIMEOUTS_MAX: usize = 3;
-/// Maximum number of in-flight appends to an arbiter. Each takes up to a megabyte of the arbiter's memory.
+/// An arbiter lags if its unacknowledged entries exceed this size.
+const BACKLOG_BYTES_MAX: u64 = 1 << 20;
+/// Maximum number of in-flight appends to an arbiter that lags. Each takes up to a megabyte of the arbiter's memory.
 const INFLIGHT_MAX: usize = 2;
 
 #[derive(Debug, Default)]
@@ -138,10 +140,15 @@ impl Node {
         }
     }
 
-    pub(crate) fn tick_arbiter(&mut self) {
-        for id in &self.arbiters {
-            self.library.limit_inflight(*id, INFLIGHT_MAX);
+    /// Bounds the memory of arbiters. Small appends are not limited, because a commit may depend on an arbiter's response.
+    pub(crate) fn limit_appends_to_arbiters(&mut self) {
+        for &id in &self.arbiters {
+            let lags = self.library.backlog_bytes(id).is_none_or(|bytes| bytes > BACKLOG_BYTES_MAX);
+            self.library.limit_inflight(id, if lags { INFLIGHT_MAX } else { usize::MAX });
         }
+    }
+
+    pub(crate) fn tick_arbiter(&mut self) {
         let Some(mut arbiter) = self.arbiter.take() else { return };
         arbiter.read.clear();
         if self.is_leader() {

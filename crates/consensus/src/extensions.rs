@@ -12,7 +12,7 @@
 //! | `MsgHeartbeat` to an observer | `index` | the same; it also shows that the leader supports relays |
 //! | `MsgHeartbeatResp` | `index` | the position of an observer's source among the voters, from 1 |
 //! | | `rejectHint` | the leadership priority |
-//! | | `commit` | the follower's commit index, which the library sets |
+//! | | `commit` | the follower's commit index, as far as its log is durable |
 //! | | `logTerm` | the first entry in an arbiter's log |
 //! | | `reject` | the follower's files are damaged |
 //! | 7001, from an observer to its source | `index`, `commit`, `reject` | the fields of [`Subscribe`] |
@@ -78,6 +78,7 @@ impl FollowerState {
     pub(crate) fn write(&self, response: &mut Message) {
         response.index = self.source.map_or(0, |position| position as u64 + 1);
         response.reject_hint = self.priority.into();
+        response.commit = self.report.commit;
         response.log_term = self.report.log_start.unwrap_or(0);
         response.reject = self.report.is_damaged;
     }

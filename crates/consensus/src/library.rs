@@ -234,8 +234,15 @@ impl Library {
         self.0.raft.send_append(to);
     }
 
+    /// The approximate size of the entries that a member has not acknowledged; `None` if some of them are compacted.
+    pub(crate) fn backlog_bytes(&self, of: u64) -> Option<u64> {
+        let stable = self.log().bytes_after(self.members().get(of)?.matched)?;
+        Some(stable + self.0.raft.raft_log.unstable.entries_size as u64)
+    }
+
     /// Limits in-flight appends to a member. Must be repeated: the library resets the limit when it re-creates the member's progress.
     pub(crate) fn limit_inflight(&mut self, to: u64, appends: usize) {
+        let appends = appends.min(self.0.raft.max_inflight);
         self.0.raft.adjust_max_inflight_msgs(to, appends);
     }
 

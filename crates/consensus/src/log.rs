@@ -30,6 +30,8 @@ pub(crate) struct Log {
     base_index: u64,
     base_term: u64,
     entries: VecDeque<raftpb::Entry>,
+    /// A running total of the entries' sizes: its value at the base, and after each entry.
+    totals: VecDeque<u64>,
     /// For the library, which reads it once at start.
     initial: RaftState,
     /// Metadata for a snapshot of the applied state.
@@ -50,6 +52,7 @@ impl Log {
             base_index,
             base_term,
             entries: VecDeque::new(),
+            totals: VecDeque::from([0]),
             initial,
             applied,
             sends_snapshots: true,
@@ -84,7 +87,19 @@ impl Log {
         let keep = first.index.checked_sub(self.first()).expect("new entries are above the base");
         assert!(keep <= self.entries.len() as u64, "entries leave no gap");
         self.entries.truncate(position(keep));
+        self.totals.truncate(position(keep) + 1);
+        let mut total = self.totals[position(keep)];
+        self.totals.extend(entries.iter().map(|entry| {
+            total += entry.data.len() as u64 + ENTRY_OVERHEAD_BYTES;
+            total
+        }));
         self.entries.extend(entries);
+    }
+
+    /// The approximate size of the entries after `index`; `None` if some of them are compacted.
+    pub(crate) fn bytes_after(&self, index: u64) -> Option<u64> {
+        let skipped = position(index.min(self.last()).checked_sub(self.base_index)?);
+        Some(self.totals[self.entries.len()] - self.totals[skipped])
     }
 
     /// Drops all entries: the log continues after a snapshot.
@@ -92,12 +107,15 @@ impl Log {
         self.base_index = index;
         self.base_term = term;
         self.entries.clear();
+        self.totals.truncate(1);
     }
 
     /// Drops the entries up to and including `index`, which must be applied.
     pub(crate) fn compact(&mut self, index: u64) {
         let Some(term) = self.term_at(index) else { return };
-        self.entries.drain(..position(index - self.base_index));
+        let count = position(index - self.base_index);
+        self.entries.drain(..count);
+        self.totals.drain(..count);
         self.base_index = index;
         self.base_term = term;
     }

@@ -591,6 +591,7 @@ impl Node {
         }
         self.library.set_election_timeout(self.election_timeout);
         self.start_waiting_reads();
+        self.limit_appends_to_arbiters();
         self.hand_over();
         self.check_invariants();
         self.write_journal();

@@ -10,7 +10,7 @@ const LAG_TIMEOUTS: usize = 4;
 /// A member's last report about its data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The member's log matches up to this index, even if a new leader has not probed it yet.
+    /// The member's durable log matches up to this index, even if a new leader has not probed it yet.
     pub commit: u64,
     /// The first entry that an arbiter's log still has. `None` for other members.
     pub log_start: Option<u64>,
@@ -58,7 +58,7 @@ impl Node {
             return self.reports.followers.get(&id).copied().unwrap_or_default();
         }
         Report {
-            commit: self.commit_index(),
+            commit: self.logged_index(),
             log_start: self.is_arbiter().then_some(self.reports.log_start),
             is_damaged: self.reports.is_damaged || self.has_lost_entries(),
         }

@@ -94,6 +94,20 @@ fn responses_that_need_no_durable_state_do_not_wait_for_the_disk() {
 }
 
 #[test]
+fn a_heartbeat_response_reports_only_durable_entries() {
+    let mut node = follower();
+    let reported = |node: &mut Node| {
+        node.step(message(MessageType::MsgHeartbeat, 1, 2)).unwrap();
+        node.take_messages().last().unwrap().commit
+    };
+    node.step(append(1, 2, (3, 1), vec![entry(4, 2)], 4)).unwrap();
+    let slow = node.take_output();
+    assert_eq!(reported(&mut node), 3);
+    node.persisted(slow.number);
+    assert_eq!(reported(&mut node), 4);
+}
+
+#[test]
 fn entries_that_are_replaced_while_they_are_written_count_after_the_next_write() {
     let mut node = follower();
     let lost: Vec<_> = (4..=6).map(|index| entry(index, 2)).collect();

@@ -91,6 +91,24 @@ fn proposals_of_followers_leave_with_the_leaders_own() {
 }
 
 #[test]
+fn appends_to_an_arbiter_are_limited_by_their_size() {
+    let mut node = leader();
+    node.set_kinds(Vec::new(), vec![3]);
+    for (bytes, expected) in [(100, 20), (1 << 20, 2), (300_000, 4), (100, 20)] {
+        let mut sent = 0;
+        for _ in 0..20 {
+            node.propose(vec![vec![7; bytes].into()]).unwrap();
+            sent +=
+                work(&mut node).iter().filter(|it| it.to == 3 && !it.entries.is_empty()).count();
+        }
+        assert_eq!(sent, expected, "entries of {bytes} bytes");
+        let last = node.last_index();
+        confirm(&mut node, last);
+        work(&mut node);
+    }
+}
+
+#[test]
 fn a_proposal_of_a_follower_does_not_wait_while_the_log_is_written() {
     let mut node = leader();
     node.propose(vec![Bytes::from_static(b"a")]).unwrap();
