@@ -133,7 +133,8 @@ static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
 pub(crate) fn write_zeros(file: &dyn File, from: u64, to: u64) -> io::Result<()> {
     let mut offset = from;
     while offset < to {
-        let len = (to - offset).min(ZEROS.len() as u64);
+        // Aligned pieces, so that a crash between two of them leaves no sector half zeroed.
+        let len = (to - offset).min(ZEROS.len() as u64 - offset % ZEROS.len() as u64);
         file.write_at(prefix(&ZEROS, len), offset)?;
         offset += len;
     }

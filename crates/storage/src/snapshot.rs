@@ -163,7 +163,8 @@ impl Snapshots {
     /// I/O.
     pub fn purge_before(&self, index: u64) -> Result<(), Error> {
         let mut older = self.names()?.into_iter().filter(|name| name.index < index);
-        older.try_for_each(|name| self.remove(&name.to_string()))
+        older.try_for_each(|name| self.remove(&name.to_string()))?;
+        self.fs.sync_dir(&self.dir).map_err(|source| io_error("sync", &self.dir, source))
     }
 
     /// Removes incomplete files that a crash has left: `tmp*`, `db.tmp.*`, `*.tmp`.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use retcd_api::raftpb::Entry;
 
-use super::error::Error;
+use super::error::{Error, Operation};
 use super::reader::Reader;
 use super::record::{EntryRef, RecordType, decode_entry};
 use super::segment::{self, SegmentName};
@@ -67,9 +67,13 @@ pub fn purge_former_keys(
         key.as_ref().is_ok_and(|key| key.is_none_or(|key| key == current))
     };
     let Some(last) = segments.iter().rposition(|(_, key)| !is_clean(key)) else {
-        return Ok(segments
-            .first()
-            .map_or(FormerKeys::Kept, |(first, _)| FormerKeys::None(first.first_index)));
+        // While the last segment has no data, a batch that was encrypted with a former key may still be on its way there.
+        if !matches!(segments.last(), Some((_, Ok(Some(_))))) {
+            return Ok(FormerKeys::Kept);
+        }
+        // A crash must not bring removed segments back.
+        fs.sync_dir(dir).map_err(|error| Error::io(Operation::Sync, dir, 0, error))?;
+        return Ok(FormerKeys::None(segments[0].0.first_index));
     };
     match segments.get(last + 1) {
         Some((next, _)) if next.first_index <= dispensable => {

@@ -425,7 +425,8 @@ impl Wal {
             Err(error) => {
                 let error = Error::io(Operation::Write, &self.tail().path, self.offset, error);
                 if error.is_shortage() {
-                    self.undo_partial_write();
+                    // A failure is harmless: the next write begins with the same bytes, and a start treats the rest as a torn tail.
+                    let _ = self.undo_partial_write();
                 }
                 return Err(error);
             }
@@ -484,12 +485,11 @@ impl Wal {
 
     /// Undoes a partial write after the disk ran full, and releases its space.
     ///
-    /// A failure is harmless: the next write begins with the same bytes, and a restart treats the leftover as a torn tail.
-    fn undo_partial_write(&self) {
-        let tail = self.tail();
-        let end = (self.offset + self.batch_bytes()).min(self.allocated);
-        let _ = fs::write_zeros(tail.file.as_ref(), self.offset, end);
-        let _ = tail.file.set_size(self.allocated);
+    /// The bytes that are truncated are zeroed first. Otherwise a crash could leave a sector with half of them, which is damage.
+    fn undo_partial_write(&self) -> std::io::Result<()> {
+        let file = self.tail().file.as_ref();
+        fs::write_zeros(file, self.offset, (self.offset + self.batch_bytes()).min(file.size()?))?;
+        file.set_size(self.allocated)
     }
 
     fn sync(&mut self) -> Result<Duration, Error> {
