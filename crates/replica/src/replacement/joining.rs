@@ -56,9 +56,15 @@ impl Plan {
         if self.kind.is_full() && answers.iter().flatten().any(was_observer) {
             return save(Plan { kind: MemberKind::Observer, is_voter: false, ..self.clone() });
         }
-        let mut known = answers.iter().filter(|members| !members.is_empty());
+        let known = answers.iter().filter(|members| !members.is_empty());
         let count = known.clone().count();
-        let Some(members) = known.next() else { return Step::Wait(Reason::NoAnswer) };
+        // A stale list must not make a former voter look like a learner, or like a member that has never run.
+        let is_current = |members: &&Vec<Member>| {
+            !members.iter().any(|it| self.is_former(it) && is_outdated(it, answers))
+        };
+        let Some(members) = known.clone().find(is_current) else {
+            return Step::Wait(if count == 0 { Reason::NoAnswer } else { Reason::NoMajority });
+        };
         if let Some(namesake) = self.namesake(answers) {
             return Step::Refuse(Refusal::NameInUse(namesake), None);
         }
@@ -141,6 +147,12 @@ impl Plan {
     }
 }
 
+/// Whether any list shows that `member` was promoted or started since. Neither is ever undone.
+fn is_outdated(member: &Member, answers: &[Vec<Member>]) -> bool {
+    let mut copies = answers.iter().flatten().filter(|it| it.id == member.id);
+    copies.any(|it| member.is_learner && !it.is_learner || !member.is_started() && it.is_started())
+}
+
 /// Returns the removal of an unstarted learner with the peer URL of member `own`. An earlier process on this host proposed that
 /// learner, and the proposal arrived after `own` had joined.
 pub fn stray_learner(own: u64, members: &[Member]) -> Option<ConfChange> {
@@ -195,6 +207,17 @@ mod tests {
         );
         let has_run = [member(1, "a", "a"), member(2, "b", "b")];
         assert_eq!(first_step("b", &has_run, 1), Step::Wait(Reason::NoMajority));
+    }
+
+    #[test]
+    fn a_stale_list_neither_removes_a_former_voter_nor_reuses_its_id() {
+        let plan = Plan::to_join(1, &member(9, "b", "b"));
+        let current = vec![member(1, "a", "a"), member(2, "b", "b"), member(3, "c", "c")];
+        for former in [Member { is_learner: true, ..member(2, "b", "b") }, member(2, "", "b")] {
+            let answers = [vec![member(1, "a", "a"), former], current.clone()];
+            let step = plan.before_start(Files::Missing, &answers, 1);
+            assert_eq!(step, Step::Propose(plan.addition(&current)));
+        }
     }
 
     #[test]
