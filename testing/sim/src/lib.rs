@@ -336,7 +336,12 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
     world.end_faults();
     world.wait_for_newcomers();
     let before = world.environment.checkers.agreement.len();
+    let term = world.highest_term();
     world.run(1000);
+    // Distant candidates may split the vote several times in a row.
+    if plan.round_trip_ms.is_some() && world.highest_term() > term.map(|term| term + 2) {
+        world.run(1000);
+    }
     let progress = world.environment.checkers.agreement.len() - before;
     // Without some of its clients it need not commit anything.
     if progress < 20 && left_out.is_empty() {
