@@ -45,7 +45,7 @@ pub(crate) fn open(
     let scheduled = compact_revision(&*backend, meta::SCHEDULED_COMPACT_REVISION)?;
     let compacted = finished.max(scheduled);
     // The newest records may have been compacted away, and then the compaction is what remains of their revision.
-    let revision = rows.last.main.max(compacted).max(1);
+    let revision = rows.last().main.max(compacted).max(1);
 
     lessor.restore(stored_leases(&*backend)?);
     let (index, sizes, runs) = rows.into_index(lessor);
@@ -102,8 +102,9 @@ struct Row {
     lease: i64,
 }
 
+/// The rows of a range of revisions.
 #[derive(Default)]
-struct Rows {
+struct Half {
     keys: Vec<u8>,
     all: Vec<Row>,
     bytes: u64,
@@ -111,23 +112,9 @@ struct Rows {
     runs: RunsBuilder,
 }
 
-impl Rows {
-    /// Reads all records, but keeps no values: later reads, or warming the cache, load them.
-    fn read(backend: &dyn Backend) -> Result<Self, Failure> {
-        let count = backend.count(Bucket::Key)?;
-        let middle = if count < TWO_THREADS_MIN { None } else { middle_revision(backend)? };
-        let Some(middle) = middle else { return Self::read_part(backend, 0, None, count) };
-        let (older, newer) = std::thread::scope(|scope| {
-            let newer = scope.spawn(|| Self::read_part(backend, middle, None, count / 2));
-            (Self::read_part(backend, 0, Some(middle), count), newer.join())
-        });
-        let newer =
-            newer.map_err(|_| Failure::new("the thread that reads half of the records"))??;
-        Ok(older?.append(newer))
-    }
-
+impl Half {
     /// Reads the records from main revision `from` on, up to but without `until`.
-    fn read_part(
+    fn read(
         backend: &dyn Backend,
         from: i64,
         until: Option<i64>,
@@ -135,7 +122,7 @@ impl Rows {
     ) -> Result<Self, Failure> {
         let until = until.map(record_key);
         let from = if from == 0 { Vec::new() } else { record_key(from) };
-        let mut rows = Rows { all: Vec::with_capacity(capacity), ..Rows::default() };
+        let mut rows = Half { all: Vec::with_capacity(capacity), ..Half::default() };
         let mut outcome = Ok(());
         backend.scan_heads(&from, &mut |key, head, len| {
             if until.as_ref().is_some_and(|until| key >= until.as_slice()) {
@@ -145,18 +132,6 @@ impl Rows {
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         outcome.map(|()| rows)
-    }
-
-    /// Adds rows whose revisions are all newer.
-    fn append(mut self, newer: Rows) -> Self {
-        let offset = self.keys.len() as u64;
-        self.keys.extend_from_slice(&newer.keys);
-        let moved = newer.all.into_iter();
-        self.all.extend(moved.map(|row| Row { key_start: row.key_start + offset, ..row }));
-        self.runs.append(newer.runs);
-        self.bytes += newer.bytes;
-        self.last = self.last.max(newer.last);
-        self
     }
 
     /// `head`: the record, perhaps without its value; `len`: its length with it.
@@ -199,26 +174,60 @@ impl Rows {
         });
         Ok(())
     }
+}
 
-    fn key(&self, row: &Row) -> &[u8] {
+/// The older and the newer half of the rows. They are not joined, because that copy would raise the peak memory of a start.
+#[derive(Default)]
+struct Rows([Half; 2]);
+
+impl Rows {
+    /// Reads all records, but keeps no values: later reads, or warming the cache, load them.
+    fn read(backend: &dyn Backend) -> Result<Self, Failure> {
+        let count = backend.count(Bucket::Key)?;
+        let middle = if count < TWO_THREADS_MIN { None } else { middle_revision(backend)? };
+        let Some(middle) = middle else {
+            return Ok(Rows([Half::read(backend, 0, None, count)?, Half::default()]));
+        };
+        let (older, newer) = std::thread::scope(|scope| {
+            let newer = scope.spawn(|| Half::read(backend, middle, None, count));
+            (Half::read(backend, 0, Some(middle), count), newer.join())
+        });
+        let newer =
+            newer.map_err(|_| Failure::new("the thread that reads half of the records"))??;
+        Ok(Rows([older?, newer]))
+    }
+
+    fn len(&self) -> usize {
+        self.0.iter().map(|half| half.all.len()).sum()
+    }
+
+    fn last(&self) -> Revision {
+        self.0[0].last.max(self.0[1].last)
+    }
+
+    /// The key and the row at a position in revision order.
+    fn get(&self, position: usize) -> (&[u8], &Row) {
+        let split = self.0[0].all.len();
+        let number = usize::from(position >= split);
+        let half = &self.0[number];
+        let row = &half.all[position - number * split];
         let start = usize::try_from(row.key_start).expect("the keys are in memory");
-        &self.keys[start..start + row.key_len as usize]
+        (&half.keys[start..start + row.key_len as usize], row)
     }
 
     /// Builds the index, counts records and bytes, finds the runs, and attaches keys to their leases.
     fn into_index(self, lessor: &mut Lessor) -> (Index, Sizes, Runs) {
-        let mut sizes = Sizes { records: self.all.len() as u64, bytes: self.bytes, live_bytes: 0 };
+        let bytes = self.0.iter().map(|half| half.bytes).sum();
+        let mut sizes = Sizes { records: self.len() as u64, bytes, live_bytes: 0 };
         let order = self.sorted();
-        let mut order =
-            order.into_iter().map(|position| (position, &self.all[position])).peekable();
-        let mut has_history = vec![false; self.all.len()];
+        let mut order = order.into_iter().map(|position| (position, self.get(position))).peekable();
+        let mut has_history = vec![false; self.len()];
         // The versions of one key are adjacent, oldest first, and become one entry.
         let entries = std::iter::from_fn(|| {
-            let (oldest, first) = order.next()?;
-            let key = self.key(first);
+            let (oldest, (key, first)) = order.next()?;
             let mut entry = Entry::new(first.version, first.create, first.number, None);
             entry.set_lease(first.lease);
-            while let Some((position, row)) = order.next_if(|(_, row)| self.key(row) == key) {
+            while let Some((position, (_, row))) = order.next_if(|(_, (next, _))| *next == key) {
                 has_history[position] = true;
                 entry.restore(row.version, row.create, row.number, row.lease);
             }
@@ -234,14 +243,15 @@ impl Rows {
             Some((key, entry))
         });
         let index = Index::from_sorted(entries);
-        (index, sizes, self.runs.finish(&has_history))
+        let [mut runs, newer] = self.0.map(|half| half.runs);
+        runs.append(newer);
+        (index, sizes, runs.finish(&has_history))
     }
 
     /// The positions of all rows by key, and by revision within a key.
     fn sorted(&self) -> Vec<usize> {
-        let key = |position: usize| self.key(&self.all[position]);
-        let mut order: Vec<(u64, usize)> =
-            (0..self.all.len()).map(|position| (0, position)).collect();
+        let key = |position: usize| self.get(position).0;
+        let mut order: Vec<(u64, usize)> = (0..self.len()).map(|position| (0, position)).collect();
         // Rows whose keys begin with the same bytes, if zeros follow each key, and the number of these bytes.
         let mut runs = vec![(&mut order[..], 0)];
         while let Some((run, known)) = runs.pop() {
@@ -256,9 +266,7 @@ impl Rows {
                 if longest > known + 8 {
                     runs.push((equal, known + 8));
                 } else {
-                    equal.sort_unstable_by_key(|(_, position)| {
-                        (self.all[*position].key_len, *position)
-                    });
+                    equal.sort_unstable_by_key(|(_, position)| (key(*position).len(), *position));
                 }
             }
         }
@@ -399,12 +407,12 @@ mod tests {
             Change { bucket: Bucket::Key, key: record_key(main), value: Some(kv.encode_to_vec()) }
         });
         backend.commit(&Batch { changes: records.collect(), ..Batch::default() }).unwrap();
-        let whole = Rows::read_part(&backend, 0, None, 0).unwrap();
+        let whole = Rows([Half::read(&backend, 0, None, 0).unwrap(), Half::default()]);
         let halves = Rows::read(&backend).unwrap();
-        assert_eq!((halves.all.len(), halves.last), (whole.all.len(), whole.last));
-        assert_eq!(halves.keys, whole.keys);
+        assert_eq!((halves.len(), halves.last()), (whole.len(), whole.last()));
+        assert!((0..whole.len()).all(|position| halves.get(position).0 == whole.get(position).0));
         let order = halves.sorted();
-        assert!(order.is_sorted_by_key(|&position| (whole.key(&whole.all[position]), position)));
+        assert!(order.is_sorted_by_key(|&position| (whole.get(position).0, position)));
         let middle = middle_revision(&backend).unwrap().unwrap();
         assert!((count / 3..count).contains(&middle), "{middle}");
     }
@@ -418,7 +426,7 @@ mod tests {
             for (key, main) in keys.iter().zip(1..) {
                 let kv = KeyValue { key: key.as_bytes(), mod_revision: main, ..KeyValue::default() };
                 let record = kv.to_encoded(&mut Vec::new());
-                rows.add(&record_key(main), &record, record.len()).unwrap();
+                rows.0[usize::from(main > 30)].add(&record_key(main), &record, record.len()).unwrap();
             }
             let mut expected: Vec<usize> = (0..keys.len()).collect();
             expected.sort_by_key(|position| &keys[*position]);
