@@ -93,9 +93,8 @@ pub(crate) fn open(
 
 /// One stored record, as the index needs it. There may be many millions of them at once, so every byte counts.
 struct Row {
-    /// Position of the key in the buffer of all keys.
-    key_start: u64,
-    key_len: u32,
+    /// Position of the key in the buffer of all keys. The key ends where that of the next row starts.
+    key_start: usize,
     version: Version,
     create: i64,
     number: i64,
@@ -157,8 +156,10 @@ impl Half {
         if u32::try_from(revision.sub).is_err() {
             return damaged("has too large a sub revision");
         }
-        let Ok(key_len) = u32::try_from(kv.key.len()) else { return damaged("has too long a key") };
-        let key_start = self.keys.len() as u64;
+        if u32::try_from(kv.key.len()).is_err() {
+            return damaged("has too long a key");
+        }
+        let key_start = self.keys.len();
         self.keys.extend_from_slice(kv.key);
         // As [`Version::put_bytes`] counts an empty record.
         self.bytes += len.max(1) as u64;
@@ -166,7 +167,6 @@ impl Half {
         self.runs.push(version, len);
         self.all.push(Row {
             key_start,
-            key_len,
             version,
             create: kv.create_revision,
             number: kv.version,
@@ -210,9 +210,9 @@ impl Rows {
         let split = self.0[0].all.len();
         let number = usize::from(position >= split);
         let half = &self.0[number];
-        let row = &half.all[position - number * split];
-        let start = usize::try_from(row.key_start).expect("the keys are in memory");
-        (&half.keys[start..start + row.key_len as usize], row)
+        let rows = &half.all[position - number * split..];
+        let key_end = rows.get(1).map_or(half.keys.len(), |next| next.key_start);
+        (&half.keys[rows[0].key_start..key_end], &rows[0])
     }
 
     /// Builds the index, counts records and bytes, finds the runs, and attaches keys to their leases.
