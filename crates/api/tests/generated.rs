@@ -38,7 +38,16 @@ const INTERNAL: [&str; 7] = [
 ];
 
 /// Messages of our own that may get more fields. For those of earlier releases that would break programs.
-const EXTENSIBLE: [&str; 3] = ["RedundancyRequest", "RedundancyResponse", "VoterState"];
+const EXTENSIBLE: [&str; 8] = [
+    "ComparedMember",
+    "MigrationRequest",
+    "MigrationResponse",
+    "RollbackState",
+    "ShadowReport",
+    "RedundancyRequest",
+    "RedundancyResponse",
+    "VoterState",
+];
 
 /// Parses without `protoc`; prost and tonic generate.
 fn generate(to: &Path) {

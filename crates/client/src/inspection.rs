@@ -3,9 +3,9 @@
 use retcd_api::retcdpb::{
     ChildrenRequest, ChildrenResponse, DecodeRequest, DecodeResponse, HistoryRequest,
     HistoryResponse, KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest,
-    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, RedundancyRequest,
-    RedundancyResponse, RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest,
-    UsageResponse,
+    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, MigrationRequest,
+    MigrationResponse, RedundancyRequest, RedundancyResponse, RulesRequest, RulesResponse,
+    SearchRequest, SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -128,6 +128,11 @@ impl Inspection {
     /// Which voters the cluster cannot go on without, as its leader sees it. The list is empty if no leader can tell.
     pub async fn redundancy(&self) -> Result<RedundancyResponse, Error> {
         self.ask("/retcdpb.Inspection/Redundancy", &RedundancyRequest::default()).await
+    }
+
+    /// Whether a member can be rolled back to etcd or, at a shadow member, the result of its comparisons.
+    pub async fn migration(&self) -> Result<MigrationResponse, Error> {
+        self.ask("/retcdpb.Inspection/Migration", &MigrationRequest::default()).await
     }
 
     /// The limits of users and prefixes with their use, as one member sees it. Prefixes are those of the store, without a namespace.

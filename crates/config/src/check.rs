@@ -121,6 +121,7 @@ pub(super) fn check(
         access_log: protection::access_log(&settings)?,
         encryption: protection::encryption(&settings)?,
         joining: joining::read(&settings, &initial_cluster)?,
+        holds_cluster_version: settings.bool("hold-cluster-version"),
         is_arbiter: settings.bool("arbiter"),
         arbiter_log_bytes: arbiter_log_bytes(&settings)?,
         leader_priority: u32::try_from(settings.uint("leader-priority"))
@@ -274,7 +275,7 @@ fn console(settings: &Settings) -> Result<retcd_console::Settings, Error> {
     };
     let mode = match settings.text("console").as_str() {
         "off" => Mode::Off,
-        "edit" => Mode::Edit,
+        "edit" if !settings.bool("shadow") => Mode::Edit,
         _ => Mode::Read,
     };
     let (cluster, member) = (settings.text("console-name"), settings.text("name"));

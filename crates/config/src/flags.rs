@@ -176,6 +176,8 @@ pub static FLAGS: &[Flag] = &[
     flag("cluster-id", "", Text, Own, "cluster-id", "pins this host to the cluster with this ID, or with `any` to the one that it finds: it never bootstraps a cluster, and runs in no other"),
     flag("join-token", "", Text, Own, "join-token", "a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates").secret(),
     flag("observer", "false", Bool, Own, "observer", "join as an observer, which serves clients and never votes"),
+    flag("shadow", "false", Bool, Own, "shadow", "join as a learner that compares its keys with the voters', serves only reads, and removes itself if it is promoted"),
+    flag("hold-cluster-version", "false", Bool, Own, "hold-cluster-version", "while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back"),
     flag("arbiter", "false", Bool, Own, "arbiter", "be an arbiter, which votes, keeps the newest part of the log and holds no keys"),
     flag("arbiter-log-bytes", "600000000", Uint, Own, "arbiter-log-bytes", "how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up"),
     flag("replace-after", "0s", Duration, Own, "replace-after", "while this member leads, a member that is gone for so long gives its place to one that joins; 0 = never"),

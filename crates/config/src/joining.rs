@@ -14,7 +14,8 @@ pub struct Joining {
     pub urls: Vec<Url>,
     pub token: Option<String>,
     pub is_observer: bool,
-    /// `--cluster-id` is set, so this host never bootstraps.
+    pub is_shadow: bool,
+    /// `--cluster-id` or `--shadow` is set, so this host never bootstraps.
     pub is_pinned: bool,
     /// The ID that it names, unless it is `any`.
     pub cluster_id: Option<u64>,
@@ -30,7 +31,7 @@ impl std::fmt::Debug for Joining {
 }
 
 /// Pairs of flags that are refused together.
-const CONFLICTS: [(&str, &str); 10] = [
+const CONFLICTS: [(&str, &str); 15] = [
     ("arbiter", "observer"),
     ("arbiter", "force-new-cluster"),
     ("arbiter", "wal-dir"),
@@ -38,6 +39,11 @@ const CONFLICTS: [(&str, &str); 10] = [
     ("arbiter", "leader-priority"),
     ("observer", "leader-priority"),
     ("observer", "force-new-cluster"),
+    ("shadow", "arbiter"),
+    ("shadow", "observer"),
+    ("shadow", "leader-priority"),
+    ("shadow", "backup-url"),
+    ("shadow", "hold-cluster-version"),
     ("join", "force-new-cluster"),
     ("join", "discovery-srv"),
     ("join", "discovery-endpoints"),
@@ -52,8 +58,8 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
     urls.iter().try_for_each(Url::check_advertisable)?;
     if urls.is_empty() {
         let is_new = settings.text("initial-cluster-state") == "new";
-        if is_set("join-token") {
-            return Err(Error::Needs("join-token", "join"));
+        if let Some(flag) = ["join-token", "shadow"].into_iter().find(|flag| is_set(*flag)) {
+            return Err(Error::Needs(flag, "join"));
         }
         if is_set("observer") && is_new {
             return Err(Error::Needs("observer", "join"));
@@ -68,7 +74,8 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
     Ok(Joining {
         urls,
         token: Some(token).filter(|token| !token.is_empty()),
-        is_pinned: !pin.is_empty(),
+        is_shadow: settings.bool("shadow"),
+        is_pinned: !pin.is_empty() || settings.bool("shadow"),
         cluster_id: cluster_id(&pin)?,
         is_observer: settings.bool("observer"),
         replace_after: Some(settings.duration("replace-after")).filter(|after| !after.is_zero()),

@@ -53,6 +53,8 @@ pub struct Config {
     pub joining: Joining,
     pub access_log: Option<AccessLog>,
     pub encryption: Encryption,
+    /// The member keeps the cluster version and the feature level from rising.
+    pub holds_cluster_version: bool,
     /// It votes and holds no keys.
     pub is_arbiter: bool,
     /// How much of the newest log an arbiter keeps.
@@ -251,9 +253,9 @@ impl Config {
     }
 
     /// Whether the member is replaced when its files are damaged. Started again with the same flags, a forced new cluster would
-    /// remove members that were added since.
+    /// remove members that were added since. A shadow never does: its files are the evidence of what went wrong.
     pub fn heals_itself(&self) -> bool {
-        self.self_heal && !self.force_new_cluster
+        self.self_heal && !self.force_new_cluster && !self.joining.is_shadow
     }
 
     /// Messages from clients may be longer than a proposal by this much: room for what wraps it.

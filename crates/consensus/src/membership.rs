@@ -85,6 +85,11 @@ impl Node {
         }
     }
 
+    /// Keeps this member a follower, even as a voter and as the target of a leadership transfer. It still grants votes.
+    pub fn forbid_campaigns(&mut self) {
+        self.never_campaigns = true;
+    }
+
     pub(crate) fn start_election(&mut self) {
         if self.role() == Role::Leader || !self.is_voter() {
             return;

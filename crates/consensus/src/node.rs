@@ -33,6 +33,7 @@ use crate::reports::Reports;
 use crate::{Config, Error, InitialState, Output, ReadState, Refusal, Role, check, convert};
 
 /// The Raft node of one member. See the crate documentation for how to drive it.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent settings")]
 pub struct Node {
     pub(crate) library: Library,
     /// Read requests that wait for this leader's first commit, or for the next heartbeat round.
@@ -52,6 +53,8 @@ pub struct Node {
     pub(crate) relay: Relay,
     /// `None` unless this member is an arbiter.
     pub(crate) arbiter: Option<Arbiter>,
+    /// See [`forbid_campaigns`](Node::forbid_campaigns).
+    pub(crate) never_campaigns: bool,
     pub(crate) priorities: Priorities,
     pub(crate) reports: Reports,
     /// See [`set_kinds`](Node::set_kinds).
@@ -131,6 +134,7 @@ impl Node {
             forwarding: Forwarding::default(),
             relay: Relay::new(config),
             arbiter: config.is_arbiter.then(Arbiter::default),
+            never_campaigns: false,
             priorities: Priorities::new(config.priority),
             reports: Reports::default(),
             observers: Vec::new(),
@@ -165,6 +169,10 @@ impl Node {
         self.tick_priority();
         self.tick_lag();
         if self.is_election_due() && !self.may_campaign() {
+            if self.never_campaigns {
+                // Let the timeout expire: until then the member refuses to vote.
+                self.library.campaign_at_next_tick();
+            }
             return;
         }
         self.confirmed = None;
@@ -571,7 +579,7 @@ impl Node {
     /// library would search for unapplied changes in entries that the snapshot has replaced).
     pub(crate) fn may_campaign(&self) -> bool {
         let is_durable = self.persisted_index() == self.last_index();
-        is_durable && !self.is_restoring() && !self.has_lost_entries()
+        is_durable && !self.is_restoring() && !self.has_lost_entries() && !self.never_campaigns
     }
 
     /// To be called after every step that may have changed the role, the term, the leader or the commit index.

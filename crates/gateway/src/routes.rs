@@ -87,6 +87,7 @@ routes! {
     "inspection/load" => "retcdpb.Inspection/Load";
     "inspection/rules" => "retcdpb.Inspection/Rules";
     "inspection/kinds" => "retcdpb.Inspection/Kinds";
+    "inspection/migration" => "retcdpb.Inspection/Migration";
     "inspection/redundancy" => "retcdpb.Inspection/Redundancy";
     "inspection/search" => "retcdpb.Inspection/Search";
     "inspection/decode" => "retcdpb.Inspection/Decode";

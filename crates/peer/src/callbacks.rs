@@ -120,6 +120,8 @@ pub struct Follower {
 /// The cluster and storage versions; `None` while undecided.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Versions {
+    /// Reported in place of this member's release, so that no leader raises the cluster version.
+    pub held: Option<String>,
     pub cluster: Option<String>,
     pub storage: Option<String>,
 }

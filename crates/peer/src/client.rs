@@ -98,13 +98,19 @@ impl Client<'_> {
         self.post_json(ADMISSION, application).await
     }
 
-    /// Whether an etcd member says that authentication is enabled. Unlike all other requests, this one goes to a client URL.
+    /// Whether an etcd member says that authentication is enabled. This request goes to a client URL.
     pub async fn has_authentication(&self) -> Result<bool, Error> {
         let answer =
             self.call(Method::POST, "/v3/auth/status", None, Bytes::from_static(b"{}")).await?;
         let status: serde_json::Value = self.parse(&answer)?;
         // Newer etcd releases reveal the status only to root, so this error also means that authentication is enabled.
         Ok(status["enabled"] == true || status["message"] == *RpcError::UserEmpty.message())
+    }
+
+    /// `GET /metrics`. This request goes to a client URL.
+    pub async fn metrics(&self) -> Result<String, Error> {
+        let answer = self.call(Method::GET, "/metrics", None, Bytes::new()).await?;
+        Ok(String::from_utf8_lossy(self.expect_ok(answer)?.body()).into_owned())
     }
 
     /// Asks which member a joining member replaces. `None` if the peer does not support the request.
@@ -132,7 +138,6 @@ impl Client<'_> {
     }
 
     /// `GET /downgrade/enabled`.
-    #[cfg(test)]
     pub async fn downgrade_enabled(&self) -> Result<bool, Error> {
         let answer = self.call(Method::GET, "/downgrade/enabled", None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;

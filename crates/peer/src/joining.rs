@@ -109,7 +109,9 @@ pub enum Denial {
         "the token has expired, or the member that made it has stopped since: get another one from `etcdctl member token`"
     )]
     InvalidToken,
-    #[error("member {0:?} is etcd or an older release, and knows neither observers nor arbiters")]
+    #[error(
+        "member {0:?} is etcd or an older release, and knows neither observers nor arbiters; or it has --hold-cluster-version"
+    )]
     OtherProgram(String),
 }
 

@@ -90,8 +90,10 @@ fn members(requests: &dyn PeerRequests, cluster_id: u64, head: &Parts) -> Respon
 }
 
 fn version(requests: &dyn PeerRequests) -> Response<Bytes> {
-    let Versions { cluster, storage } = requests.versions();
-    http_response::Version::new(cluster, storage).respond()
+    let Versions { held, cluster, storage } = requests.versions();
+    let mut version = http_response::Version::new(cluster, storage);
+    version.etcdserver = held.unwrap_or(version.etcdserver);
+    version.respond()
 }
 
 async fn promote(

@@ -33,8 +33,7 @@ pub(crate) async fn find_old(
             Some((url.to_string(), client.version().await.ok()?.etcdserver))
         });
     }
-    let is_old =
-        |version: &str| Minor::parse(version).is_some_and(|it| Some(it) < Minor::parse("3.5"));
+    let is_old = |version: &str| Minor::parse(version).is_some_and(|it| it < Minor::OLDEST_PEER);
     requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version))
 }
 

@@ -2,11 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use prost::Message;
+use retcd_api::etcdserverpb::Metadata;
 use retcd_config::Config;
 use retcd_state_machine::cluster::MemberKind;
 use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
+
+use crate::background::shadow::record::Record;
 
 const SEGMENT_BYTES_MIN: u64 = 4_000_000;
 /// A longer log gets larger segments, since a reader keeps all of them open.
@@ -35,6 +39,14 @@ impl MemberProfile {
         let (member, arbiter) = (Layout::new(dir, config.wal_dir.clone()), Layout::of_arbiter(dir));
         let is_used = |layout: &Layout| wal::exists(&RealFs, &layout.wal_dir());
         let segment_bytes = config.arbiter_log_bytes / SEGMENTS_MAX;
+        if is_used(&member) || member.backend_path().exists() {
+            let is_own = |record: Record| own_id(&member).is_none_or(|id| id == record.member);
+            match (Record::load(dir).is_some_and(is_own), config.joining.is_shadow) {
+                (true, false) => return Err(OtherKind::Shadow(dir.clone())),
+                (false, true) => return Err(OtherKind::NoShadow(dir.clone())),
+                (true, true) | (false, false) => {}
+            }
+        }
         match config.is_arbiter {
             true if is_used(&member) => Err(OtherKind::Member(dir.clone())),
             false if is_used(&arbiter) => Err(OtherKind::Arbiter(dir.clone())),
@@ -64,13 +76,28 @@ impl MemberProfile {
     }
 }
 
-/// The data directory belongs to an arbiter but `--arbiter` is not set, or the reverse.
+/// The member ID in the WAL's metadata.
+pub(crate) fn own_id(layout: &Layout) -> Option<u64> {
+    let mut log = wal::Reader::open(&RealFs, &layout.wal_dir()).ok()?;
+    while let Some(item) = log.next_item().ok()? {
+        if item.kind == wal::RecordType::Metadata {
+            return Some(Metadata::decode(item.data).ok()?.node_id);
+        }
+    }
+    None
+}
+
+/// The data directory belongs to an arbiter or a shadow but that flag is not set, or the reverse.
 #[derive(Debug, thiserror::Error)]
 pub enum OtherKind {
     #[error("{} has the files of an arbiter, which holds no keys: start it with --arbiter", .0.display())]
     Arbiter(PathBuf),
     #[error("{} has the files of a member with keys: an arbiter needs an empty data directory", .0.display())]
     Member(PathBuf),
+    #[error("{} has the files of a shadow: start it with --shadow, or remove that member and empty the directory", .0.display())]
+    Shadow(PathBuf),
+    #[error("{} has the files of a member that is no shadow: give the shadow a new data directory", .0.display())]
+    NoShadow(PathBuf),
 }
 
 /// How many WAL segments in `dir` hold the newest `log_bytes`. Uses the file sizes, since a large write extends a segment.

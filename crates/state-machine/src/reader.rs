@@ -530,14 +530,27 @@ impl Reader {
         self.metadata().cluster.member_without_kinds().cloned()
     }
 
-    /// What a member still has to publish of its rules level, in this order.
-    pub fn missing_rules_levels(&self, member: u64) -> &'static [u32] {
+    /// The levels that a member still has to publish in order to have `level`, in this order.
+    pub fn missing_rules_levels(&self, member: u64, level: u32) -> Vec<u32> {
         let metadata = self.metadata();
         let levels = metadata.cluster.levels();
-        match levels.of(member) {
-            _ if !levels.is_known() => &[0, NEWEST_LEVEL],
-            Some(NEWEST_LEVEL) => &[],
-            _ => &[NEWEST_LEVEL],
+        if !levels.is_known() {
+            return if level == 0 { vec![0] } else { vec![0, level] };
+        }
+        Vec::from_iter((levels.of(member).unwrap_or(0) != level).then_some(level))
+    }
+
+    /// The level that a member publishes to keep the cluster's level from rising. Members that have not run yet do not count.
+    pub fn held_rules_level(&self) -> u32 {
+        let metadata = self.metadata();
+        let cluster = &metadata.cluster;
+        let published = cluster.members().filter(|it| it.is_published()).map(|it| it.id);
+        match cluster.levels().lowest(published) {
+            // The levels were only reset, as by a restore. Holding level 0 would disable features that are in use.
+            0 if self.has_limits() || cluster.members().any(|it| !it.kind.is_full()) => {
+                NEWEST_LEVEL
+            }
+            level => level.min(NEWEST_LEVEL),
         }
     }
 

@@ -11,7 +11,7 @@
 //! | 3 | the same; a write that exceeds the keys or bytes of a [limit](crate::limits) is refused |
 //!
 //! With its name, a member publishes the highest level that it knows. The cluster has the lowest level of all members, and
-//! 0 while a downgrade is enabled.
+//! 0 while a downgrade is enabled. A member with `--hold-cluster-version` publishes the cluster's current level instead.
 //!
 //! Invariants
 //! - The level is a function of the log alone.

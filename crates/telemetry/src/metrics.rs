@@ -201,6 +201,13 @@ metrics! {
     member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader has it.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
+    cluster_version_held: Gauge = one(), "retcd_cluster_version_held", "1 if this member keeps the cluster version and the feature level from rising.";
+    shadow_compared_revisions_total: CounterVec<0> = by([]), "retcd_shadow_compared_revisions_total", "Revisions that matched a voter's. Only a shadow has this metric.";
+    shadow_differences_total: CounterVec<0> = by([]), "retcd_shadow_differences_total", "Voters whose keys have differed from the shadow's. A restart does not reset it.";
+    shadow_first_differing_revision: GaugeVec<0> = by([]), "retcd_shadow_first_differing_revision", "Lowest revision at which the shadow is known to differ from a voter; 0 without a difference.";
+    shadow_last_match_timestamp_seconds: GaugeVec<0> = by([]), "retcd_shadow_last_match_timestamp_seconds", "When the shadow's keys last matched a voter's.";
+    shadow_member_usage: GaugeVec<2> = by(["member_id", "resource"]), "retcd_shadow_member_usage", "What the shadow and each voter use: cpu_cores, memory_bytes and database_bytes.";
+    shadow_verified_revision: GaugeVec<0> = by([]), "retcd_shadow_verified_revision", "Newest revision at which the shadow matched a voter.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";
     traces_dropped_spans_total: Counter = one(), "retcd_traces_dropped_spans_total", "Spans dropped because the trace collector is slow or unreachable.";
     snap_db_fsync_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_snap_db_fsync_duration_seconds", "Fsync of a received .snap.db.";
@@ -252,6 +259,11 @@ impl Metrics {
 pub fn memory_and_files() -> (u64, u64, u64) {
     let (resident, reserved, files) = process::Process::read().memory_and_files();
     (resident as u64, reserved as u64, files as u64)
+}
+
+/// The CPU time of this process.
+pub fn cpu_seconds() -> f64 {
+    process::Process::read().cpu_seconds()
 }
 
 /// The resident memory of this process in bytes, at little cost.

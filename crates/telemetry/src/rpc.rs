@@ -31,11 +31,12 @@ pub enum Effect {
     Probe,
 }
 
-/// A member that serves only the methods whose rows name it. A learner also serves serializable ranges.
+/// A member that serves only the methods whose rows name it. A learner also serves serializable ranges, and a shadow all reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitedMember {
     Learner,
     Arbiter,
+    Shadow,
 }
 
 macro_rules! rpcs {
@@ -103,16 +104,16 @@ rpcs! {
     MemberPromote: "etcdserverpb.Cluster" "MemberPromote" Unary Change [];
     Alarm: "etcdserverpb.Maintenance" "Alarm" Unary Change [];
     Status: "etcdserverpb.Maintenance" "Status" Unary Read [Learner Arbiter];
-    Defragment: "etcdserverpb.Maintenance" "Defragment" Unary Change [];
+    Defragment: "etcdserverpb.Maintenance" "Defragment" Unary Change [Shadow];
     Hash: "etcdserverpb.Maintenance" "Hash" Unary Read [];
     HashKv: "etcdserverpb.Maintenance" "HashKV" Unary Read [];
-    Snapshot: "etcdserverpb.Maintenance" "Snapshot" ServerStream Change [Learner];
+    Snapshot: "etcdserverpb.Maintenance" "Snapshot" ServerStream Change [Learner Shadow];
     MoveLeader: "etcdserverpb.Maintenance" "MoveLeader" Unary Change [];
     Downgrade: "etcdserverpb.Maintenance" "Downgrade" Unary Change [];
     AuthEnable: "etcdserverpb.Auth" "AuthEnable" Unary Change [];
     AuthDisable: "etcdserverpb.Auth" "AuthDisable" Unary Change [];
     AuthStatus: "etcdserverpb.Auth" "AuthStatus" Unary Read [];
-    Authenticate: "etcdserverpb.Auth" "Authenticate" Unary Change [Arbiter];
+    Authenticate: "etcdserverpb.Auth" "Authenticate" Unary Change [Arbiter Shadow];
     UserAdd: "etcdserverpb.Auth" "UserAdd" Unary Change [];
     UserGet: "etcdserverpb.Auth" "UserGet" Unary Read [];
     UserList: "etcdserverpb.Auth" "UserList" Unary Read [];
@@ -133,9 +134,9 @@ rpcs! {
     Leader: "v3electionpb.Election" "Leader" Unary Read [];
     Observe: "v3electionpb.Election" "Observe" ServerStream Read [];
     Resign: "v3electionpb.Election" "Resign" Unary Change [];
-    HealthCheck: "grpc.health.v1.Health" "Check" Unary Probe [Arbiter];
-    HealthList: "grpc.health.v1.Health" "List" Unary Probe [Arbiter];
-    HealthWatch: "grpc.health.v1.Health" "Watch" ServerStream Probe [Arbiter];
+    HealthCheck: "grpc.health.v1.Health" "Check" Unary Probe [Arbiter Shadow];
+    HealthList: "grpc.health.v1.Health" "List" Unary Probe [Arbiter Shadow];
+    HealthWatch: "grpc.health.v1.Health" "Watch" ServerStream Probe [Arbiter Shadow];
     Children: "retcdpb.Inspection" "Children" Unary Read [];
     Usage: "retcdpb.Inspection" "Usage" Unary Read [];
     History: "retcdpb.Inspection" "History" Unary Read [];
@@ -145,6 +146,7 @@ rpcs! {
     Rules: "retcdpb.Inspection" "Rules" Unary Read [Learner Arbiter];
     Kinds: "retcdpb.Inspection" "Kinds" Unary Read [Learner Arbiter];
     Redundancy: "retcdpb.Inspection" "Redundancy" Unary Read [Learner Arbiter];
+    Migration: "retcdpb.Inspection" "Migration" Unary Read [Learner Arbiter];
     Limits: "retcdpb.Inspection" "Limits" Unary Read [Learner];
     Search: "retcdpb.Inspection" "Search" Unary Read [];
     Decode: "retcdpb.Inspection" "Decode" Unary Read [];

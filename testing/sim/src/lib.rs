@@ -66,6 +66,8 @@ pub struct Plan {
     pub splits_leader_off: bool,
     /// Machines join as members and observers and lose their disks, and most clusters have an arbiter.
     pub has_newcomers: bool,
+    /// All of them are shadows.
+    pub has_shadows: bool,
     /// Several of them lose their disks at once, and an operator removes voters.
     pub loses_several_disks: bool,
     /// Faults come and go so many times as often as usual.
@@ -97,6 +99,7 @@ impl Plan {
             replaces: false,
             splits_leader_off: false,
             has_newcomers: false,
+            has_shadows: false,
             loses_several_disks: false,
             fault_rate: 1,
             round_trip_ms: None,
@@ -123,6 +126,7 @@ impl Plan {
             replaces: true,
             splits_leader_off: false,
             has_newcomers: false,
+            has_shadows: false,
             loses_several_disks: false,
             fault_rate: 1,
             round_trip_ms: None,
@@ -227,6 +231,8 @@ pub struct Newcomers {
     pub joined: usize,
     /// Those among them that have taken the place of a member elsewhere that was gone.
     pub places_taken: usize,
+    /// Shadows that have removed themselves after a promotion.
+    pub shadows_departed: usize,
     /// Entries that followers have passed on to observers.
     pub entries_relayed: usize,
     /// Entries that arbiters have read from their disks for other members.
@@ -242,6 +248,7 @@ impl std::ops::AddAssign for Newcomers {
         self.removals += other.removals;
         self.joined += other.joined;
         self.places_taken += other.places_taken;
+        self.shadows_departed += other.shadows_departed;
         self.entries_relayed += other.entries_relayed;
         self.entries_of_arbiters += other.entries_of_arbiters;
         self.transfers += other.transfers;

@@ -55,6 +55,7 @@ const BORDERLINE_SYNC: Duration = Duration::from_millis(15);
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Flags {
     pub(crate) kind: MemberKind,
+    pub(crate) is_shadow: bool,
     pub(crate) priority: u32,
     /// Old segments of an arbiter's log that stay; 0 for all.
     pub(crate) segments_kept: usize,
@@ -276,6 +277,9 @@ impl Process {
         };
         let mut raft = start::start_raft(&config, initial, &machine)
             .map_err(|error| StartError::Damaged(error.to_string()))?;
+        if flags.is_shadow {
+            raft.forbid_campaigns();
+        }
         if let Some(recorder) = &environment.recorder {
             raft.keep_journal(recorder.journal());
         }

@@ -6,6 +6,7 @@ mod identity;
 mod newcomers;
 mod removals;
 mod replacements;
+mod shadows;
 
 use std::collections::BTreeSet;
 

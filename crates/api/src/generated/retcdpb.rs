@@ -1114,6 +1114,145 @@ impl ::prost::Name for DecodeResponse {
         "/retcdpb.DecodeResponse".into()
     }
 }
+/// Asks for the state of a migration from etcd.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MigrationRequest {}
+impl ::prost::Name for MigrationRequest {
+    const NAME: &'static str = "MigrationRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.MigrationRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.MigrationRequest".into()
+    }
+}
+/// The state of a migration from etcd. It has either a rollback state or a shadow report.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MigrationResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// Absent at a shadow member, and until the cluster has a version.
+    #[prost(message, optional, tag = "2")]
+    pub rollback: ::core::option::Option<RollbackState>,
+    /// Present only at a shadow member.
+    #[prost(message, optional, tag = "3")]
+    pub shadow: ::core::option::Option<ShadowReport>,
+}
+impl ::prost::Name for MigrationResponse {
+    const NAME: &'static str = "MigrationResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.MigrationResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.MigrationResponse".into()
+    }
+}
+/// Whether a single member can return to etcd while the others keep serving.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RollbackState {
+    /// Whether it can return to etcd_version.
+    #[prost(bool, tag = "1")]
+    pub is_open: bool,
+    /// The oldest etcd release that the cluster version allows, such as "3.5".
+    #[prost(string, tag = "2")]
+    pub etcd_version: ::prost::alloc::string::String,
+    /// Whether this member has --hold-cluster-version.
+    #[prost(bool, tag = "3")]
+    pub is_held: bool,
+    /// The state in plain sentences.
+    #[prost(string, tag = "4")]
+    pub summary: ::prost::alloc::string::String,
+}
+impl ::prost::Name for RollbackState {
+    const NAME: &'static str = "RollbackState";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.RollbackState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.RollbackState".into()
+    }
+}
+/// What a shadow member has found by comparing its keys with the voters'.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShadowReport {
+    /// The number of revisions that matched a voter's since the shadow started.
+    #[prost(int64, tag = "1")]
+    pub compared_revisions: i64,
+    /// The newest revision that matched a voter's.
+    #[prost(int64, tag = "2")]
+    pub verified_revision: i64,
+    /// The number of voters whose keys have differed from the shadow's.
+    #[prost(uint32, tag = "3")]
+    pub differences: u32,
+    /// The lowest revision that is known to differ; 0 without a difference.
+    #[prost(int64, tag = "4")]
+    pub first_differing_revision: i64,
+    /// The verdict in plain sentences.
+    #[prost(string, tag = "5")]
+    pub summary: ::prost::alloc::string::String,
+    /// The shadow, and then the voters.
+    #[prost(message, repeated, tag = "6")]
+    pub members: ::prost::alloc::vec::Vec<ComparedMember>,
+}
+impl ::prost::Name for ShadowReport {
+    const NAME: &'static str = "ShadowReport";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ShadowReport".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ShadowReport".into()
+    }
+}
+/// A member in a shadow report. The figures come from its metrics, and are 0 while they are unknown.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ComparedMember {
+    /// The ID of the member.
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// Its name.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The result of the last comparison with it, or why there is none.
+    #[prost(string, tag = "3")]
+    pub result: ::prost::alloc::string::String,
+    /// CPU seconds per second, between the last two measurements.
+    #[prost(double, tag = "4")]
+    pub cpu_cores: f64,
+    /// Its resident memory.
+    #[prost(uint64, tag = "5")]
+    pub memory_bytes: u64,
+    /// The size of its database file.
+    #[prost(uint64, tag = "6")]
+    pub database_bytes: u64,
+    /// Why its metrics cannot be read.
+    #[prost(string, tag = "7")]
+    pub metrics_error: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ComparedMember {
+    const NAME: &'static str = "ComparedMember";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ComparedMember".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ComparedMember".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -1453,6 +1592,31 @@ pub mod inspection_client {
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Decode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports whether a member can be rolled back to etcd, and the findings of a shadow member.
+        pub async fn migration(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MigrationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MigrationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Migration",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Inspection", "Migration"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -158,3 +158,18 @@ test('without --console=edit nothing can be changed, and without a name the clus
   await item(page, 'a/').waitFor();
   expect(await page.getByRole('button', { name: /^(edit|delete|new)/i }).count()).toBe(0);
 });
+
+test('a shadow shows its verdict and the keys, and a voter whether a rollback is open', async ({ open }) => {
+  const cluster = await Cluster.start(1, ['--console=edit']);
+  await cluster.put('color', 'green');
+  await cluster.join('trial', '--shadow');
+  const page = await open(cluster, '', { member: 1 });
+  await visible(page, /No differences in 2 compared revisions/);
+  await visible(page.getByRole('region', { name: 'Shadow comparison' }), 'matches at revision 2');
+  expect(await button(page, 'Promote').count()).toBe(0);
+  await audit(page, 'cluster-shadow');
+  await go(page, 'Keys');
+  await item(page, 'color').click();
+  await visible(page, 'green');
+  await visible(await open(cluster, ''), /Rollback of single members is open to etcd 3\.7/);
+});

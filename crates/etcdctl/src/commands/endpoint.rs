@@ -1,5 +1,6 @@
 //! `endpoint`: health, status and hashes of endpoints.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
@@ -11,7 +12,9 @@ use super::member_list::{Fallback, MemberList};
 use crate::diagnosis::{Survey, cause, name};
 use crate::failure::{self, last_attempt};
 use crate::log;
-use crate::print::{EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, status_columns};
+use crate::print::{
+    EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, migration, status_columns,
+};
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
@@ -202,19 +205,21 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         let status = client.status().await?;
         // Members of etcd do not know this question.
         let rules = if prints_rules { client.inspection().rules().await.ok() } else { None };
-        let kind = Kinds::ask(&client).await.of(status.header.unwrap_or_default().member_id);
-        Ok((status, rules.map_or(0, |rules| rules.level), kind))
+        let inspection = client.inspection();
+        let (kinds, migration) = tokio::join!(Kinds::ask(&client), inspection.migration());
+        let kind = kinds.of(status.header.unwrap_or_default().member_id);
+        Ok((status, rules.map_or(0, |rules| rules.level), kind, migration.unwrap_or_default()))
     })?;
     let all: Vec<_> = all
         .into_iter()
-        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind) }| EndpointStatus {
-            endpoint,
-            reply,
-            rules_level,
-            kind,
+        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind, migration) }| {
+            EndpointStatus { endpoint, reply, rules_level, kind, migration }
         })
         .collect();
     session.print(&Reply::EndpointStatus(&all))?;
+    if matches!(session.printer.format, Format::Simple { .. } | Format::Table) {
+        eprint!("{}", migration::notes(&all, std::io::stdout().is_terminal()));
+    }
     // Each failure has been reported. Only a cause adds something.
     let explained =
         |failure: Failure| if failure.has_cause() { failure } else { Failure::silent(Exit::Error) };

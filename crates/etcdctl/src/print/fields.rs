@@ -205,6 +205,16 @@ impl Fields {
         if status.rules_level > 0 {
             self.field("RulesLevel", status.rules_level);
         }
+        if let Some(rollback) = status.held_rollback() {
+            self.quoted("HeldClusterVersion", &rollback.etcd_version);
+            self.field("RollbackOpen", rollback.is_open);
+        }
+        if let Some(shadow) = &status.migration.shadow {
+            self.field("ShadowComparedRevisions", shadow.compared_revisions);
+            self.field("ShadowVerifiedRevision", shadow.verified_revision);
+            self.field("ShadowDifferences", shadow.differences);
+            self.field("ShadowFirstDifferingRevision", shadow.first_differing_revision);
+        }
         self.output.line("");
     }
 

@@ -10,7 +10,7 @@ use retcd_api::etcdserverpb::{
     RangeResponse, ResponseHeader, TxnResponse, WatchResponse, response_op::Response,
 };
 use retcd_api::mvccpb::{Event, KeyValue};
-use retcd_api::retcdpb::{Amounts, HistoryResponse, LimitUse, LimitsResponse, Stamp};
+use retcd_api::retcdpb::{Amounts, HistoryResponse, LimitUse, LimitsResponse, ShadowReport, Stamp};
 
 use super::{EndpointStatus, FromEndpoint, Health, Kinds, Output, Reply};
 use retcd_go_format::duration;
@@ -340,6 +340,37 @@ fn status(status: &EndpointStatus) -> String {
         fields.string("Endpoint", &status.endpoint);
         fields.json("Status", inner);
         fields.string_unless_empty("Kind", status.kind.unwrap_or_default());
+        if let Some(rollback) = status.held_rollback() {
+            fields.string("HeldClusterVersion", &rollback.etcd_version);
+            fields.json("RollbackOpen", rollback.is_open);
+        }
+        if let Some(report) = &status.migration.shadow {
+            fields.json("Shadow", shadow(report));
+        }
+    })
+}
+
+fn shadow(report: &ShadowReport) -> String {
+    let members = report.members.iter().map(|member| {
+        object(|fields| {
+            fields.json("member", member.member);
+            fields.string("name", &member.name);
+            fields.string("result", &member.result);
+            if member.database_bytes > 0 {
+                fields.json("cpu_cores", format!("{:.4}", member.cpu_cores));
+                fields.json("memory_bytes", member.memory_bytes);
+                fields.json("database_bytes", member.database_bytes);
+            }
+            fields.string_unless_empty("metrics_error", &member.metrics_error);
+        })
+    });
+    object(|fields| {
+        fields.json("compared_revisions", report.compared_revisions);
+        fields.json("verified_revision", report.verified_revision);
+        fields.json("differences", report.differences);
+        fields.json("first_differing_revision", report.first_differing_revision);
+        fields.string("summary", &report.summary);
+        fields.json("members", array(members));
     })
 }
 

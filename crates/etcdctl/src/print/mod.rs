@@ -6,6 +6,7 @@
 mod fields;
 mod json;
 pub(crate) mod limits;
+pub(crate) mod migration;
 mod protobuf;
 mod simple;
 mod table;
@@ -22,7 +23,9 @@ use retcd_api::etcdserverpb::{
     PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
-use retcd_api::retcdpb::{HistoryResponse, KindsResponse, LimitsResponse};
+use retcd_api::retcdpb::{
+    HistoryResponse, KindsResponse, LimitsResponse, MigrationResponse, RollbackState,
+};
 
 use crate::input;
 use retcd_command_line::{Exit, Failure};
@@ -151,6 +154,15 @@ pub(crate) struct EndpointStatus {
     pub(crate) rules_level: u32,
     /// See [`Kinds::of`].
     pub(crate) kind: Option<&'static str>,
+    /// Empty for an etcd member.
+    pub(crate) migration: MigrationResponse,
+}
+
+impl EndpointStatus {
+    /// The rollback state of a member that holds the cluster version. Other members' output stays that of etcd.
+    fn held_rollback(&self) -> Option<&RollbackState> {
+        self.migration.rollback.as_ref().filter(|rollback| rollback.is_held)
+    }
 }
 
 /// The health of one endpoint.

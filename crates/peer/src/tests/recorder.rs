@@ -209,7 +209,7 @@ impl PeerRequests for Recorder {
     }
 
     fn versions(&self) -> Versions {
-        Versions { cluster: Some("3.7.0".to_owned()), storage: None }
+        Versions { held: None, cluster: Some("3.7.0".to_owned()), storage: None }
     }
 
     fn promote(

@@ -7,7 +7,7 @@
 //!  before the start    remove a former learner; be added as a learner or an observer
 //!  once caught up      remove the former members
 //!                      if none of them was a voter: ask the leader, who may remove a voter that is gone
-//!                      be promoted, unless it is an observer
+//!                      be promoted, unless it is an observer or a shadow
 //! ```
 //!
 //! Which cluster it joins is decided [before](super::identity).
@@ -27,6 +27,15 @@ impl Plan {
         let name = Some(own.name.clone()).filter(|name| !name.is_empty());
         let plan = Plan::new(cluster, &none, own.id, Vec::new());
         Plan { is_newcomer: true, name, removes_old: true, ..plan }
+    }
+
+    /// Like [`to_join`](Self::to_join), for a shadow: it stays a learner, and takes the place of no other member than a learner.
+    pub fn to_shadow(cluster: u64, own: &Member) -> Self {
+        Plan { is_voter: false, ..Plan::to_join(cluster, own) }
+    }
+
+    pub fn is_shadow(&self) -> bool {
+        self.is_newcomer && !self.is_voter && self.kind.is_full()
     }
 
     /// The request of a host that waits for a learner slot. `members` is the member list of any member.
@@ -50,6 +59,12 @@ impl Plan {
     pub(super) fn apply(&self, answers: &[Vec<Member>], learners_max: usize) -> Step {
         if answers.iter().any(|members| has(members, self.new)) {
             return save(self.at(Stage::Added));
+        }
+        let is_established = |it: &&Member| self.is_former(it) && !it.is_promotable();
+        if let Some(owner) =
+            answers.iter().flatten().find(is_established).filter(|_| self.is_shadow())
+        {
+            return Step::Refuse(Refusal::UrlInUse(owner.id), None);
         }
         let was_observer =
             |member: &Member| self.is_former(member) && member.kind == MemberKind::Observer;
@@ -111,6 +126,7 @@ impl Plan {
     pub(super) fn settle(&self, new: &Member, members: &[Member]) -> Task {
         let former = members.iter().find(|member| self.is_former(member));
         match former {
+            _ if self.is_shadow() => Task::End,
             // The host was added as an observer just before this attempt, so it must not become a voter.
             Some(former)
                 if former.kind == MemberKind::Observer
@@ -153,6 +169,11 @@ fn is_outdated(member: &Member, answers: &[Vec<Member>]) -> bool {
     copies.any(|it| member.is_learner && !it.is_learner || !member.is_started() && it.is_started())
 }
 
+/// Returns the removal of a shadow that has been promoted.
+pub fn shadow_departure(shadow: &Member) -> Option<ConfChange> {
+    (!shadow.is_learner).then(|| removal(shadow.id))
+}
+
 /// Returns the removal of an unstarted learner with the peer URL of member `own`. An earlier process on this host proposed that
 /// learner, and the proposal arrived after `own` had joined.
 pub fn stray_learner(own: u64, members: &[Member]) -> Option<ConfChange> {
@@ -188,6 +209,14 @@ mod tests {
         for other in [learner("", "b"), learner("a", "A"), member(2, "", "A")] {
             assert_eq!(stray(other), None);
         }
+    }
+
+    #[test]
+    fn a_shadow_does_not_take_the_place_of_a_voter() {
+        let members = vec![member(1, "a", "a"), member(2, "b", "b"), member(3, "c", "c")];
+        let plan = Plan::to_shadow(1, &member(9, "b", "b"));
+        let step = plan.before_start(Files::Missing, &[members.clone(), members], 1);
+        assert_eq!(step, Step::Refuse(Refusal::UrlInUse(2), None));
     }
 
     #[test]

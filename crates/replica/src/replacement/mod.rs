@@ -36,7 +36,7 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use serde::{Deserialize, Serialize};
 
-pub use joining::stray_learner;
+pub use joining::{shadow_departure, stray_learner};
 
 /// The progress of a replacement. Each stage is durable before the next step begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +168,10 @@ pub enum Refusal {
         "member {0:x} at another peer URL has this host's name: choose another --name, or remove that member"
     )]
     NameInUse(u64),
+    #[error(
+        "member {0:x} has this host's peer URL: give the shadow its own --initial-advertise-peer-urls"
+    )]
+    UrlInUse(u64),
 }
 
 /// The most replacements in a day. Repeated damage indicates a failing disk.

@@ -45,7 +45,11 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
         }
         let members = reader.members();
         let (mut found, slowest) = compare(&node, &reader, limit).await;
-        let is_complete = found.equal.len() + 1 == members.len();
+        // Learners need not answer: a shadow never does.
+        let is_complete = found.different.is_empty()
+            && members.iter().all(|it| {
+                it.is_learner || it.id == node.member_id() || found.equal.contains(&it.id)
+            });
         checked = applied.filter(|_| is_complete);
         let earlier = std::mem::replace(&mut suspects, found.different.clone());
         // A first mismatch is confirmed without the long pause.

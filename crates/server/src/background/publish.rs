@@ -40,7 +40,7 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
     super::member_repair::adopt_advertised_urls(node, reader, config).await;
     let client_urls = node.profile().client_urls.clone();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
-    propose_attributes(node, config, levels_to_publish(node, reader), None).await;
+    propose_attributes(node, config, &levels_to_publish(node, reader, config).await, None).await;
     tracing::info!(
         local_member_id = %format!("{:x}", node.member_id()),
         local_member_attributes = attributes,
@@ -49,6 +49,13 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
         "published local member to cluster through raft"
     );
     warn_of_other_kind(node, config);
+    if config.holds_cluster_version {
+        tracing::info!(
+            cluster_version = reader.cluster_version(),
+            feature_level = own_level(reader, config),
+            "holding the cluster version and the feature level; to release them, restart every member without --hold-cluster-version"
+        );
+    }
     if node.is_sole_voter() && reader.cluster_version().is_none() {
         set_own_version(node).await;
     }
@@ -75,13 +82,30 @@ pub(crate) async fn publish_backup_copy(
     config: &Config,
     is_mounted: bool,
 ) {
-    propose_attributes(node, config, levels_to_publish(node, reader), Some(is_mounted)).await;
+    propose_attributes(
+        node,
+        config,
+        &levels_to_publish(node, reader, config).await,
+        Some(is_mounted),
+    )
+    .await;
 }
 
-/// The feature levels to publish. Never empty: a publication without a level resets the levels of all members.
-fn levels_to_publish(node: &NodeHandle, reader: &Reader) -> &'static [u32] {
-    let missing = reader.missing_rules_levels(node.member_id());
-    if missing.is_empty() { &[NEWEST_LEVEL] } else { missing }
+/// The feature levels to publish. Never empty, since the member's attributes are published with each level.
+async fn levels_to_publish(node: &NodeHandle, reader: &Reader, config: &Config) -> Vec<u32> {
+    // The level to hold must not come from a stale state.
+    while config.holds_cluster_version
+        && !matches!(node.read_barrier().await, Ok(()) | Err(RpcError::Stopped))
+    {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    let level = own_level(reader, config);
+    let missing = reader.missing_rules_levels(node.member_id(), level);
+    if missing.is_empty() { vec![level] } else { missing }
+}
+
+fn own_level(reader: &Reader, config: &Config) -> u32 {
+    if config.holds_cluster_version { reader.held_rules_level() } else { NEWEST_LEVEL }
 }
 
 /// Publishes this member again whenever the members' feature levels were reset. Runs until it is dropped.
@@ -90,8 +114,8 @@ pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, con
         // Publish without delay: if this member fails first, the cluster stays at level 0 until it returns.
         node.publications_changed().await;
         if reader.member(node.member_id()).is_some() {
-            let missing = reader.missing_rules_levels(node.member_id());
-            propose_attributes(node, config, missing, None).await;
+            let missing = reader.missing_rules_levels(node.member_id(), own_level(reader, config));
+            propose_attributes(node, config, &missing, None).await;
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
 use super::{
-    alarms, arbiter, clock, corruption, divergence, leases, member_repair, space, versions,
+    alarms, arbiter, clock, corruption, divergence, leases, member_repair, shadow, space, versions,
 };
 use crate::node::NodeHandle;
 
@@ -34,7 +34,24 @@ pub(crate) fn start(
     let expiry =
         leases::expire_leases(node.clone(), reader.clone(), writes_checkpoints, stop.clone());
     tasks.spawn(expiry);
-    tasks.until_stop(versions::monitor_versions(node.clone(), reader.clone()));
+    let (quota, disarm_after) = (config.quota_backend_bytes, config.auto_disarm_after);
+    tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, disarm_after));
+    if let Some(tracer) = tracer {
+        tasks.spawn(Exporter::new(tracer.clone()).run(stop.clone()));
+    }
+    if let Some(state) = node.shadow() {
+        let tls = config.client_security.tls.clone();
+        tasks.until_stop(shadow::leave_if_promoted(node.clone(), reader.clone()));
+        tasks.until_stop(shadow::compare(node.clone(), reader.clone(), state.clone()));
+        tasks.until_stop(shadow::measure(node.clone(), reader.clone(), state.clone(), tls));
+        // The remaining tasks change the cluster.
+        return;
+    }
+    tasks.until_stop(versions::monitor_versions(
+        node.clone(),
+        reader.clone(),
+        config.holds_cluster_version,
+    ));
     if let Some(period) = config.downgrade_check_time {
         tasks.until_stop(versions::monitor_downgrade(node.clone(), reader.clone(), period));
     }
@@ -53,16 +70,11 @@ pub(crate) fn start(
         tasks.until_stop(arbiter::send_missing_entries(node.clone(), dir, keys.clone()));
     }
     tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
-    let (quota, disarm_after) = (config.quota_backend_bytes, config.auto_disarm_after);
-    tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, disarm_after));
     tasks.until_stop(alarms::disarm_corrupt(node.clone(), reader.clone()));
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         let period = config.compact_hash_check_time;
         let check = corruption::check_compactions(node.clone(), reader.clone(), period, limit);
         tasks.until_stop(check);
-    }
-    if let Some(tracer) = tracer {
-        tasks.spawn(Exporter::new(tracer.clone()).run(stop.clone()));
     }
     if let Some(retention) = retention(config.auto_compaction) {
         let compactor = Compactor::new(retention);

@@ -3,6 +3,8 @@
 //! The leader requests every member's release, and proposes the lowest minor release as the cluster version: the first
 //! time as soon as it leads, later only if it is higher. While a downgrade is enabled, the cluster version is its target,
 //! so that members of that release may join. It has finished when every member runs the target.
+//!
+//! A member with `--hold-cluster-version` reports the cluster version as its release. That stops every leader, also one of etcd.
 
 use std::time::{Duration, Instant};
 
@@ -32,6 +34,19 @@ pub(crate) struct Minor {
 }
 
 impl Minor {
+    /// The oldest etcd release that can run beside retcd.
+    pub(crate) const OLDEST_PEER: Minor = Minor { major: 3, minor: 5 };
+
+    pub(crate) fn own() -> Minor {
+        Minor::parse(CLUSTER_VERSION).expect("a constant of this form")
+    }
+
+    /// The oldest etcd release that a member of this cluster may run. `None` while the cluster version is undecided.
+    pub(crate) fn oldest_allowed(reader: &Reader) -> Option<Minor> {
+        let version = Minor::parse(&reader.cluster_version()?)?;
+        (version > MINIMUM).then(|| version.max(Minor::OLDEST_PEER))
+    }
+
     /// From `3.7`, `3.7.4` or `3.7.4-rc.0`.
     pub(crate) fn parse(text: &str) -> Option<Minor> {
         let numbers = text.split_once('-').map_or(text, |(numbers, _)| numbers);
@@ -59,8 +74,15 @@ impl Minor {
     }
 }
 
+/// The version that a member with `--hold-cluster-version` reports in place of its release. A downgrade holds the version by itself, and
+/// needs the true releases to finish.
+pub(crate) fn held_version(reader: &Reader) -> Option<Minor> {
+    Minor::oldest_allowed(reader)
+        .filter(|held| *held < Minor::own() && !reader.downgrade().is_enabled)
+}
+
 /// Keeps the cluster version up to date. Runs until it is dropped.
-pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader) {
+pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader, is_held: bool) {
     let mut due: Option<Instant> = None;
     let mut logged = reader.cluster_version();
     let mut downgrade = reader.downgrade();
@@ -82,9 +104,15 @@ pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader) {
         if due.is_some_and(|due| Instant::now() < due) {
             continue;
         }
+        // The entry with the version to hold may not be applied yet.
+        if is_held && node.read_barrier().await.is_err() {
+            continue;
+        }
         let lowest = lowest_version(&node, &reader.members()).await;
+        let held = held_version(&reader).filter(|_| is_held);
+        let lowest = lowest.min(held.or(lowest));
         let present = reader.cluster_version().as_deref().and_then(Minor::parse);
-        let may_rise = present < Minor::parse(CLUSTER_VERSION);
+        let may_rise = present < held.or_else(|| Some(Minor::own()));
         let wait = if lowest.is_none() && may_rise { RETRY } else { INTERVAL };
         due = Some(Instant::now() + wait);
         let target = Minor::parse(&downgrade.target_version).filter(|_| downgrade.is_enabled);
@@ -157,8 +185,7 @@ fn decide(present: Option<Minor>, lowest: Option<Minor>, target: Option<Minor>) 
 
 /// Proposes this member's release as the cluster version. For a sole voter.
 pub(super) async fn set_own_version(node: &NodeHandle) {
-    let version = Minor::parse(CLUSTER_VERSION).expect("a constant of this form");
-    set_version(node, version).await;
+    set_version(node, Minor::own()).await;
 }
 
 async fn set_version(node: &NodeHandle, version: Minor) {

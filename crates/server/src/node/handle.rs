@@ -33,6 +33,7 @@ use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use super::short_timer::ShortTimer;
+use crate::background::shadow::Shadow;
 use crate::damage;
 use crate::lifeline::{Failed, Lifeline};
 use crate::member_profile::MemberProfile;
@@ -41,6 +42,7 @@ use crate::storage_thread::{Exporter, StorageHandle};
 /// The node's part of the configuration.
 pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
+    pub(crate) shadow: Option<Arc<Shadow>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
     /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).
@@ -198,6 +200,11 @@ impl NodeHandle {
         &self.shared.settings.profile
     }
 
+    /// The findings of this member, if it is a shadow.
+    pub(crate) fn shadow(&self) -> Option<&Arc<Shadow>> {
+        self.shared.settings.shadow.as_ref()
+    }
+
     pub(crate) fn replica(&self) -> &Arc<Replica<ReplyTo>> {
         &self.shared.replica
     }
@@ -343,6 +350,7 @@ impl NodeHandle {
         id: u64,
         (data, counted_bytes): (Bytes, usize),
     ) -> Result<Pending, RpcError> {
+        self.check_shadow(request)?;
         if counted_bytes > self.shared.settings.request_bytes_max {
             return Err(RpcError::RequestTooLarge);
         }
@@ -411,6 +419,7 @@ impl NodeHandle {
         stamp: Option<Stamp<'_>>,
         leaders_term: Option<u64>,
     ) -> Result<(), RpcError> {
+        self.check_shadow(request)?;
         let id = self.new_request_id();
         let (data, _) = encode_request(request, &message.encode_to_vec(), id, caller, stamp);
         let proposal = Proposal { id, data, waiter: None, leaders_term };
@@ -418,6 +427,16 @@ impl NodeHandle {
         self.scheduler()
             .propose(None, |queue| queue.push(proposal, is_urgent, self.memory()))
             .map(drop)
+    }
+
+    /// Refuses a shadow's proposals, whichever part of the member makes them. Only its attributes and logins pass.
+    fn check_shadow(&self, request: Request) -> Result<(), RpcError> {
+        let is_harmless = matches!(request, Request::ClusterMemberAttrSet | Request::Authenticate);
+        if self.shadow().is_none() || is_harmless {
+            Ok(())
+        } else {
+            Err(RpcError::NotSupportedForLearner)
+        }
     }
 
     /// Whether the request is still accepted when the proposal queue refuses others as too many.

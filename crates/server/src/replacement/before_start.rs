@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use prost::Message;
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{ConfChange, EntryType};
 use retcd_config::Config;
 use retcd_conversion::Remains;
@@ -14,7 +13,7 @@ use retcd_peer::client::{Client, Membership};
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::schema::Bucket;
-use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::data_dir::DataDir;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
@@ -22,7 +21,9 @@ use super::search::{Search, waiting_host};
 use super::{
     Error, History, PAUSE, Prepared, ask_vacancy, forget, joined, load, new_id, save, urls_of,
 };
+use crate::background::shadow::record::Record;
 use crate::bootstrap::StartContext;
+use crate::member_profile::own_id;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
@@ -92,6 +93,7 @@ impl Replacement<'_> {
         // Resume a saved plan: it may have removed this host's former member, the only proof of the host's admission and kind.
         let mut saved = load(layout).filter(|plan| {
             plan.is_newcomer()
+                && plan.is_shadow() == self.config.joining.is_shadow
                 && plan.stage() != Stage::Running
                 && search.pin().admits(plan.cluster)
         });
@@ -104,6 +106,9 @@ impl Replacement<'_> {
             }
             let Some(plan) = saved.take() else { return Ok(Prepared::Bootstrap) };
             if let Prepared::Joined(joined) = self.run(plan, is_saved).await? {
+                if self.config.joining.is_shadow {
+                    Record::create(layout.data_dir(), joined.ids.member)?;
+                }
                 super::leftovers::remove_note(self.config);
                 tracing::info!(
                     new_member_id = %format!("{:x}", joined.ids.member),
@@ -194,7 +199,7 @@ impl Replacement<'_> {
     }
 
     fn refused(&self, reason: Refusal) -> Error {
-        if matches!(reason, Refusal::NameInUse(_)) {
+        if matches!(reason, Refusal::NameInUse(_) | Refusal::UrlInUse(_)) {
             return Error::CannotJoin(reason);
         }
         let damage = self.damage.clone();
@@ -350,17 +355,6 @@ impl Replacement<'_> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-/// The member ID in the WAL's metadata.
-fn own_id(layout: &Layout) -> Option<u64> {
-    let mut log = wal::Reader::open(&RealFs, &layout.wal_dir()).ok()?;
-    while let Some(item) = log.next_item().ok()? {
-        if item.kind == wal::RecordType::Metadata {
-            return Some(pb::Metadata::decode(item.data).ok()?.node_id);
-        }
-    }
-    None
 }
 
 /// All peer URLs of other members that the configuration or the files name.

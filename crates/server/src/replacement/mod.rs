@@ -54,6 +54,10 @@ pub enum Error {
          for this host first"
     )]
     EtcdAuthentication,
+    #[error(
+        "cannot join the cluster: the member at {url} runs etcd {version}, which cannot apply retcd's entries; upgrade to etcd 3.5 first"
+    )]
+    OldMember { url: String, version: String },
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use super::leftovers::{leftover_file, note_cluster};
 use super::{Error, PAUSE, new_id, urls_of};
 use crate::bootstrap::StartContext;
+use crate::etcd_members;
 use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
@@ -72,8 +73,9 @@ impl<'a> Search<'a> {
         let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
         peer_urls.sort();
         let leftover = leftover_file(config).map(|path| format!("it still has {}", path.display()));
+        let flag = if config.joining.is_shadow { "--shadow" } else { "--cluster-id" };
         let sign_of_cluster =
-            leftover.or_else(|| config.joining.is_pinned.then(|| "it has --cluster-id".to_owned()));
+            leftover.or_else(|| config.joining.is_pinned.then(|| format!("it has {flag}")));
         let host = waiting_host(config, context.profile.kind, sign_of_cluster);
         let answers = context.serve_as(Some(&host), config).map_err(Error::Listen)?;
         ports.set_reason("waiting for the addresses of --join to answer", RpcError::NoLeader);
@@ -175,7 +177,8 @@ impl<'a> Search<'a> {
             Some(self.config.name.clone()).filter(|name| name != DEFAULT_NAME).unwrap_or_default();
         let own =
             Member { id: new_id(urls), name, kind, peer_urls: urls.clone(), ..Member::default() };
-        let mut plan = Plan::to_join(found.cluster_id, &own);
+        let plan = if self.config.joining.is_shadow { Plan::to_shadow } else { Plan::to_join };
+        let mut plan = plan(found.cluster_id, &own);
         let (former, others): (Vec<_>, Vec<_>) =
             found.members.iter().partition(|member| plan.is_former(member));
         plan.others = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
@@ -211,6 +214,12 @@ impl<'a> Search<'a> {
     /// Checks admission on behalf of the etcd member at `url`: without peer certificates, new hosts are refused if authentication is
     /// enabled. Only the client ports report whether it is; if none answers, the host is admitted.
     async fn check_etcd(&self, url: &Url, found: &Membership) -> Result<(), Error> {
+        // The start would refuse such a member too, but only after the cluster has added a learner.
+        if let Some((url, version)) =
+            etcd_members::find_old(&found.members, self.config, self.context.dialer).await
+        {
+            return Err(Error::OldMember { url, version });
+        }
         if url.is_tls() && !self.config.peer_security.tls.trusted_ca_file.as_os_str().is_empty() {
             return Ok(());
         }

@@ -21,8 +21,9 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
     let damage = node.damage().reported().await;
     node.replica().raft().note_damage();
     if !node.damage().is_enabled() {
-        *services.waiting.lock() =
-            Some("this member is not replaced, since --self-heal is off".to_owned());
+        *services.waiting.lock() = Some(
+            "this member is not replaced, since --self-heal is off or it is a shadow".to_owned(),
+        );
         return std::future::pending().await;
     }
     loop {

@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use super::threads::Threads;
 use super::{Error, Member, announced_urls, files, mounts};
 use crate::access_log::AccessLog;
+use crate::background::shadow::Shadow;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, StartContext};
 use crate::damage;
@@ -73,8 +74,17 @@ impl Member {
             damage::Reporter::default()
         };
         let (boot, backend) = files::boot(&config, &data_dir, &context, &damage, *restarts)?;
-        let Boot { ids, wal, machine, raft, snapshots, snapshot_index, log_bytes, is_new, peers } =
-            boot;
+        let Boot {
+            ids,
+            wal,
+            machine,
+            mut raft,
+            snapshots,
+            snapshot_index,
+            log_bytes,
+            is_new,
+            peers,
+        } = boot;
         tracing::info!(
             cluster_id = %format!("{:x}", ids.cluster),
             local_member_id = %format!("{:x}", ids.member),
@@ -83,6 +93,10 @@ impl Member {
             if is_new { "starting local member" } else { "restarting local member" }
         );
 
+        let is_shadow = config.joining.is_shadow;
+        if is_shadow {
+            raft.forbid_campaigns();
+        }
         let reader = machine.reader();
         let own = reader.members().into_iter().find(|member| member.id == ids.member);
         announced_urls::check(&config, &profile.client_urls, own.map(|member| member.peer_urls));
@@ -96,6 +110,7 @@ impl Member {
         let tracer = tracer.map(|settings| Arc::new(Tracer::new(settings, metrics.clone())));
         let settings = NodeSettings {
             profile: profile.clone(),
+            shadow: is_shadow.then(|| Arc::new(Shadow::open(&config.data_dir, ids.member))),
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
             peer_timeout: config.peer_timeout(),
@@ -173,6 +188,7 @@ impl Member {
         let note_snapshot = move |record| log.command(Command::SnapshotSaved(record));
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
         let checks_at_start = !is_new
+            && !is_shadow
             && profile.holds_keys
             && config.feature_gates.is_enabled(Gate::InitialCorruptCheck);
         let mut threads = Threads::new(node.clone());

@@ -105,6 +105,10 @@ impl Sources for Services {
         metrics
             .access_log_dropped_total
             .copy_from(self.access_log.as_ref().map_or(0, AccessLog::dropped));
+        metrics.cluster_version_held.set_bool(self.config.holds_cluster_version);
+        if let Some(shadow) = self.node.shadow() {
+            shadow.sample(&self.reader, metrics);
+        }
         metrics.member_kind.clear();
         metrics.member_kind.with([self.node.kind().name()]).set(1.0);
         metrics.observer_source.clear();

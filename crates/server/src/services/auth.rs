@@ -117,8 +117,13 @@ async fn authenticate(
 ) -> Result<Answer, RpcError> {
     services.node.read_barrier().await?;
     let pb::AuthenticateRequest { name, password } = request;
+    // The voters may use simple tokens although a shadow does not. They must not register an empty one.
     let simple_token =
-        if matches!(services.tokens, Tokens::Simple) { random_letters() } else { String::new() };
+        if matches!(services.tokens, Tokens::Simple) || services.node.shadow().is_some() {
+            random_letters()
+        } else {
+            String::new()
+        };
     let login = pb::InternalAuthenticateRequest { name, password: String::new(), simple_token };
     loop {
         let found = services.reader.password_hash(&login.name);

@@ -22,6 +22,7 @@ pub(super) fn current(services: &Services) -> Vec<String> {
     if let Some(problem) = &*services.encryption.problem.lock() {
         conditions.push(format!("a restart of this member would fail: {problem}"));
     }
+    conditions.extend(node.shadow().and_then(|shadow| shadow.problem()));
     conditions.extend(services.waiting.lock().clone());
     if node.is_learner_without_leader() {
         conditions.push("this member has no vote, and waits for contact with a leader".to_owned());

@@ -13,7 +13,7 @@ use retcd_telemetry::rpc::Rpc;
 use super::logged_calls::{self, LoggedCall};
 use super::{
     Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
-    limits, lock, maintenance, slow_calls, snapshot, values, watch,
+    limits, lock, maintenance, migration, slow_calls, snapshot, values, watch,
 };
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
@@ -88,6 +88,7 @@ async fn unary(
         Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
         Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
         Rpc::Redundancy => Box::pin(inspection::redundancy(services, metadata)).await,
+        Rpc::Migration => Box::pin(migration::state(services, metadata)).await,
         Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
         Rpc::Search => Box::pin(inspection::search(services, metadata, message)).await,
         Rpc::Decode => Box::pin(values::decode(services, metadata, message)).await,

@@ -12,7 +12,7 @@ use retcd_api::retcdpb::stamp::Kind;
 use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata, Origin};
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::stamps::Author;
-use retcd_telemetry::rpc::{LimitedMember, Rpc};
+use retcd_telemetry::rpc::{Effect, LimitedMember, Rpc};
 use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
@@ -30,14 +30,29 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses a call that this member does not serve because it is an arbiter or a learner.
+/// Refuses a call that this member does not serve because it is an arbiter, a learner or a shadow.
 pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
     if !services.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
         return Err(no_keys());
     }
-    let is_served = !services.is_promotable()
-        || rpc.is_served_by(LimitedMember::Learner)
+    let is_serializable =
         || rpc == Rpc::Range && pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
+    let is_served = match (services.node.shadow(), rpc) {
+        (None, _) => {
+            !services.is_promotable()
+                || rpc.is_served_by(LimitedMember::Learner)
+                || is_serializable()
+        }
+        // Health checks of all members need these two. After a difference, a read cannot be linearizable.
+        (Some(shadow), Rpc::Range | Rpc::RangeStream) => {
+            shadow.problem().is_none() || is_serializable()
+        }
+        (Some(_), Rpc::Alarm) => pb::AlarmRequest::decode(request)
+            .is_ok_and(|it| it.action == pb::alarm_request::AlarmAction::Get as i32),
+        (Some(_), Rpc::MemberRemove) => pb::MemberRemoveRequest::decode(request)
+            .is_ok_and(|it| it.id == services.node.member_id()),
+        (Some(_), _) => rpc.effect() == Effect::Read || rpc.is_served_by(LimitedMember::Shadow),
+    };
     if is_served { Ok(()) } else { Err(RpcError::NotSupportedForLearner) }
 }
 

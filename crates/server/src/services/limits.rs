@@ -109,7 +109,7 @@ fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
     let text = if others >= LIMITS_MAX {
         format!("etcdserver: a cluster has at most {LIMITS_MAX} limits")
     } else if !services.reader.all_know_limits() {
-        "etcdserver: not all members know limits: one is etcd or an older release, or has not started yet".to_owned()
+        "etcdserver: not all members know limits: one is etcd or an older release, has --hold-cluster-version, or has not started yet".to_owned()
     } else {
         return Ok(());
     };

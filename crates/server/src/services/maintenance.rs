@@ -214,7 +214,7 @@ async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, Rpc
     let current = services.reader.cluster_version();
     let current = current.as_deref().and_then(Minor::parse);
     let current = current.ok_or(RpcError::ClusterVersionUnavailable)?;
-    if target != current.one_below() {
+    if target != current.one_below() || target < Minor::OLDEST_PEER {
         return Err(RpcError::InvalidDowngradeTargetVersion);
     }
     if services.reader.downgrade().is_enabled {

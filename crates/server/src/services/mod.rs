@@ -25,6 +25,7 @@ mod lock_queue;
 mod logged_calls;
 mod maintenance;
 mod metering;
+mod migration;
 pub(crate) mod peer_requests;
 mod slow_calls;
 mod snapshot;

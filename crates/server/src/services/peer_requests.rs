@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::MemberState;
 use retcd_http_server::grpc::Credentials;
@@ -17,6 +17,7 @@ use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::{Services, admission, cluster, guard, inspection, lease};
+use crate::background::{Minor, held_version};
 use crate::node::mailbox::Mailbox;
 
 /// Serves requests of other members with the functions that serve clients.
@@ -31,7 +32,9 @@ impl PeerRequests for PeerService {
 
     fn versions(&self) -> Versions {
         let cluster = self.services.reader.cluster_version();
-        Versions { storage: cluster.clone(), cluster }
+        let held = held_version(&self.services.reader)
+            .filter(|_| self.services.config.holds_cluster_version);
+        Versions { held: held.map(Minor::text), storage: cluster.clone(), cluster }
     }
 
     fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic> {
@@ -113,6 +116,12 @@ impl PeerRequests for PeerService {
         Box::pin(async move {
             if !services.node.profile().holds_keys {
                 return Err(guard::no_keys());
+            }
+            if services.node.shadow().is_some() {
+                return Err(RpcError::other(
+                    Code::FailedPrecondition,
+                    "this member is a shadow, and takes no part in corruption checks",
+                ));
             }
             services.node.hash_kv(revision).await
         })

@@ -59,6 +59,10 @@ impl Process {
         process
     }
 
+    pub(super) fn cpu_seconds(&self) -> f64 {
+        self.cpu_seconds.0.get()
+    }
+
     /// CPU time and start time: fields 14, 15 and 22 of proc(5), counted after the name in parentheses.
     fn read_stat(&self, stat: &str, system: &str) {
         let fields: Vec<&str> =

@@ -164,6 +164,13 @@ retcd_data_copies gauge - -
 retcd_member_kind gauge kind -
 retcd_member_needed gauge member_id -
 retcd_observer_source gauge member_id -
+retcd_cluster_version_held gauge - -
+retcd_shadow_compared_revisions_total counter - -
+retcd_shadow_differences_total counter - -
+retcd_shadow_first_differing_revision gauge - -
+retcd_shadow_last_match_timestamp_seconds gauge - -
+retcd_shadow_member_usage gauge member_id,resource -
+retcd_shadow_verified_revision gauge - -
 retcd_replacements_total counter - -
 retcd_request_memory_bytes gauge use -
 retcd_traces_dropped_spans_total counter - -

@@ -2,6 +2,7 @@
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_state_machine::cluster::Member;
+use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::{Members, Workload};
 use crate::FAULT_STEPS;
@@ -60,7 +61,8 @@ pub(super) fn publish_members(members: &mut Members, environment: &mut Environme
             continue;
         }
         let (process, _) = member.parts();
-        let missing = process.reader.missing_rules_levels(process.id).first().copied();
+        let missing =
+            process.reader.missing_rules_levels(process.id, NEWEST_LEVEL).first().copied();
         let level = if environment.rng.one_in(40) { Some(0) } else { missing };
         if let Some(level) = level {
             process.publish(level, now);
@@ -80,7 +82,7 @@ pub(crate) fn removal(node_id: u64) -> ConfChange {
     ConfChange { r#type, node_id, ..ConfChange::default() }
 }
 
-fn promotion(id: u64) -> ConfChange {
+pub(crate) fn promotion(id: u64) -> ConfChange {
     let context = Member { id, ..Member::default() }.to_addition_context(true);
     let r#type = ConfChangeType::ConfChangeAddNode.into();
     ConfChange { r#type, node_id: id, context: context.into(), id: 0 }

@@ -43,6 +43,8 @@ pub(super) struct Machines {
     /// Members that were planned during an outage, and never run.
     pub(super) abandoned: BTreeSet<u64>,
     pub(super) removals: Removals,
+    /// The last shadow whose promotion was proposed.
+    pub(super) promoted_shadow: Option<u64>,
     /// When a leader has last got a response from a member: by leader and member.
     heard: BTreeMap<(u64, u64), u64>,
     /// The voters that each leader knows, and since when.
@@ -93,7 +95,7 @@ impl Machines {
     pub(super) fn new(plan: Plan, members: &mut Members) -> Self {
         let mut machines = Machines::default();
         for member in members.values_mut().filter(|_| plan.has_newcomers) {
-            if member.id == plan.members && plan.seed % 5 != 4 {
+            if member.id == plan.members && !plan.has_shadows && plan.seed % 5 != 4 {
                 member.flags.kind = MemberKind::Arbiter;
                 member.flags.segments_kept = usize::from(has_short_log(plan));
             } else if member.id == 2 && plan.seed.is_multiple_of(2) {
@@ -104,7 +106,7 @@ impl Machines {
         machines
     }
 
-    fn add(&mut self, flags: Flags) {
+    pub(super) fn add(&mut self, flags: Flags) {
         self.all.insert(FIRST_KEY + self.all.len() as u64, Machine::new(flags, None));
     }
 
@@ -132,7 +134,9 @@ impl World {
         if !self.environment.plan.has_newcomers {
             return;
         }
-        if !self.environment.is_calm {
+        if self.environment.plan.has_shadows {
+            self.advance_shadow();
+        } else if !self.environment.is_calm {
             self.change_machines();
         }
         if self.environment.plan.loses_several_disks {
@@ -313,7 +317,12 @@ impl World {
             peer_urls: vec![url(key)],
             ..Default::default()
         };
-        machine.plan = Some(replacement::Plan::to_join(1, &own));
+        let plan = if machine.flags.is_shadow {
+            replacement::Plan::to_shadow
+        } else {
+            replacement::Plan::to_join
+        };
+        machine.plan = Some(plan(1, &own));
     }
 
     /// One step of a machine whose new member runs.
@@ -443,7 +452,10 @@ impl World {
             }
             let listed = members.iter().find(|member| member.id == id);
             let is_observer = machine.flags.kind == MemberKind::Observer;
-            if machine.is_joining() || listed.is_none_or(|member| member.is_learner != is_observer)
+            if machine.is_joining()
+                || listed.is_none_or(|member| {
+                    member.is_learner != (is_observer || machine.flags.is_shadow)
+                })
             {
                 return Some(format!("machine {key} has not joined: {members:?}"));
             }

@@ -171,3 +171,11 @@ fn a_seed_always_gives_the_same_history() {
     }
     assert_ne!(simulate(Plan::of(4), true).trace, simulate(Plan::of(6), true).trace);
 }
+
+/// The same variables choose the seeds.
+#[test]
+fn promoted_shadows_leave_without_campaigning() {
+    let sum =
+        run_seeds(|seed| Plan { has_shadows: true, ..Plan::with_newcomers(seed) }, DURATION / 2);
+    assert!(sum.runs < 100 || sum.newcomers.shadows_departed > sum.runs, "{sum:?}");
+}

@@ -251,6 +251,12 @@ impl Cluster {
         self.nodes[slot].start();
     }
 
+    /// Starts a member that is down again, on its data, with another program or other flags. Does not wait until it serves.
+    pub fn start_again_with(&mut self, slot: usize, plan: MemberPlan) {
+        self.nodes[slot].plan = plan;
+        self.nodes[slot].start();
+    }
+
     /// Stops a member, starts it again, and waits until it serves and knows the leader.
     pub async fn restart(&mut self, slot: usize) {
         self.stop(slot).await;

@@ -16,7 +16,7 @@ use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, real_etcd, server_binary};
 use tokio::time::Instant;
 
-const VALUE: &[u8] = b"a value that is found in a file";
+pub(crate) const VALUE: &[u8] = b"a value that is found in a file";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn corrupt(cluster: &mut Cluster, slot: usize) {
 }
 
 /// Changes [`VALUE`] in the database, with checksums that fit.
-fn change_value(database: &Path) {
+pub(crate) fn change_value(database: &Path) {
     let backend = LmdbBackend::open(database, Options::default()).unwrap();
     let mut records = Vec::new();
     let mut change = |key: &[u8], value: &[u8]| {

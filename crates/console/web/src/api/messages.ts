@@ -173,6 +173,18 @@ export interface Redundancy extends Reply {
   copies?: number;
 }
 
+export interface ShadowReport {
+  verified_revision?: Int64;
+  differences?: number;
+  summary: string;
+  members?: { member: Int64; name?: string; result: string; cpu_cores?: number; memory_bytes?: Int64; database_bytes?: Int64; metrics_error?: string }[];
+}
+
+export interface Migration extends Reply {
+  rollback?: { summary: string };
+  shadow?: ShadowReport;
+}
+
 export interface Alarm {
   memberID: Int64;
   alarm: 'NOSPACE' | 'CORRUPT';

@@ -669,7 +669,8 @@ impl goldenscript::Runner for Runner {
             }
             Command::Rules(id) => {
                 let reader = self.member.reader();
-                let missing = reader.missing_rules_levels(*id);
+                let missing =
+                    reader.missing_rules_levels(*id, retcd_state_machine::rules::NEWEST_LEVEL);
                 writeln!(out, "level {}, to be published {missing:?}", reader.rules_level())?;
             }
             Command::RestartAfterEtcd => {

@@ -3,27 +3,29 @@
 import { useState } from 'preact/hooks';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
-import { alarmsOf, hex, type Kinds, type Members, type Redundancy } from '../../api/messages';
+import { alarmsOf, hex, type Kinds, type Members, type Migration, type Redundancy } from '../../api/messages';
 import { useAdministration } from '../../api/rights';
 import { Problem } from '../../parts/notes';
 import { Corrupt } from './alarms';
 import { type Change, ChangeDialog } from './changes';
 import { healthOf, nameOf } from './health';
 import { MemberTable, RoundTrips } from './members';
+import { Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
 import { Consoles, Verdict } from './verdict';
 
 /** The member answers all of this also while it has no leader. */
 async function readCluster(signal: AbortSignal) {
-  const [{ header, members = [] }, kinds, redundancy] = await Promise.all([
+  const [{ header, members = [] }, kinds, redundancy, migration] = await Promise.all([
     call<Members>('inspection/members', {}, signal),
     call<Kinds>('inspection/kinds', {}, signal),
     call<Redundancy>('inspection/redundancy', {}, signal),
+    call<Migration>('inspection/migration', {}, signal),
   ]);
   members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', { numeric: true }));
   const own = members.find(({ member }) => member.ID === header?.member_id);
   if (!own) throw new Error('This member is not part of the cluster.');
-  return { members, own, kinds, redundancy, revision: header?.revision ?? '0' };
+  return { members, own, kinds, redundancy, migration, revision: header?.revision ?? '0' };
 }
 
 export function Cluster() {
@@ -50,9 +52,11 @@ export function Cluster() {
       )}
       {data && !error && (
         <>
+          {data.migration.shadow && <Shadow {...data.migration.shadow} />}
           <State {...data} onChange={refresh} />
           <MemberTable {...data} onChange={mayChange ? setChange : undefined} />
-          {reason && <p class="dim">{reason}</p>}
+          {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
+          <Rollback {...data.migration} />
           {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
         </>
       )}

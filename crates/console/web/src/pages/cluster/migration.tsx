@@ -1,0 +1,58 @@
+// The state of a migration from etcd: the report of a shadow member, or whether a rollback is possible.
+
+import { visible } from '../../api/invisible';
+import { hex, type Migration, number, type ShadowReport } from '../../api/messages';
+import { Table } from '../../parts/table';
+import { size } from '../../parts/text';
+
+export function Rollback({ rollback }: Migration) {
+  return (
+    rollback && (
+      <section>
+        <h2>Rollback to etcd</h2>
+        <p>{rollback.summary}</p>
+      </section>
+    )
+  );
+}
+
+export function Shadow({ differences, verified_revision, summary, members = [] }: ShadowReport) {
+  const figures = ['CPU', 'Memory', 'Database'];
+  const head = (
+    <>
+      <th>Member</th>
+      <th>Keys</th>
+      {figures.map((label) => (
+        <th key={label} class="number">
+          {label}
+        </th>
+      ))}
+    </>
+  );
+  return (
+    <section>
+      <div class={`notice ${differences ? 'bad' : verified_revision ? 'good' : 'warn'}`}>
+        <h2>This member is a shadow</h2>
+        <p>{summary.split('`').map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>
+      </div>
+      <Table label="Shadow comparison" kind="cards" head={head}>
+        {members.map(({ member, name, result, cpu_cores = 0, memory_bytes, database_bytes, metrics_error }) => (
+          <tr key={member}>
+            <th scope="row">
+              {visible(name ?? hex(member))}
+              {metrics_error && <small>No metrics: {visible(metrics_error)}</small>}
+            </th>
+            <td data-label="Keys" class="wide">
+              {visible(result)}
+            </td>
+            {[`${(100 * cpu_cores).toFixed(1)}%`, size(number(memory_bytes)), size(number(database_bytes))].map((text, at) => (
+              <td key={at} data-label={figures[at]} class="number">
+                {database_bytes ? text : '–'}
+              </td>
+            ))}
+          </tr>
+        ))}
+      </Table>
+    </section>
+  );
+}

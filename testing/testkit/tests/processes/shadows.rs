@@ -1,0 +1,132 @@
+//! Shadow members of etcd clusters: what they report, and that they change nothing.
+
+use std::path::Path;
+
+use retcd_api::retcdpb::ShadowReport;
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, older_etcd, real_etcd};
+
+use crate::corruption::{VALUE, change_value};
+use crate::fixture::{client_of, enable_auth, etcdctl_of, get, put, until};
+
+fn etcd_plan(dir: &Path, size: usize) -> Plan {
+    Plan::of(vec![MemberPlan::of(&dir.join("etcd")); size])
+}
+
+/// Returns the slot of a new shadow, after its first comparison.
+async fn add_shadow(cluster: &mut Cluster) -> usize {
+    let shadow =
+        cluster.join(MemberPlan::new().with_args(&["--shadow", "--quota-backend-bytes=1"]));
+    cluster.serving(shadow).await;
+    report_when(cluster, shadow, |report| report.verified_revision > 0).await;
+    shadow
+}
+
+async fn report_when(
+    cluster: &mut Cluster,
+    slot: usize,
+    holds: impl Fn(&ShadowReport) -> bool,
+) -> ShadowReport {
+    let client = client_of(cluster, slot);
+    let report = async || client.inspection().migration().await.ok()?.shadow;
+    until(cluster, "the shadow's report", async |_| report().await.as_ref().is_some_and(&holds))
+        .await;
+    report().await.unwrap()
+}
+
+#[tokio::test]
+async fn a_shadow_serves_reads_and_reports_a_match() {
+    let Some(etcd) = older_etcd() else { return };
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 3).with_args(&["--bcrypt-cost=4"])).await;
+    let shadow = add_shadow(&mut cluster).await;
+    let (voter, etcdctl) = (etcdctl_of(&cluster, 0), etcdctl_of(&cluster, shadow));
+    voter.expect(&["put", "a", "first"]);
+    voter.expect(&["put", "a", "second"]);
+    assert_eq!(etcdctl.expect(&["get", "a"]), "a\nsecond\n");
+    assert!(etcdctl.expect(&["history", "a"]).contains("first"));
+    etcdctl.spawn(&["watch", "a", "--rev=2"]).expect("second", CLUSTER_TIMEOUT);
+    voter.expect(&["compaction", "3"]);
+    let remove_voter = format!("member remove {:x}", cluster.id(1));
+    for line in ["put a 1", "del a", "lease grant 9", "compaction 3", "role add r", &remove_voter] {
+        let refused = etcdctl.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains("not supported for learner"),
+            "{line}"
+        );
+    }
+
+    let is_complete = |it: &ShadowReport| {
+        it.verified_revision == 3 && it.members.iter().all(|member| member.memory_bytes > 0)
+    };
+    let report = report_when(&mut cluster, shadow, is_complete).await;
+    assert_eq!((report.differences, report.members.len()), (0, 4));
+    let notes = String::from_utf8(voter.run(&["endpoint", "status", "--cluster"]).stderr).unwrap();
+    assert!(notes.contains("No differences") && notes.contains("learner slot"), "{notes}");
+    assert_eq!(voter.expect(&["alarm", "list"]), "");
+    assert!(get(&cluster.endpoint(0), "/version").1.contains(r#""etcdcluster":"3.5.0""#));
+
+    enable_auth(&voter);
+    let root = etcdctl.with_env("ETCDCTL_USER", "root:root-password");
+    root.expect(&["member", "remove", &format!("{:x}", cluster.id(shadow))]);
+    assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
+}
+
+#[tokio::test]
+async fn a_difference_is_located_and_kept_and_raises_no_alarm() {
+    let Some(etcd) = real_etcd() else { return };
+    let mut cluster =
+        Cluster::start(etcd_plan(&etcd, 1).with_args(&["--corrupt-check-time=200ms"])).await;
+    let client = client_of(&cluster, 0);
+    for revision in 2..=40 {
+        let value = if revision == 17 { str::from_utf8(VALUE).unwrap() } else { "other" };
+        client.put(put("k", value)).await.unwrap();
+    }
+    let shadow = add_shadow(&mut cluster).await;
+    cluster.stop(shadow).await;
+    change_value(&cluster.data_dir(shadow).join("member/snap/db"));
+    cluster.start_again(shadow);
+    cluster.process(shadow).expect("the first revision that differs is 17.", CLUSTER_TIMEOUT);
+    assert!(
+        get(&cluster.endpoint(shadow), "/metrics").1.contains("retcd_shadow_differences_total 1")
+    );
+    assert!(cluster.status(shadow).await.unwrap().errors.concat().contains("differs is 17"));
+
+    // After the compaction the hashes are equal again.
+    etcdctl_of(&cluster, 0).expect(&["compaction", "30"]);
+    cluster.kill(shadow);
+    cluster.start_again(shadow);
+    assert_eq!(report_when(&mut cluster, shadow, |_| true).await.first_differing_revision, 17);
+    assert_eq!(client.alarm_list().await.unwrap().alarms, []);
+}
+
+#[tokio::test]
+async fn a_promoted_shadow_removes_itself() {
+    let Some(etcd) = real_etcd() else { return };
+    for size in [1, 3] {
+        let mut cluster = Cluster::start(etcd_plan(&etcd, size)).await;
+        let shadow = add_shadow(&mut cluster).await;
+        let (etcdctl, id) = (etcdctl_of(&cluster, 0), format!("{:x}", cluster.id(shadow)));
+        until(&mut cluster, "the shadow is gone", async |it| {
+            etcdctl.run(&["member", "promote", &id]);
+            it.members(0).await.is_some_and(|members| members.len() == size)
+        })
+        .await;
+        assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
+        etcdctl.expect(&["put", "a", "1"]);
+    }
+}
+
+#[tokio::test]
+async fn the_files_of_a_voter_and_of_a_shadow_are_not_interchangeable() {
+    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let shadow = add_shadow(&mut cluster).await;
+    let join = format!("--join={}", cluster.peer_url(shadow));
+    for (slot, args, message) in [
+        (shadow, &[][..], "has the files of a shadow"),
+        (0, &["--shadow", &join], "a member that is no shadow"),
+    ] {
+        cluster.stop(slot).await;
+        cluster.start_again_with(slot, MemberPlan::new().with_args(args));
+        cluster.process(slot).expect(message, CLUSTER_TIMEOUT);
+        assert_eq!(cluster.process(slot).wait(CLUSTER_TIMEOUT).code(), Some(1));
+    }
+}
