@@ -1,6 +1,8 @@
 //! `--hold-cluster-version`: members can be rolled back one at a time until the hold is released.
 
-use retcd_testkit::{Cluster, MemberPlan, Plan, Tool, binary, older_etcd};
+use std::process::Command;
+
+use retcd_testkit::{Cluster, MemberPlan, Plan, binary, older_etcd};
 
 use crate::fixture::{client_of, etcdctl_of, get, put, until};
 
@@ -60,13 +62,10 @@ async fn a_member_returns_to_etcd_3_5_until_the_hold_is_released() {
     let dir = cluster.data_dir(2);
     let old = dir.with_extension("retcd");
     std::fs::rename(&dir, &old).unwrap();
-    Tool::new(&binary("etcdutl"), "").expect(&[
-        "export",
-        "--data-dir",
-        old.to_str().unwrap(),
-        "--output-dir",
-        dir.to_str().unwrap(),
-    ]);
+    let mut export = Command::new(binary("etcdutl"));
+    export.args(["export", "--data-dir"]).arg(old).arg("--output-dir").arg(dir);
+    let exported = export.output().unwrap();
+    assert!(exported.status.success(), "{exported:?}");
     cluster.start_again_with(2, etcd);
     write(&mut cluster, 2).await;
 
