@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use retcd_client::{Builder, Client, Config, Error, Tls};
 
+use crate::security::Security;
+
 /// The settings of a command's clients, and its login.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) config: Config,
     pub(crate) tls: Option<Tls>,
+    /// The flags from which `tls` was made.
+    pub(crate) security: Security,
     /// The client of all endpoints. The others act as its user.
     pub(crate) client: Client,
     pub(crate) command_timeout: Duration,
@@ -19,13 +23,15 @@ pub(crate) struct Connector {
 impl Connector {
     /// Whether a URL of the member list may be called unasked. A secret that is given for endpoints with TLS is not sent without.
     pub(crate) fn may_call(&self, url: &str) -> bool {
-        let is_encrypted = |endpoint: &str| {
-            let scheme = endpoint.split(':').next().unwrap_or_default().to_ascii_lowercase();
-            ["https", "unixs"].contains(&&*scheme) || scheme != "http" && self.tls.is_some()
-        };
         !self.has_secret
-            || is_encrypted(url)
-            || !self.config.endpoints.iter().all(|given| is_encrypted(given))
+            || self.is_encrypted(url)
+            || !self.config.endpoints.iter().all(|given| self.is_encrypted(given))
+    }
+
+    /// Whether connections to an endpoint use TLS.
+    pub(crate) fn is_encrypted(&self, endpoint: &str) -> bool {
+        let scheme = endpoint.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        ["https", "unixs"].contains(&&*scheme) || scheme != "http" && self.tls.is_some()
     }
 
     /// A client with connections of its own, and without a time limit.
@@ -55,7 +61,8 @@ mod tests {
             let config = Config { endpoints: vec![given.to_owned()], ..Config::default() };
             let tls = Some(Tls::new().insecure_skip_verify());
             let client = build(&config, tls.as_ref()).unwrap();
-            Connector { config, tls, client, command_timeout: Duration::ZERO, has_secret }
+            let security = Security::default();
+            Connector { config, tls, security, client, command_timeout: Duration::ZERO, has_secret }
                 .may_call(url)
         };
         assert!(

@@ -1,67 +1,93 @@
 //! A minimal HTTP/1.0 client for pages of an endpoint, such as its metrics: one request per connection.
 
-use std::time::Duration;
+use std::io::{self, ErrorKind};
+use std::time::{Duration, SystemTime};
 
 use retcd_api::error::RpcError;
+use retcd_net::url::split_host_port;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-/// The body of `path` at `endpoint`, which is written as for `--endpoints`.
+use crate::connector::Connector;
+use crate::handshake::Handshake;
+
+/// A member's metrics take less than 1 MiB.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// A response with status 200.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) body: String,
+    /// The server's clock, rounded down to a second.
+    pub(crate) date: Option<SystemTime>,
+}
+
+/// Gets `path` from `endpoint`, which is written as for `--endpoints`.
 ///
 /// # Errors
 /// A text: no connection, no answer in time, or another status than 200.
-pub(crate) async fn get(endpoint: &str, path: &str, timeout: Duration) -> Result<String, String> {
-    let fetched = tokio::time::timeout(timeout, fetch(endpoint, path)).await;
-    fetched.unwrap_or_else(|_| Err(RpcError::ContextDeadlineExceeded.message().to_owned()))
-}
-
-async fn fetch(endpoint: &str, path: &str) -> Result<String, String> {
-    if let Some(path_of_socket) = endpoint.strip_prefix("unix:") {
-        let path_of_socket = path_of_socket.strip_prefix("//").unwrap_or(path_of_socket);
-        let stream = UnixStream::connect(path_of_socket).await;
-        return send(stream.map_err(|error| error.to_string())?, "localhost", path).await;
-    }
-    let (scheme, rest) = endpoint.split_once("://").unwrap_or(("http", endpoint));
-    if scheme.eq_ignore_ascii_case("https") || endpoint.starts_with("unixs:") {
-        return Err(format!("{endpoint} is encrypted, and its pages are only read without TLS"));
-    }
-    let address = rest.split('/').next().unwrap_or_default();
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    send(stream, address, path).await
-}
-
-async fn send(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    host: &str,
+pub(crate) async fn get(
+    connector: &Connector,
+    endpoint: &str,
     path: &str,
-) -> Result<String, String> {
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAccept: text/plain\r\n\r\n");
-    let mut answer = Vec::new();
-    let exchanged = async {
-        stream.write_all(request.as_bytes()).await?;
-        stream.read_to_end(&mut answer).await
-    };
-    exchanged.await.map_err(|error| error.to_string())?;
-    body(&String::from_utf8_lossy(&answer)).map(ToOwned::to_owned)
-}
-
-fn body(answer: &str) -> Result<&str, String> {
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("no answer in HTTP")?;
-    let status = head.lines().next().unwrap_or_default();
-    match status.split(' ').nth(1) {
-        Some("200") => Ok(body),
-        _ => Err(format!("the answer was {status}")),
+    timeout: Duration,
+) -> Result<Page, String> {
+    match tokio::time::timeout(timeout, fetch(connector, endpoint, path)).await {
+        Ok(response) => parse(&response.map_err(|error| error.to_string())?),
+        Err(_) => Err(RpcError::ContextDeadlineExceeded.message().to_owned()),
     }
 }
 
-/// The sum of a metric over all its labels, in Prometheus's text format; `None` when it is not there.
-pub(crate) fn metric(page: &str, name: &str) -> Option<f64> {
-    let values = page.lines().filter_map(|line| {
-        let rest = line.strip_prefix(name)?;
-        let value = if rest.starts_with('{') { rest.rsplit_once('}')?.1 } else { rest };
-        value.strip_prefix(' ')?.split(' ').next()?.parse::<f64>().ok()
-    });
-    values.fold(None, |sum, value| Some(sum.unwrap_or(0.0) + value))
+/// Connects without TLS. Also returns the value of the `Host` header.
+pub(crate) async fn dial(endpoint: &str) -> io::Result<(Box<dyn Stream>, &str)> {
+    if let Some(("unix" | "unixs", path)) = endpoint.split_once(':') {
+        let stream = UnixStream::connect(path.strip_prefix("//").unwrap_or(path)).await?;
+        return Ok((Box::new(stream), "localhost"));
+    }
+    let rest = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
+    let address = rest.split('/').next().unwrap_or_default();
+    Ok((Box::new(TcpStream::connect(address).await?), address))
+}
+
+/// An address without its port, as a certificate names it.
+pub(crate) fn host(address: &str) -> &str {
+    split_host_port(address).map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+async fn fetch(connector: &Connector, endpoint: &str, path: &str) -> io::Result<Vec<u8>> {
+    let (mut stream, address) = dial(endpoint).await?;
+    if connector.is_encrypted(endpoint) {
+        stream = Box::new(Handshake::new(&connector.security, host(address))?.run(stream).await?);
+    }
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: text/plain\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    let mut response = Vec::new();
+    match stream.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut response).await {
+        Ok(RESPONSE_BYTES_MAX) => Err(io::Error::other("the response is too large")),
+        // A server may close the connection without TLS's close_notify.
+        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
+        _ => Ok(response),
+    }
+}
+
+fn parse(response: &[u8]) -> Result<Page, String> {
+    let mut headers = [httparse::EMPTY_HEADER; 64];
+    let mut head = httparse::Response::new(&mut headers);
+    let Ok(httparse::Status::Complete(length)) = head.parse(response) else {
+        return Err("no answer in HTTP".to_owned());
+    };
+    if head.code != Some(200) {
+        let text = String::from_utf8_lossy(&response[..length]);
+        return Err(format!("the answer was {}", text.lines().next().unwrap_or_default()));
+    }
+    let date = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case("date"));
+    let date =
+        date.and_then(|date| httpdate::parse_http_date(str::from_utf8(date.value).ok()?).ok());
+    Ok(Page { body: String::from_utf8_lossy(&response[length..]).into_owned(), date })
 }
 
 #[cfg(test)]
@@ -69,21 +95,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_are_summed_over_labels() {
-        let page = "# HELP a_total a\n# TYPE a_total counter\na_total{x=\"1\",y=\"}\"} 2\na_total{x=\"2\"} 3.5\n\
-                    a_total_other 9\nb 1.5e+08 1700000000\n";
-        assert_eq!(metric(page, "a_total"), Some(5.5));
-        assert_eq!(metric(page, "b"), Some(1.5e8));
-        assert_eq!(metric(page, "c"), None);
-    }
-
-    #[test]
     fn only_answers_with_status_200_have_a_body() {
-        assert_eq!(body("HTTP/1.0 200 OK\r\nA: b\r\n\r\nx\r\n\r\ny"), Ok("x\r\n\r\ny"));
+        let page =
+            parse(b"HTTP/1.0 200 OK\r\nDate: Thu, 01 Jan 1970 00:00:07 GMT\r\n\r\nx\r\n\r\ny")
+                .unwrap();
+        assert_eq!(page.body, "x\r\n\r\ny");
+        assert_eq!(page.date, Some(SystemTime::UNIX_EPOCH + Duration::from_secs(7)));
         assert_eq!(
-            body("HTTP/1.1 404 Not Found\r\n\r\n"),
-            Err("the answer was HTTP/1.1 404 Not Found".to_owned())
+            parse(b"HTTP/1.1 404 Not Found\r\n\r\n").unwrap_err(),
+            "the answer was HTTP/1.1 404 Not Found"
         );
-        assert!(body("nonsense").is_err());
+        assert!(parse(b"nonsense").is_err());
     }
 }

@@ -9,12 +9,13 @@
 //!   session.rs     global flags and environment → client, printer, time limit
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
+//!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lock_queue.rs  the queue that `lock` and `elect` wait in
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
-//!   http.rs        GET of a member's metrics                 log.rs  failure.rs
+//!   http.rs        GET of a member's metrics                 metrics.rs  log.rs  failure.rs
 //!   manual.rs      docs/etcdctl.md and the man pages
 //! ```
 //!
@@ -29,6 +30,7 @@ mod connector;
 mod decode;
 mod diagnosis;
 mod failure;
+mod handshake;
 mod http;
 mod input;
 mod interrupts;
@@ -36,8 +38,10 @@ mod lock_queue;
 mod log;
 #[cfg(test)]
 mod manual;
+mod metrics;
 mod password;
 mod print;
+mod security;
 mod session;
 mod terminal;
 

@@ -3,17 +3,17 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use retcd_client::{Client, Config, Error, Tls};
+use retcd_client::{Client, Config, Error};
 use tokio::runtime::Runtime;
 
 use crate::connector::{Connector, build};
 use crate::diagnosis::{self, Stage};
 use crate::failure;
 use crate::print::{Format, Printer, Reply};
+use crate::security::Security;
 use crate::{log, password};
 use retcd_command_line::{Exit, Failure};
 use retcd_command_line::{Flag, Flags, Invocation};
-use retcd_go_format::os_error;
 use retcd_net::discovery::{self, ClientRecord};
 
 const PREFIX: &str = "ETCDCTL_";
@@ -70,6 +70,13 @@ impl Session {
     /// # Errors
     /// Flags and environment contradict each other, or have invalid values.
     pub(crate) fn open(invocation: &Invocation) -> Result<Self, Failure> {
+        let mut session = Self::open_without_login(invocation)?;
+        session.log_in().map_err(|error| login_failure(&error))?;
+        Ok(session)
+    }
+
+    /// As [`open`](Self::open), for a command that continues if [`log_in`](Self::log_in) fails.
+    pub(crate) fn open_without_login(invocation: &Invocation) -> Result<Self, Failure> {
         let flags = with_environment(invocation)?;
         if flags.bool("debug") {
             print_settings(invocation, &flags);
@@ -93,13 +100,7 @@ impl Session {
         let credentials = if config.token.is_none() { credentials(&flags)? } else { None };
         let command_timeout = flags.duration("command-timeout");
         let has_secret = credentials.is_some() || config.token.is_some();
-        let mut connector = Connector { config, tls, client, command_timeout, has_secret };
-        if let Some(credentials) = &credentials {
-            diagnosis::remember(&connector, Stage::Login);
-            let timeout = connector.config.dial_timeout;
-            connector.client = log_in(&runtime, &connector.client, timeout, credentials)?;
-        }
-        diagnosis::remember(&connector, Stage::Requests);
+        let connector = Connector { config, tls, security, client, command_timeout, has_secret };
         Ok(Session {
             runtime,
             connector,
@@ -109,6 +110,23 @@ impl Session {
             printer,
             flags,
         })
+    }
+
+    /// Logs in as `--user`, if that is given. After an error the session stays anonymous.
+    pub(crate) fn log_in(&mut self) -> Result<(), Error> {
+        let connector = &mut self.connector;
+        if let Some(credentials) = &self.credentials {
+            diagnosis::remember(connector, Stage::Login);
+            let timeout = connector.config.dial_timeout;
+            connector.client = log_in(&self.runtime, &connector.client, timeout, credentials)?;
+        }
+        diagnosis::remember(connector, Stage::Requests);
+        Ok(())
+    }
+
+    /// Ends the session without waiting for DNS lookups, which may hang.
+    pub(crate) fn close(self) {
+        self.runtime.shutdown_background();
     }
 
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
@@ -192,7 +210,8 @@ impl Session {
             client.map_err(|error| Failure::bad_args(error.to_string()))?
         };
         let client = match &self.credentials {
-            Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials)?,
+            Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials)
+                .map_err(|error| login_failure(&error))?,
             None => client,
         };
         Ok(client.with_timeout(self.command_timeout()))
@@ -213,98 +232,11 @@ impl Session {
             build(&config, tls.as_ref()).map_err(|error| Failure::bad_args(error.to_string()))?
         };
         match credentials {
-            Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials),
+            Some(credentials) => log_in(&self.runtime, &client, config.dial_timeout, credentials)
+                .map_err(|error| login_failure(&error)),
             None => Ok(client),
         }
     }
-}
-
-/// The TLS settings of the flags.
-#[derive(Debug, Default)]
-pub(crate) struct Security {
-    /// Files; empty for none.
-    pub(crate) cert: String,
-    pub(crate) key: String,
-    pub(crate) authorities: String,
-    /// Whether connections are encrypted only if an endpoint or a file requires it.
-    pub(crate) is_insecure: bool,
-    pub(crate) skips_verification: bool,
-    /// The name that the certificate must have, if not that of the endpoint; empty for none.
-    pub(crate) server_name: String,
-}
-
-impl Security {
-    fn read(flags: &Flags) -> Result<Self, Failure> {
-        for name in ["cert", "key", "cacert"] {
-            if flags.is_changed(name) && flags.text(name).is_empty() {
-                return Err(Failure::bad_args(format!(
-                    "empty string is passed to --{name} option"
-                )));
-            }
-        }
-        let is_discovery_secure = !flags.bool("insecure-discovery");
-        Ok(Security {
-            cert: flags.text("cert").to_owned(),
-            key: flags.text("key").to_owned(),
-            authorities: flags.text("cacert").to_owned(),
-            is_insecure: flags.bool("insecure-transport"),
-            skips_verification: flags.bool("insecure-skip-tls-verify"),
-            server_name: if is_discovery_secure {
-                flags.text("discovery-srv").to_owned()
-            } else {
-                String::new()
-            },
-        })
-    }
-
-    /// `None` when the endpoints decide by their scheme, without anything special.
-    fn tls(&self, endpoints: &[String]) -> Result<Option<Tls>, Failure> {
-        if self.cert.is_empty() != self.key.is_empty() {
-            return Err(Failure::bad_args(format!(
-                "KeyFile and CertFile must both be present[key: {}, cert: {}]",
-                self.key, self.cert
-            )));
-        }
-        for file in [&self.authorities, &self.cert, &self.key] {
-            require_readable(file)?;
-        }
-        let has_files = !self.cert.is_empty() || !self.authorities.is_empty();
-        let is_wanted = has_files || !self.is_insecure;
-        let is_everywhere = endpoints.iter().all(|endpoint| {
-            endpoint
-                .split_once("://")
-                .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"))
-        });
-        let is_demanded = is_wanted || self.skips_verification && is_everywhere;
-        if !is_demanded {
-            return Ok(None);
-        }
-        let mut tls = Tls::new();
-        if !self.authorities.is_empty() {
-            tls = tls.ca_file(&self.authorities);
-        }
-        if !self.cert.is_empty() {
-            tls = tls.identity_files(&self.cert, &self.key);
-        }
-        if !self.server_name.is_empty() {
-            tls = tls.server_name(&self.server_name);
-        }
-        if self.skips_verification {
-            tls = tls.insecure_skip_verify();
-        }
-        Ok(Some(tls))
-    }
-}
-
-/// The error, with Go's text, if a file cannot be read. An empty name means no file.
-fn require_readable(file: &str) -> Result<(), Failure> {
-    if file.is_empty() {
-        return Ok(());
-    }
-    let opened = std::fs::File::open(file);
-    opened
-        .map(|_| ())
-        .map_err(|error| Failure::bad_args(format!("open {file}: {}", os_error(&error))))
 }
 
 /// The endpoints that `--discovery-srv` finds, if there are any.
@@ -360,7 +292,7 @@ fn log_in(
     client: &Client,
     timeout: Duration,
     credentials: &Credentials,
-) -> Result<Client, Failure> {
+) -> Result<Client, Error> {
     if credentials.name.is_empty() || credentials.password.is_empty() {
         return Ok(client.clone());
     }
@@ -371,13 +303,16 @@ fn log_in(
     };
     // Kubernetes puts the file of a Secret into a variable as it is.
     let line = password_in_file(&credentials.password);
-    let user = match log_in_with(&credentials.password) {
+    match log_in_with(&credentials.password) {
         Err(Error::Rpc(retcd_client::RpcError::AuthFailed)) if line != credentials.password => {
             log_in_with(line)
         }
         user => user,
-    };
-    user.map_err(|error| failure::request_with(Exit::BadConnection, &error))
+    }
+}
+
+fn login_failure(error: &Error) -> Failure {
+    failure::request_with(Exit::BadConnection, error)
 }
 
 /// The content of a password file, without a byte order mark and trailing line breaks.

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 use crate::failure;
 use crate::print::write_out;
-use crate::session::{Credentials, Security, Session};
+use crate::security::Security;
+use crate::session::{Credentials, Session};
 use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Flag, Flags, Invocation};
 use retcd_command_line::{Exit, Failure};

@@ -41,6 +41,14 @@ pub(crate) fn of(error: &Error) -> Option<String> {
     })
 }
 
+/// Why a call to an endpoint has failed.
+pub(crate) fn at(endpoint: &str, error: &Error) -> String {
+    of(error).unwrap_or_else(|| match error {
+        Error::DeadlineExceeded { .. } => format!("{endpoint} does not answer in time"),
+        error => format!("{endpoint} fails ({error})"),
+    })
+}
+
 /// etcd's words for an error, and after them the cause if it is known.
 pub(crate) fn after_message(error: &Error) -> String {
     match of(error) {

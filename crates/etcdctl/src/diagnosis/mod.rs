@@ -17,8 +17,8 @@ use std::sync::{Mutex, PoisonError};
 
 use retcd_command_line::Failure;
 
-pub(crate) use self::report::name;
-pub(crate) use self::survey::{Outcome, Probe, Survey, known_list};
+pub(crate) use self::report::{is_reached, name};
+pub(crate) use self::survey::{Outcome, Probe, Survey, is_same, known_list, time_limit};
 use crate::connector::Connector;
 
 /// The cluster of the command. Its session has ended by the time its failure is reported.
@@ -63,7 +63,7 @@ pub(crate) fn explain(failure: Failure) -> Failure {
 
 /// For a command without a time limit: after a while, says once what it waits for, if anything is wrong.
 pub(crate) async fn report_delay(connector: Connector, is_waiting: impl Fn() -> bool) {
-    tokio::time::sleep(survey::time_limit(&connector)).await;
+    tokio::time::sleep(time_limit(&connector)).await;
     if !is_waiting() {
         return;
     }

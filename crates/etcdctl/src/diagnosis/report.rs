@@ -198,7 +198,7 @@ impl Survey {
     }
 
     /// Why a member is missing.
-    fn absence(&self, member: &Member) -> String {
+    pub(crate) fn absence(&self, member: &Member) -> String {
         if member.name.is_empty() {
             return "it was added, and has not started".to_owned();
         }
@@ -255,7 +255,7 @@ impl Survey {
     }
 
     /// One member, as each of the others sees it.
-    fn states_of(&self, id: u64) -> impl Iterator<Item = &MemberState> {
+    pub(crate) fn states_of(&self, id: u64) -> impl Iterator<Item = &MemberState> {
         self.views().filter(move |state| state.member.as_ref().is_some_and(|it| it.id == id))
     }
 }
@@ -280,7 +280,8 @@ impl Probe {
     }
 }
 
-fn is_reached(state: &MemberState) -> bool {
+/// Whether the member has answered at its peer URL.
+pub(crate) fn is_reached(state: &MemberState) -> bool {
     state.status.is_some() || state.error.contains(IS_ETCD)
 }
 

@@ -54,10 +54,7 @@ impl Outcome {
             Err(Error::Rpc(
                 RpcError::UserEmpty | RpcError::InvalidAuthToken | RpcError::PermissionDenied,
             )) => Outcome::Denied { has_leader: true },
-            Err(error) => Outcome::Silent(cause::of(&error).unwrap_or_else(|| match error {
-                Error::DeadlineExceeded { .. } => format!("{endpoint} does not answer in time"),
-                error => format!("{endpoint} fails ({error})"),
-            })),
+            Err(error) => Outcome::Silent(cause::at(endpoint, &error)),
         }
     }
 }
@@ -98,8 +95,13 @@ impl Survey {
     }
 }
 
+/// Whether an endpoint, which may lack the scheme, is this URL.
+pub(crate) fn is_same(url: &str, endpoint: &str) -> bool {
+    url == endpoint || url.split_once("://").is_some_and(|(_, address)| address == endpoint)
+}
+
 /// How long a member may take for an answer.
-pub(super) fn time_limit(connector: &Connector) -> Duration {
+pub(crate) fn time_limit(connector: &Connector) -> Duration {
     connector.config.dial_timeout.min(connector.command_timeout).max(TIME_LIMIT_MIN)
 }
 

@@ -7,6 +7,7 @@ use super::{AUTO_COMPACT, AUTO_DEFRAG, LOAD, Size, load_size};
 use crate::failure;
 use crate::http;
 use crate::interrupts::Interrupts;
+use crate::metrics::Metrics;
 use crate::print::write_out;
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Unit};
@@ -84,9 +85,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 /// The memory of the first endpoint, in bytes.
 async fn memory(session: &Session, when: &str) -> Result<f64, Failure> {
     let endpoint = session.endpoints().first().map_or("", String::as_str);
-    let page = http::get(endpoint, "/metrics", session.command_timeout()).await;
+    let page =
+        http::get(session.connector(), endpoint, "/metrics", session.command_timeout()).await;
     let bytes = page.and_then(|page| {
-        http::metric(&page, METRIC)
+        Metrics::parse(&page.body)
+            .sum(METRIC)
             .filter(|bytes| *bytes > 0.0)
             .ok_or_else(|| "no such metric".to_owned())
     });

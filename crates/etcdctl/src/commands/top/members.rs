@@ -8,8 +8,9 @@ use retcd_client::{Client, Error};
 use tokio::task::JoinSet;
 
 use crate::connector::Connector;
-use crate::diagnosis::{Outcome, Probe, Survey, cause, known_list, name};
+use crate::diagnosis::{Outcome, Probe, Survey, cause, is_same, known_list, name};
 use crate::http;
+use crate::metrics::Metrics;
 use retcd_command_line::Failure;
 
 /// A member that does not answer within this time is shown as down, so that it does not delay the frame.
@@ -119,7 +120,10 @@ impl Members {
         let rest = self.endpoints.iter().enumerate().skip(self.states.len());
         for (position, (endpoint, client)) in rest {
             let (endpoint, client, timeout) = (endpoint.clone(), client.clone(), self.timeout);
-            answers.spawn(async move { (position, poll_one(endpoint, &client, timeout).await) });
+            let connector = self.connector.clone();
+            answers.spawn(async move {
+                (position, poll_one(&connector, endpoint, &client, timeout).await)
+            });
         }
         let mut found = answers.join_all().await;
         found.sort_by_key(|(position, _)| *position);
@@ -258,39 +262,31 @@ fn is_at(member: &Member, endpoint: &str) -> bool {
     member.client_ur_ls.iter().any(|url| is_same(url, endpoint))
 }
 
-/// An endpoint may be given without a scheme.
-fn is_same(url: &str, endpoint: &str) -> bool {
-    url == endpoint || url.split_once("://").is_some_and(|(_, address)| address == endpoint)
-}
-
 async fn poll_one(
+    connector: &Connector,
     endpoint: String,
     client: &Client,
     timeout: Duration,
 ) -> (State, Option<MemberListResponse>) {
     let (status, page, list) = tokio::join!(
         client.status(),
-        http::get(&endpoint, "/metrics", timeout),
+        http::get(connector, &endpoint, "/metrics", timeout),
         known_list(client),
     );
+    let metrics = page.ok().map(|page| Metrics::parse(&page.body));
     let state = State {
         endpoint,
         id: status.as_ref().ok().and_then(|status| status.header).map(|header| header.member_id),
         status,
-        counters: page.as_deref().ok().map(counters),
-        kind: page.as_deref().ok().and_then(kind),
+        counters: metrics.as_ref().map(counters),
+        kind: metrics.as_ref().and_then(Metrics::member_kind),
         rates: None,
     };
     (state, list)
 }
 
-fn kind(page: &str) -> Option<&'static str> {
-    let is_named = |kind: &&str| page.contains(&format!("retcd_member_kind{{kind=\"{kind}\"}}"));
-    ["observer", "arbiter"].into_iter().find(is_named)
-}
-
-fn counters(page: &str) -> Counters {
-    let sum = |names: &[&str]| names.iter().filter_map(|name| http::metric(page, name)).sum();
+fn counters(metrics: &Metrics) -> Counters {
+    let sum = |names: &[&str]| names.iter().filter_map(|name| metrics.sum(name)).sum();
     Counters {
         at: Instant::now(),
         puts: sum(&["etcd_mvcc_put_total"]),
@@ -341,9 +337,11 @@ mod tests {
                 f64::from(syncs) * 0.5
             )
         };
-        let then = counters(&page(10, 2));
-        let later =
-            |page: &str| Counters { at: then.at + Duration::from_secs(2), ..counters(page) };
+        let then = counters(&Metrics::parse(&page(10, 2)));
+        let later = |page: &str| Counters {
+            at: then.at + Duration::from_secs(2),
+            ..counters(&Metrics::parse(page))
+        };
         let grown = rates(&then, &later(&page(16, 4))).unwrap();
         assert!((grown.puts - 3.0).abs() < 1e-9);
         assert_eq!(grown.sync, Some(Duration::from_millis(500)));
