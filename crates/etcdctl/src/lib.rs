@@ -9,6 +9,7 @@
 //!   session.rs     global flags and environment → client, printer, time limit
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
+//!   doctor/        facts about a cluster, and the rules that find its problems
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lock_queue.rs  the queue that `lock` and `elect` wait in
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
@@ -29,6 +30,7 @@ mod commands;
 mod connector;
 mod decode;
 mod diagnosis;
+mod doctor;
 mod failure;
 mod handshake;
 mod http;

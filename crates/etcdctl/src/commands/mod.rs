@@ -11,6 +11,7 @@ mod compaction;
 mod completion;
 mod defrag;
 mod del;
+mod doctor;
 mod downgrade;
 mod elect;
 mod endpoint;
@@ -80,6 +81,7 @@ pub(crate) static ROOT: Command = Command {
         downgrade::COMMAND,
         options::COMMAND,
         HELP,
+        doctor::COMMAND,
         history::COMMAND,
         limit::COMMAND,
         top::COMMAND,

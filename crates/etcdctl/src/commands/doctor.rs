@@ -1,0 +1,81 @@
+//! `doctor`: examines a cluster and reports its problems.
+
+use std::time::Duration;
+
+use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
+use retcd_go_format::os_error;
+
+use crate::doctor::{self, Severity};
+use crate::print::{Format, write_out};
+use crate::session::Session;
+
+pub(super) const COMMAND: Command = Command {
+    operands: "[options]",
+    short: "Examines the cluster and says how to fix its problems",
+    long: "Examines the cluster and says how to fix its problems.\n\n\
+           Checks quorum, members, member lists, hashes, alarms, space, compaction, disks, links, clocks, certificates, backup \
+           and versions, for members of etcd and retcd. One endpoint is enough. It changes nothing. A check that cannot run is \
+           listed as skipped, with the reason. The output formats are simple and json.\n\n\
+           The exit code is 0 without findings, 6 with warnings, 7 with a critical finding, and 2 if no member answers.",
+    flags: &[
+        Flag::text(
+            "bundle",
+            "",
+            "new file for status, metrics and settings, without keys or secrets",
+        ),
+        Flag::bool(
+            "no-hashes",
+            "do not compare hashes, for which members read their whole database",
+        ),
+    ],
+    ..Command::new("doctor", EXTRA, Action::Run(run))
+};
+
+const EXIT_WARNING: Exit = Exit::Child(6);
+const EXIT_CRITICAL: Exit = Exit::Child(7);
+/// Without `--command-timeout`. Hashing a large database takes longer than a short command.
+const HASH_TIMEOUT: Duration = Duration::from_secs(30);
+
+fn run(invocation: &Invocation) -> Result<(), Failure> {
+    if !invocation.args.is_empty() {
+        return Err(Failure::bad_args("doctor command does not accept any arguments"));
+    }
+    let mut session = Session::open_without_login(invocation)?;
+    let is_json = session.printer.format == Format::Json;
+    if !is_json {
+        session.printer.simple_only()?;
+    }
+    // A login needs a quorum. Metrics and certificates are readable without one.
+    let login_error = session.log_in().err();
+    let hash_timeout =
+        if session.is_timeout_given() { session.command_timeout() } else { HASH_TIMEOUT };
+    let hash_timeout = (!invocation.flags.bool("no-hashes")).then_some(hash_timeout);
+    let mut facts = session.block_on(doctor::collect(session.connector(), hash_timeout));
+    session.close();
+    facts.login_error = login_error.map(|error| error.message().into_owned());
+
+    let report = doctor::examine(&facts);
+    let output = if is_json {
+        format!("{}\n", doctor::json(&facts, &report))
+    } else {
+        doctor::text(&facts, &report)
+    };
+    let printed = write_out(output.as_bytes());
+    let path = invocation.flags.text("bundle");
+    if !path.is_empty() {
+        doctor::save_bundle(path, &facts, &report).map_err(|error| {
+            Failure::new(
+                Exit::Error,
+                format!("cannot save the bundle {path}: {}", os_error(&error)),
+            )
+        })?;
+        eprintln!("Bundle saved at {path}");
+    }
+    printed?;
+    match report.severity() {
+        _ if facts.members.is_empty() => Err(Failure::silent(Exit::BadConnection)),
+        Some(Severity::Critical) => Err(Failure::silent(EXIT_CRITICAL)),
+        Some(Severity::Warning) => Err(Failure::silent(EXIT_WARNING)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,90 @@
+//! Rules for upgrades and downgrades that are not finished.
+
+use std::collections::BTreeMap;
+
+use super::fixes::{etcdctl, read_log, systemctl};
+use crate::doctor::facts::{Facts, MemberFacts};
+use crate::doctor::report::Severity::Warning;
+use crate::doctor::report::{Check, Fix};
+
+/// A new cluster has this version until the leader has asked all members for theirs.
+const INITIAL_CLUSTER_VERSION: (u32, u32) = (3, 0);
+
+pub(super) fn versions(facts: &Facts, check: &mut Check) {
+    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in facts.members.iter().filter(|it| !it.is_shadow()) {
+        // Only its metrics show whether a learner is a shadow.
+        if member.member.is_learner && check.require(member, &member.seen.metrics).is_none() {
+            continue;
+        }
+        if let Some(status) = check.require(member, &member.seen.status) {
+            names.entry(&status.version).or_default().push(&member.name);
+        }
+    }
+    let mut downgrades = facts.members.iter().filter_map(|it| it.status()?.downgrade_info.as_ref());
+    if names.len() > 1 {
+        let groups: Vec<_> = names
+            .iter()
+            .map(|(version, names)| format!("{version} ({})", names.join(", ")))
+            .collect();
+        let message = format!("The members run different versions: {}.", groups.join(", "));
+        let advice =
+            "Install the same release on all hosts, and restart the members one at a time.";
+        check.report("mixed-versions", Warning, message, Fix::new(advice, [systemctl("restart")]));
+    } else if let Some(downgrade) = downgrades.find(|it| it.enabled) {
+        let message =
+            format!("A downgrade to {} is enabled, but not finished.", downgrade.target_version);
+        let fix = Fix::new(
+            "Restart the members with that release, or else cancel it.",
+            [etcdctl(facts, &["downgrade", "cancel"])],
+        );
+        check.report("downgrade-pending", Warning, message, fix);
+    } else if let Some(release) = names.keys().next() {
+        cluster_version(facts, release, check);
+    }
+}
+
+fn cluster_version(facts: &Facts, release: &str, check: &mut Check) {
+    let version_at = |member: &MemberFacts| {
+        member
+            .seen
+            .metrics
+            .as_ref()
+            .ok()?
+            .active("etcd_cluster_version", "cluster_version")
+            .filter_map(major_minor)
+            .max()
+    };
+    let Some(version) = facts
+        .members
+        .iter()
+        .filter_map(version_at)
+        .max()
+        .filter(|it| *it > INITIAL_CLUSTER_VERSION)
+    else {
+        check.skip("the cluster version is unknown");
+        return;
+    };
+    let is_held = facts.members.iter().any(|it| it.metric("retcd_cluster_version_held") == Some(1));
+    if is_held || Some(version) >= major_minor(release) {
+        return;
+    }
+    // A member that was not examined may hold the version, or run an older release.
+    for member in &facts.members {
+        check.require(member, &member.seen.metrics);
+    }
+    if check.skipped.is_empty() && facts.missing_list.is_none() {
+        let message = format!(
+            "All members run {release}, but the cluster version is still {}.{}.",
+            version.0, version.1
+        );
+        let advice =
+            "The leader must reach every peer URL to raise it. On the leader's host, read the log.";
+        check.report("cluster-version-behind", Warning, message, Fix::new(advice, [read_log()]));
+    }
+}
+
+fn major_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
+}
