@@ -6,6 +6,7 @@ mod causes;
 mod completion;
 mod declared;
 mod discovery;
+mod doctor;
 mod golden;
 mod interactive;
 mod lasting;
