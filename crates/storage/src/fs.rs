@@ -8,6 +8,7 @@
 //! After a crash every other change may be complete, partial, or missing. [`RealFs`] is the file system of the machine;
 //! `testing/simulated-disk` has one in memory that can crash.
 
+mod dry_run;
 pub(crate) mod real;
 
 use std::fmt::Debug;
@@ -15,6 +16,7 @@ use std::io;
 use std::path::Path;
 
 pub use crate::sys::{ignore_sigxfsz, start_writeback};
+pub use dry_run::DryRunFs;
 pub use real::RealFs;
 
 /// How a file is opened.

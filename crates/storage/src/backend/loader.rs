@@ -18,9 +18,11 @@ use super::{Error, Options, files};
 use crate::sys;
 
 /// The size of a transaction. It bounds memory use, since LMDB keeps dirty pages in memory.
-const BATCH_BYTES: usize = 3 * GROUP_BYTES;
+pub(super) const BATCH_BYTES: usize = 3 * GROUP_BYTES;
 /// Size of a transaction when no dictionary is trained. Such a batch stays in the CPU's cache.
 const SMALL_BATCH_BYTES: usize = 512 << 10;
+/// What an entry adds to a batch besides its key and value.
+pub(super) const PENDING_BYTES: usize = size_of::<Pending>();
 
 /// Fills a new database file. The file is removed if this is dropped before [`finish`](Self::finish).
 #[derive(Debug)]
@@ -107,7 +109,7 @@ impl Loader {
             key: start..start + key.len(),
             value_end: self.bytes.len(),
         });
-        let held_bytes = self.bytes.len() + size_of_val(&*self.pending);
+        let held_bytes = self.bytes.len() + self.pending.len() * PENDING_BYTES;
         self.is_large |= held_bytes as u64 >= DATABASE_BYTES_MIN;
         let batch_bytes =
             if self.compression.may_train() { BATCH_BYTES } else { SMALL_BATCH_BYTES };

@@ -42,6 +42,7 @@ mod pinned_file;
 mod read;
 mod rekey;
 mod reserve;
+mod size_estimator;
 pub mod stream;
 mod sums;
 mod write;
@@ -61,6 +62,7 @@ pub use loader::Loader;
 pub use pinned::Pinned;
 pub use pinned_file::PinnedFile;
 pub use rekey::Rekeyed;
+pub use size_estimator::{SizeEstimate, SizeEstimator};
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -15,6 +15,15 @@ use crate::sys;
 const BYTES_MIN: u64 = 4 << 20;
 const BYTES_MAX: u64 = 32 << 20;
 
+fn wanted_bytes(file_bytes: u64) -> u64 {
+    (file_bytes / 4).clamp(BYTES_MIN, BYTES_MAX)
+}
+
+/// The space that is allocated past the end of a file of this size.
+pub(super) fn allocated_bytes(file_bytes: u64) -> u64 {
+    wanted_bytes(file_bytes) + BYTES_MIN
+}
+
 #[derive(Debug)]
 pub(super) struct Reserve {
     file: File,
@@ -50,7 +59,7 @@ impl Reserve {
 
     /// Brings the reserve to its full size. Returns whether the file has that much space, free pages included.
     pub(super) fn fill(&self, size: Size) -> bool {
-        let wanted = (size.total_bytes / 4).clamp(BYTES_MIN, BYTES_MAX);
+        let wanted = wanted_bytes(size.total_bytes);
         let free_pages = size.total_bytes.saturating_sub(size.in_use_bytes);
         if free_pages + self.size_max.saturating_sub(size.total_bytes) < wanted {
             return false;
@@ -63,7 +72,7 @@ impl Reserve {
         }
         // Check the free space first: a failed allocation may keep some of its blocks.
         let free = sys::free_bytes_beside(&self.file).unwrap_or(u64::MAX);
-        let target = size.total_bytes + wanted + BYTES_MIN;
+        let target = size.total_bytes + allocated_bytes(size.total_bytes);
         if free >= missing + BYTES_MIN {
             match sys::allocate(&self.file, size.total_bytes, target, true) {
                 Ok(()) => {

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::Error;
 use crate::encryption::Sealer;
 
-const BYTES: usize = 4;
+pub(super) const BYTES: usize = 4;
 
 /// The stored value of an entry, without its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

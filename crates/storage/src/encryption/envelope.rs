@@ -10,7 +10,7 @@ use super::keys::{Derivation, KEY_BYTES, KeyId, Keys, MissingKey, SALT_BYTES, ci
 const HEAD_BYTES: usize = 4 + SALT_BYTES + 4;
 const TAG_BYTES: usize = 16;
 /// How much longer an envelope is than its content.
-pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
+pub(crate) const OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
 /// A new salt is drawn after this many bytes of envelopes: well within AES-GCM's limit per key, and before the count can overflow.
 const BYTES_PER_SALT: u64 = 64 << 30;
 /// A flag in the unused top bit of the count, authenticated as part of the nonce. See [`Opener::excludes_plain`].

@@ -15,6 +15,7 @@ mod keys;
 mod scratch;
 mod source;
 
+pub(crate) use envelope::OVERHEAD_BYTES;
 pub use envelope::{OpenError, Opener, Sealer};
 pub use keys::{KEY_BYTES, KeyId, KeyList, Keys, MissingKey};
 pub use scratch::ScratchFile;
