@@ -64,5 +64,7 @@ pub mod trailer;
 mod write;
 
 pub use format::{KEY_LEN_MAX, PageSize, VALUE_LEN_MAX};
-pub use read::{Bucket, Buckets, Damage, Database, Entries, Entry, Fault, ReadAt};
+pub use read::{
+    Bucket, Buckets, Damage, Database, Entries, Entry, Fault, ReadAt, newest_transaction,
+};
 pub use write::{Error, Layout, Measured, Seekable, Sink, Streamed, Writer};

@@ -66,7 +66,7 @@ pub(crate) fn adopt_in_steps(
     reached(Step::Started)?;
     let history = History::read(layout, &options.keys, snapshot, entries)?;
     let found = convert(&BboltFile::open(&path)?, &history, &mut loader)?;
-    check(&path, &found)?;
+    check_storage_version(&path, &found)?;
     loader.finish()?;
     reached(Step::Converted)?;
     let kept = keep(&path)?;
@@ -85,7 +85,11 @@ pub(crate) fn adopt_in_steps(
     Ok(Some(kept))
 }
 
-fn check(path: &Path, found: &Found) -> Result<(), Error> {
+/// Refuses the database of a later etcd.
+///
+/// # Errors
+/// [`Error::TooNew`].
+pub fn check_storage_version(path: &Path, found: &Found) -> Result<(), Error> {
     let Some(text) = &found.storage_version else { return Ok(()) };
     if text.parse::<Version>().is_ok_and(|version| version <= Version::NEWEST) {
         return Ok(());

@@ -85,6 +85,22 @@ fn put<S: Sink>(
     Ok(())
 }
 
+/// Receives the entries of a copy.
+pub trait Destination {
+    fn add(&mut self, item: Item<'_>) -> Result<(), Error>;
+
+    /// Adds or replaces an entry.
+    fn put(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.add(Item::Entry { bucket, key, value })
+    }
+}
+
+impl Destination for Loader {
+    fn add(&mut self, item: Item<'_>) -> Result<(), Error> {
+        Ok(Loader::add(self, item)?)
+    }
+}
+
 /// Copies a database to a new one of ours, and checks every entry. Returns a summary of the state.
 ///
 /// # Errors
@@ -96,10 +112,10 @@ pub fn load(source: &dyn Backend, loader: &mut Loader) -> Result<Found, Error> {
 /// As [`load()`], but without some entries.
 pub(crate) fn load_some(
     source: &dyn Backend,
-    loader: &mut Loader,
+    loader: &mut impl Destination,
     is_wanted: &dyn Fn(Bucket, &[u8]) -> bool,
 ) -> Result<Found, Error> {
-    check_and_visit(source, is_wanted, &mut |item| Ok(loader.add(item)?))
+    check_and_visit(source, is_wanted, &mut |item| loader.add(item))
 }
 
 /// Reads and checks every entry.

@@ -99,6 +99,9 @@ pub enum Error {
     )]
     UnsupportedMember { id: u64, kind: &'static str },
 
+    #[error("{} changes faster than it can be read: use a copy or a snapshot", path.display())]
+    Changing { path: PathBuf },
+
     #[error("an arbiter holds no keys")]
     Arbiter,
 

@@ -14,14 +14,13 @@ use retcd_state_machine::entry::decode_request;
 use retcd_state_machine::member_history::MemberHistory;
 use retcd_state_machine::schema::{self, Bucket, cluster, meta, parse_number};
 use retcd_state_machine::v2;
-use retcd_storage::backend::Loader;
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
 
-use crate::buckets::{is_own, load_some};
+use crate::buckets::{Destination, is_own, load_some};
 use crate::v2_store::V2Store;
 use crate::{BboltFile, Error, Found, Version};
 
@@ -43,11 +42,59 @@ impl<'a> History<'a> {
         record: &walpb::Snapshot,
         entries: &'a [Entry],
     ) -> Result<Self, Error> {
-        let file = snapshots(layout, keys).load_newest(std::slice::from_ref(record))?;
+        Self::load(&snapshots(layout, keys), record, entries)
+    }
+
+    /// As [`read`](Self::read), from the given files.
+    pub fn load(
+        snapshots: &Snapshots,
+        record: &walpb::Snapshot,
+        entries: &'a [Entry],
+    ) -> Result<Self, Error> {
+        let file = snapshots.load_newest(std::slice::from_ref(record))?;
         let walpb::Snapshot { index, term, conf_state } = record.clone();
         let metadata = Some(raftpb::SnapshotMetadata { conf_state, index, term });
         let snapshot = file.unwrap_or(raftpb::Snapshot { metadata, ..Default::default() });
         Ok(History { snapshot, entries })
+    }
+
+    /// What the conversion of a database at index `applied` would lose: at most one [`Error::V2Keys`] and one [`Error::PlainPassword`].
+    pub fn losses(&self, applied: u64) -> Vec<Error> {
+        let normal =
+            || self.entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
+        let v2_write = |entry: &Entry| match v2::Request::decode(&entry.data)? {
+            v2::Request::Write { path } => Some(Error::V2Keys { path }),
+            v2::Request::Metadata { .. } | v2::Request::Other => None,
+        };
+        let v2_keys = check_snapshot(&self.snapshot).err().or_else(|| normal().find_map(v2_write));
+        let password = normal().find(|entry| entry.index > applied && has_plain_password(entry));
+        v2_keys
+            .into_iter()
+            .chain(password.map(|it| Error::PlainPassword { index: it.index }))
+            .collect()
+    }
+
+    /// The members if the cluster is older than 3.5, otherwise none. Such members must not run beside retcd.
+    ///
+    /// # Errors
+    /// Damage; I/O.
+    pub fn old_members(&self, database: &dyn Backend) -> Result<Vec<Member>, Error> {
+        let version = database.get(Bucket::Cluster, cluster::VERSION)?.unwrap_or_default();
+        if String::from_utf8_lossy(&version).parse::<Version>().is_ok_and(|it| it >= Version::V3_5)
+        {
+            return Ok(Vec::new());
+        }
+        let last = self.entries.last().map_or_else(|| self.start().index, |entry| entry.index);
+        self.members(last, database)
+    }
+
+    /// The members as of entry `index`; none if this history does not include it.
+    ///
+    /// # Errors
+    /// Damage; I/O.
+    pub fn members(&self, index: u64, database: &dyn Backend) -> Result<Vec<Member>, Error> {
+        let members = self.members_at(index, &StoredMembers::read(database)?);
+        Ok(members.iter().flat_map(MemberHistory::members).cloned().collect())
     }
 
     fn start(&self) -> raftpb::SnapshotMetadata {
@@ -134,9 +181,9 @@ impl StoredMembers {
 /// # Errors
 /// Damage; I/O.
 pub fn convert(
-    database: &BboltFile,
+    database: &dyn Backend,
     history: &History<'_>,
-    loader: &mut Loader,
+    loader: &mut impl Destination,
 ) -> Result<Found, Error> {
     let number = |key| -> Result<_, Error> {
         Ok(database.get(Bucket::Meta, key)?.and_then(|value| parse_number(&value).ok()))
@@ -224,23 +271,11 @@ pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error
     };
     let found = is_bbolt(&layout.backend_path())?.then(read);
     let Some(Ok((database, index, snapshot, entries))) = found else { return Ok(Vec::new()) };
-    check_snapshot(&snapshot)?;
-    for entry in entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal) {
-        if let Some(v2::Request::Write { path }) = v2::Request::decode(&entry.data) {
-            return Err(Error::V2Keys { path });
-        }
-        if entry.index > index && has_plain_password(entry) {
-            return Err(Error::PlainPassword { index: entry.index });
-        }
-    }
-    let version = database.get(Bucket::Cluster, cluster::VERSION)?.unwrap_or_default();
-    if String::from_utf8_lossy(&version).parse::<Version>().is_ok_and(|it| it >= Version::V3_5) {
-        return Ok(Vec::new());
-    }
     let history = History { snapshot, entries: &entries };
-    let last = entries.last().map_or_else(|| history.start().index, |entry| entry.index);
-    let members = history.members_at(last, &StoredMembers::read(&database)?);
-    Ok(members.iter().flat_map(MemberHistory::members).cloned().collect())
+    match history.losses(index).into_iter().next() {
+        Some(loss) => Err(loss),
+        None => history.old_members(&database),
+    }
 }
 
 /// Before 3.5, each member hashes a new password when it applies the entry.

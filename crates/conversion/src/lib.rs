@@ -6,6 +6,7 @@
 //! | from | to | by |
 //! |---|---|---|
 //! | etcd's data dir | ours, in place | [`adopt()`] |
+//! | etcd's database, even a [live one](LiveFile) | only its size and metadata | [`DryRun`] |
 //! | our data dir | a new one for etcd | [`export()`] |
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
 //! | a snapshot from a member | a database of ours | [`convert()`] |
@@ -18,9 +19,11 @@
 mod adopt;
 mod buckets;
 mod check;
+mod dry_run;
 mod error;
 mod export;
 mod from_etcd;
+mod live_file;
 mod membership;
 mod meta;
 mod records;
@@ -34,12 +37,14 @@ mod tests;
 mod v2_store;
 mod version;
 
-pub use adopt::adopt;
-pub use buckets::{Recipient, load, write};
+pub use adopt::{adopt, check_storage_version};
+pub use buckets::{Destination, Recipient, load, write};
 pub use check::Found;
+pub use dry_run::{DryRun, RecordTotals};
 pub use error::Error;
 pub use export::{Exported, export};
 pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
+pub use live_file::LiveFile;
 pub use membership::Membership;
 pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};
 pub use records::{RecordReceiver, write_records};

@@ -66,12 +66,6 @@ fn fill(
     fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
 
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let is_kept = |bucket, key: &[u8]| {
-        !matches!(
-            (bucket, key),
-            (Bucket::Members | Bucket::MembersRemoved, _) | (Bucket::Meta, meta::RULES_LEVELS)
-        )
-    };
     let found = buckets::load_some(snapshot, &mut loader, &is_kept)?;
     if let Some(bump) = bump {
         bump_revision(&mut loader, &found, bump)?;
@@ -91,6 +85,14 @@ fn fill(
     let version = snapshot.get(Bucket::Cluster, cluster::VERSION)?;
     let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
     first.write(fs, to, new, version, keys)
+}
+
+/// Whether the new cluster gets this entry of the snapshot.
+pub(crate) fn is_kept(bucket: Bucket, key: &[u8]) -> bool {
+    !matches!(
+        (bucket, key),
+        (Bucket::Members | Bucket::MembersRemoved, _) | (Bucket::Meta, meta::RULES_LEVELS)
+    )
 }
 
 /// Increases the revision as etcd does: by an empty record at the new revision and a scheduled compaction up to it.

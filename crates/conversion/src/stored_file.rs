@@ -24,6 +24,7 @@ use crate::Error;
 pub struct BboltFile {
     database: Database<Content>,
     buckets: Vec<(Bucket, retcd_bbolt::Bucket)>,
+    pub(crate) unknown_buckets: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -52,7 +53,11 @@ impl BboltFile {
     /// # Errors
     /// No bbolt file, or a damaged one; I/O.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        Self::new(Content::File(File::open(path).map_err(Error::io("open", path))?))
+        Self::of_file(File::open(path).map_err(Error::io("open", path))?)
+    }
+
+    pub(crate) fn of_file(file: File) -> Result<Self, Error> {
+        Self::new(Content::File(file))
     }
 
     /// # Errors
@@ -64,7 +69,7 @@ impl BboltFile {
     /// Unknown buckets are ignored, as in etcd.
     fn new(content: Content) -> Result<Self, Error> {
         let database = Database::open(content)?;
-        let mut buckets = Vec::new();
+        let (mut buckets, mut unknown_buckets) = (Vec::new(), Vec::new());
         let mut all = database.buckets();
         while let Some(stored) = all.next()? {
             let known =
@@ -74,9 +79,10 @@ impl BboltFile {
             } else {
                 let name = String::from_utf8_lossy(stored.name()).into_owned();
                 tracing::warn!(bucket = name, "a database has a bucket that is not known");
+                unknown_buckets.push(name);
             }
         }
-        Ok(BboltFile { database, buckets })
+        Ok(BboltFile { database, buckets, unknown_buckets })
     }
 
     fn bucket(&self, wanted: Bucket) -> Option<&retcd_bbolt::Bucket> {

@@ -307,6 +307,16 @@ impl<R: ReadAt> Entries<'_, R> {
     }
 }
 
+/// The ID of the newest committed transaction. Its pages do not change before a later transaction is committed.
+///
+/// # Errors
+/// No valid meta page; I/O.
+pub fn newest_transaction(source: &impl ReadAt) -> Result<u64, Fault> {
+    let size_bytes =
+        source.size_bytes().map_err(|source| Fault::Io { what: "the size", source })?;
+    Ok(newest_meta(source, size_bytes)?.txid)
+}
+
 /// The valid meta with the larger transaction id, as bbolt chooses.
 ///
 /// Page 0 has the page size, which gives the position of page 1. Without a valid page 0, page 1 is searched for with
