@@ -1,7 +1,7 @@
 //! Flags on the command line, by the rules of Go's `flag` package.
 //!
 //! One or two dashes; the value follows `=` or is the next argument; a boolean without `=` is true and never takes
-//! the next argument. Reading ends at the first argument that is no flag, or behind `--`; what is left is a mistake.
+//! the next argument. An argument that is not a flag, or that follows `--`, is an error.
 
 use super::error::Error;
 use super::flags::Known;
@@ -14,22 +14,26 @@ pub(super) struct CommandLine {
     pub(super) wants_help: bool,
 }
 
-/// Reads the arguments behind the program's name. Stops at a request for help.
-pub(super) fn read(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine, Error> {
-    let mut arguments = arguments.into_iter();
+/// Reads the arguments behind the program's name. Stops at a request for help. Invalid arguments go to `errors`.
+pub(super) fn read(
+    arguments: impl IntoIterator<Item = String>,
+    errors: &mut Vec<Error>,
+) -> CommandLine {
+    let mut arguments = arguments.into_iter().peekable();
     let mut read = CommandLine::default();
     while let Some(argument) = arguments.next() {
         if argument == "--" {
-            return arguments
-                .next()
-                .map_or(Ok(read), |argument| Err(Error::UnexpectedArgument(argument)));
+            errors.extend(arguments.next().map(Error::UnexpectedArgument));
+            break;
         }
         let Some(flag) = argument.strip_prefix('-').filter(|flag| !flag.is_empty()) else {
-            return Err(Error::UnexpectedArgument(argument));
+            errors.push(Error::UnexpectedArgument(argument));
+            continue;
         };
         let flag = flag.strip_prefix('-').unwrap_or(flag);
         if flag.starts_with(['-', '=']) {
-            return Err(Error::FlagSyntax(argument));
+            errors.push(Error::FlagSyntax(argument));
+            continue;
         }
         let (name, value) = match flag.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
@@ -38,18 +42,20 @@ pub(super) fn read(arguments: impl IntoIterator<Item = String>) -> Result<Comman
         let Some(known) = Known::find(name) else {
             if name == "h" || name == "help" {
                 read.wants_help = true;
-                return Ok(read);
+                break;
             }
-            return Err(Error::UnknownFlag(name.to_owned()));
+            errors.push(Error::UnknownFlag(name.to_owned()));
+            // Skip the flag's value, if it seems to have one.
+            arguments.next_if(|next| value.is_none() && !next.starts_with('-'));
+            continue;
         };
-        let value = match value {
-            Some(value) => value,
-            None if known.kind() == ValueType::Bool => "true".to_owned(),
-            None => arguments.next().ok_or_else(|| Error::MissingArgument(known.name()))?,
-        };
-        read.given.push((known, value));
+        let implied = || (known.kind() == ValueType::Bool).then(|| "true".to_owned());
+        match value.or_else(implied).or_else(|| arguments.next()) {
+            Some(value) => read.given.push((known, value)),
+            None => errors.push(Error::MissingArgument(known.name())),
+        }
     }
-    Ok(read)
+    read
 }
 
 #[cfg(test)]
@@ -57,11 +63,10 @@ mod tests {
     use super::*;
 
     fn given(line: &str) -> Result<Vec<(&'static str, String)>, String> {
-        read(line.split_whitespace().map(str::to_owned))
-            .map(|read| {
-                read.given.into_iter().map(|(known, value)| (known.name(), value)).collect()
-            })
-            .map_err(|error| error.to_string())
+        let mut errors = Vec::new();
+        let read = read(line.split_whitespace().map(str::to_owned), &mut errors);
+        let given = read.given.into_iter().map(|(known, value)| (known.name(), value)).collect();
+        errors.first().map_or(Ok(given), |error| Err(error.to_string()))
     }
 
     #[test]
@@ -102,7 +107,7 @@ mod tests {
     #[test]
     fn help_ends_reading() {
         for line in ["-h", "--help", "-help --nope"] {
-            assert!(read(line.split(' ').map(str::to_owned)).unwrap().wants_help, "{line}");
+            assert!(read(line.split(' ').map(str::to_owned), &mut Vec::new()).wants_help, "{line}");
         }
     }
 }

@@ -13,12 +13,14 @@ pub(super) fn read(
     variables: &BTreeMap<String, String>,
     shadowing: &BTreeSet<String>,
     settings: &mut Settings,
-) -> Result<(), Error> {
+    errors: &mut Vec<Error>,
+) {
     let known: BTreeMap<String, Known> =
         Known::all().map(|known| (known.variable(), known)).collect();
     for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("ETCD_")) {
         if shadowing.contains(name) {
-            return Err(Error::ShadowedVariable(name.clone()));
+            errors.push(Error::ShadowedVariable(name.clone()));
+            continue;
         }
         // An empty variable is an unset one.
         if value.is_empty() {
@@ -32,14 +34,11 @@ pub(super) fn read(
             settings.warnings.push(Warning::VariableUnknown(name.clone()));
             continue;
         };
-        settings.set_stored(*known, value).map_err(|reason| Error::VariableValue {
-            variable: name.clone(),
-            value: shown(known.name(), value),
-            reason,
-        })?;
-        settings
-            .warnings
-            .push(Warning::VariableUsed { name: name.clone(), value: shown(known.name(), value) });
+        let stored = settings.set_stored(*known, value);
+        let (name, value) = (name.clone(), shown(known.name(), value));
+        match stored {
+            Ok(()) => settings.warnings.push(Warning::VariableUsed { name, value }),
+            Err(reason) => errors.push(Error::VariableValue { variable: name, value, reason }),
+        }
     }
-    Ok(())
 }

@@ -13,8 +13,13 @@ use super::value::ValueType;
 use super::warnings::Warning;
 use super::yaml::{self, Map, Meaning, Node, Scalar};
 
-/// Adds the settings of the file.
-pub(super) fn read(path: &Path, bytes: &[u8], settings: &mut Settings) -> Result<(), Error> {
+/// Adds the settings of the file. Invalid values go to `errors`.
+pub(super) fn read(
+    path: &Path,
+    bytes: &[u8],
+    settings: &mut Settings,
+    errors: &mut Vec<Error>,
+) -> Result<(), Error> {
     let syntax = |reason| Error::FileSyntax { path: path.to_owned(), reason };
     let root = match yaml::read(bytes).map_err(syntax)? {
         Some(Node::Map(root)) => root,
@@ -23,13 +28,13 @@ pub(super) fn read(path: &Path, bytes: &[u8], settings: &mut Settings) -> Result
     };
     for flag in FLAGS.iter().filter(|flag| !flag.file_key.is_empty()) {
         if let Some(node) = find(&root, flag.file_key)? {
-            set(settings, Known::Flag(flag), flag.file_key, node)?;
+            errors.extend(set(settings, Known::Flag(flag), flag.file_key, node).err());
         }
     }
     for old in old_keys() {
         if let Some(node) = root.get(old) {
             let known = Known::find(old).expect("the name comes from the table");
-            set(settings, known, old, node)?;
+            errors.extend(set(settings, known, old, node).err());
         }
     }
     warn_about_unknown(&root, "", settings);

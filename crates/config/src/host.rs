@@ -11,7 +11,7 @@ pub(super) fn default_host() -> Option<IpAddr> {
 }
 
 /// RAM that this process may use: the machine's, or less when its control group has a limit.
-pub(super) fn memory_bytes() -> u64 {
+pub fn memory_bytes() -> u64 {
     let machine = std::fs::read_to_string("/proc/meminfo")
         .ok()
         .and_then(|text| mem_total(&text))

@@ -17,6 +17,7 @@ mod allow_list;
 mod cgroup;
 mod check;
 mod command_line;
+mod diagnosis;
 mod environment;
 mod error;
 pub mod feature_gates;
@@ -39,6 +40,7 @@ mod warnings;
 mod yaml;
 
 pub use allow_list::AllowList;
+pub use diagnosis::{Diagnosis, diagnose};
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};
 pub use joining::Joining;

@@ -49,29 +49,47 @@ impl Sources<'_> {
 /// # Errors
 /// [`Error`] knows the exit code.
 pub fn load(sources: &Sources<'_>) -> Result<Command, Error> {
-    let command_line = command_line::read(sources.arguments.iter().cloned())?;
+    let mut errors = Vec::new();
+    let read = read(sources, &mut errors);
+    match errors.into_iter().next().map_or(read, Err)? {
+        Read::Print(text) => Ok(Command::Print(text)),
+        Read::Settings(settings, origin) => {
+            check::check(settings, origin, sources.default_host).map(run)
+        }
+    }
+}
+
+/// The content of the sources, before validation.
+pub(super) enum Read {
+    Print(String),
+    Settings(Settings, Origin),
+}
+
+/// Reads the sources. A setting that cannot be read is skipped and added to `errors`; an unreadable file ends the reading.
+pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Read, Error> {
+    let command_line = command_line::read(sources.arguments.iter().cloned(), errors);
     if command_line.wants_help {
-        return Ok(Command::Print(help::help()));
+        return Ok(Read::Print(help::help()));
     }
     let mut settings = Settings::default();
     for (known, value) in &command_line.given {
-        settings.set(*known, value).map_err(|refusal| wrong_flag(*known, value, refusal))?;
+        errors.extend(settings.set(*known, value).err().map(|it| wrong_flag(*known, value, it)));
     }
     if settings.bool("version") {
-        return Ok(Command::Print(help::version()));
+        return Ok(Read::Print(help::version()));
     }
     if let Some(path) = file_path(&settings, sources) {
         settings = Settings::default();
         let bytes = (sources.read_file)(&path)
             .map_err(|source| Error::FileUnreadable { path: path.clone(), source })?;
-        file::read(&path, &bytes, &mut settings)?;
+        file::read(&path, &bytes, &mut settings, errors)?;
         settings.warnings.push(Warning::FileLoaded(path));
-        return check::check(settings, Origin::File, sources.default_host).map(run);
+        return Ok(Read::Settings(settings, Origin::File));
     }
     let shadowing: BTreeSet<String> =
         command_line.given.iter().map(|(known, _)| known.variable()).collect();
-    environment::read(&sources.variables, &shadowing, &mut settings)?;
-    check::check(settings, Origin::Flags, sources.default_host).map(run)
+    environment::read(&sources.variables, &shadowing, &mut settings, errors);
+    Ok(Read::Settings(settings, Origin::Flags))
 }
 
 fn run(config: Config) -> Command {

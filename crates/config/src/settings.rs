@@ -12,7 +12,7 @@ use super::warnings::Warning;
 
 /// Given values, and warnings about them. Reading one that was not given yields the default of the table, and reading a 0
 /// what the table has it stand for.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Settings {
     given: BTreeMap<&'static str, Value>,
     pub(super) warnings: Vec<Warning>,
@@ -128,6 +128,18 @@ impl Settings {
         };
         self.warnings.push(Warning::OldName { old, new });
         Ok(())
+    }
+
+    /// The names of the given settings.
+    pub(super) fn names(&self) -> Vec<&'static str> {
+        self.given.keys().copied().collect()
+    }
+
+    /// A copy in which only these settings are given.
+    pub(super) fn only(&self, names: &[&str]) -> Self {
+        let mut copy = self.clone();
+        copy.given.retain(|name, _| names.contains(name));
+        copy
     }
 
     pub(super) fn is_given(&self, name: &str) -> bool {

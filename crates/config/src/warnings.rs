@@ -81,6 +81,45 @@ pub enum Warning {
 }
 
 impl Warning {
+    /// Describes a setting that has no effect. `None` for other warnings.
+    pub fn ignored_setting(&self) -> Option<String> {
+        Some(match self {
+            Self::Ignored(flag @ ("enable-v2" | "experimental-enable-v2v3")) => {
+                format!("--{flag} is ignored: retcd does not serve the v2 API")
+            }
+            Self::Ignored(flag) => format!("--{flag} is ignored"),
+            Self::OldValue { old: flag, reason, .. } => format!("--{flag} is ignored: {reason}"),
+            Self::WithoutMeaning { flag, reason } => format!("--{flag} is ignored: {reason}"),
+            Self::VariableUnknown(name) => format!("the unknown variable {name} is ignored"),
+            Self::FileKeyUnknown(key) => {
+                format!("the unknown key {key} in the configuration file is ignored")
+            }
+            Self::UnknownGate(name) => format!("the unknown feature gate {name} is ignored"),
+            Self::SuitesNotOffered(names) => format!(
+                "retcd does not offer the cipher suites {}; clients that have no others cannot connect",
+                names.join(", ")
+            ),
+            Self::FileLoaded(_)
+            | Self::VariableUsed { .. }
+            | Self::VersionVariable(_)
+            | Self::Deprecated(_)
+            | Self::OldName { .. }
+            | Self::NegativeDuration(_)
+            | Self::RevisionsAsDuration { .. }
+            | Self::DefaultName(_)
+            | Self::DefaultDataDir(_)
+            | Self::DefaultHost(_)
+            | Self::LargeQuota { .. }
+            | Self::LargeRequests { .. }
+            | Self::BcryptCost { .. }
+            | Self::CheckpointWithoutPersistence
+            | Self::UnusedCertificate { .. }
+            | Self::UnusedCertAuth { .. }
+            | Self::UnusedAutoTls(_)
+            | Self::RaisedTimeout { .. } => return None,
+        })
+    }
+
     pub fn log(&self) {
         match self {
             Self::FileLoaded(path) => tracing::info!(
