@@ -27,6 +27,8 @@ pub struct Command {
     pub words: &'static [&'static str],
     /// Whether arguments name files.
     pub takes_files: bool,
+    /// Whether undeclared flags are arguments, for a command that takes another program's command line.
+    pub takes_other_flags: bool,
     pub action: Action,
 }
 
@@ -57,6 +59,7 @@ impl Command {
             subcommands: &[],
             words: &[],
             takes_files: false,
+            takes_other_flags: false,
             action,
         }
     }

@@ -140,12 +140,23 @@ pub fn parse<'a>(
     declared: impl IntoIterator<Item = &'static Flag>,
     args: impl IntoIterator<Item = &'a Vec<u8>>,
 ) -> Result<Parsed, String> {
+    parse_with(declared, args, false)
+}
+
+/// As [`parse`]. With `takes_other_flags`, undeclared flags are arguments.
+pub(crate) fn parse_with<'a>(
+    declared: impl IntoIterator<Item = &'static Flag>,
+    args: impl IntoIterator<Item = &'a Vec<u8>>,
+    takes_other_flags: bool,
+) -> Result<Parsed, String> {
     let mut flags = Flags::defaults(declared);
     let (mut plain, mut dash) = (Vec::new(), None);
     let mut rest = args.into_iter();
     while let Some(arg) = rest.next() {
         let text = String::from_utf8_lossy(arg);
-        if let Some(long) = text.strip_prefix("--") {
+        if takes_other_flags && text != "--" && !flags.declares(&text) {
+            plain.push(arg.clone());
+        } else if let Some(long) = text.strip_prefix("--") {
             if long.is_empty() {
                 dash = Some(plain.len());
                 plain.extend(rest.by_ref().cloned());
@@ -225,6 +236,17 @@ impl Flags {
             return self.set(flag, &value);
         }
         Ok(())
+    }
+
+    /// Whether an argument names a declared flag. `-wjson` does, but Go's `-wal-dir` does not.
+    fn declares(&self, arg: &str) -> bool {
+        let name = arg.split_once('=').map_or(arg, |(name, _)| name);
+        let is_named = |flag: &Flag| {
+            let glued = flag.short.and_then(|short| name.strip_prefix('-')?.strip_prefix(short));
+            name.strip_prefix("--") == Some(flag.name)
+                || glued.is_some_and(|value| value.is_empty() || flag.values.contains(&value))
+        };
+        self.find(is_named).is_some()
     }
 
     /// The error for a flag that is not declared, with similar ones.

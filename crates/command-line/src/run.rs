@@ -2,7 +2,7 @@
 
 use crate::command::{Action, Command, Invocation, declared};
 use crate::failure::{Exit, Failure};
-use crate::flags::{HELP, Parsed, parse};
+use crate::flags::{HELP, Parsed, parse_with};
 use crate::resolve::resolve;
 use crate::{complete, help, write_out};
 
@@ -17,8 +17,9 @@ pub fn run(root: &'static Command, args: &[Vec<u8>]) -> Result<(), Failure> {
         // An unfinished line must not be checked.
         return write_out(complete::answer(root, &rest).as_bytes());
     }
-    let Parsed { flags, args, dash } = parse(declared(&path), &rest)
-        .map_err(|error| Failure::new(Exit::Error, error).with_usage(help::usage(&path)))?;
+    let Parsed { flags, args, dash } =
+        parse_with(declared(&path), &rest, command.takes_other_flags)
+            .map_err(|error| Failure::new(Exit::Error, error).with_usage(help::usage(&path)))?;
     if flags.bool(HELP.name) {
         return write_out(help::text(&path).as_bytes());
     }
