@@ -1,6 +1,6 @@
 //! `etcdutl`: works on a member's files while the member is down.
 //!
-//! Commands, flags, outputs and exit codes are those of etcd's tool; `export` is an addition. Commands that only read
+//! Commands, flags, outputs and exit codes are those of etcd's tool; `check` and `export` are additions. Commands that only read
 //! accept databases of etcd (bbolt) and of our server (LMDB); commands that change a data directory accept ours only.
 //!
 //! ```text

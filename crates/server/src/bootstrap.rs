@@ -242,10 +242,7 @@ impl StartContext<'_> {
     }
 
     fn refuse_old_members(&self, members: &[Member], config: &Config) -> Result<(), Error> {
-        self.block_on(async {
-            let old = etcd_members::find_old(members, config, self.dialer).await;
-            old.map_or(Ok(()), |(url, version)| Err(Error::OldMember { url, version }))
-        })
+        self.block_on(refuse_old_members(members, config, self.dialer))
     }
 
     fn log_options(&self) -> wal::Options {
@@ -374,7 +371,24 @@ fn join(
     Ok(Start::empty(ids, create_log(dir, ids, context)?, members))
 }
 
-fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
+/// Fails if one of these members answers as etcd 3.4 or older.
+pub(crate) async fn refuse_old_members(
+    members: &[Member],
+    config: &Config,
+    dialer: &Dialer,
+) -> Result<(), Error> {
+    let old = etcd_members::find_old(members, config, dialer).await;
+    old.map_or(Ok(()), |(url, version)| Err(Error::OldMember { url, version }))
+}
+
+/// The member and the cluster that wrote the log in `dir`.
+pub(crate) fn ids_of(log: &wal::Replayed, dir: &Path) -> Result<Ids, Error> {
+    let metadata = etcdserverpb::Metadata::decode(log.metadata.clone())
+        .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
+    Ok(Ids { member: metadata.node_id, cluster: metadata.cluster_id })
+}
+
+pub(crate) fn check_pin(config: &Config, found: u64) -> Result<(), Error> {
     let other = config.joining.cluster_id.filter(|pinned| *pinned != found);
     other.map_or(Ok(()), |pinned| Err(Error::NotPinnedCluster { pinned, found }))
 }
@@ -403,9 +417,7 @@ fn restart(
     let forgotten = if config.force_new_cluster { 0 } else { applied };
     let options = wal::Options { applied_index: forgotten, ..context.log_options() };
     let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
-    let metadata = etcdserverpb::Metadata::decode(replayed.metadata.clone())
-        .map_err(|source| Error::Metadata { dir: dir.to_owned(), source })?;
-    let ids = Ids { member: metadata.node_id, cluster: metadata.cluster_id };
+    let ids = ids_of(&replayed, dir)?;
     check_pin(config, ids.cluster)?;
     if from.index == 0 && replayed.entries.is_empty() {
         // The last start was interrupted between the creation of the log and its first entries.

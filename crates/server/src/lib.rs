@@ -3,6 +3,7 @@
 //! [`server::run`] runs a member, in the program that is its [`host`].
 //! `services/` executes the calls that arrive at its [ports](retcd_ports), `node/` has the write
 //! path and linearizable reads, `storage_thread/` the database, `background/` the background tasks.
+//! [`preflight`] is a dry run of the start.
 
 mod access_log;
 mod background;
@@ -22,6 +23,7 @@ mod load;
 mod member_profile;
 mod node;
 mod port_backend;
+pub mod preflight;
 mod reminder;
 mod replacement;
 mod replacement_history;

@@ -34,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use self::error::Error;
+pub(crate) use self::files::{database_options, state_machine_config};
 use self::threads::Threads;
 use crate::access_log::AccessLog;
 use crate::background::{self, Inconsistent};

@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_restore;
+mod check;
 mod defrag;
 mod export;
 mod hashkv;
@@ -42,6 +43,7 @@ pub(crate) static ROOT: Command = Command {
         completion::COMMAND,
         migrate::COMMAND,
         HELP,
+        check::COMMAND,
         export::COMMAND,
         backup_restore::COMMAND,
         BACKUP,

@@ -32,6 +32,10 @@ pub(super) const PEER_URLS: Flag = Flag::text(
     "the peer URLs of this member",
 );
 pub(super) const NAME: Flag = Flag::text("name", "default", "the name of this member");
+pub(super) const SKIP_HASH_CHECK: Flag = Flag::bool(
+    "skip-hash-check",
+    "take a file without a hash, as one copied from a data directory",
+);
 
 /// Of commands that do not restore a snapshot.
 pub(super) const BUMP: Flag = Flag::uint_of(
@@ -50,10 +54,7 @@ pub(super) const COMMAND: Command = Command {
         TOKEN,
         PEER_URLS,
         NAME,
-        Flag::bool(
-            "skip-hash-check",
-            "take a file without a hash, as one copied from a data directory",
-        ),
+        SKIP_HASH_CHECK,
         Flag::uint_of("initial-memory-map-size", "10737418240", "taken, and of no use here"),
         Flag::uint_of("bump-revision", "0", "how much to increase the latest revision"),
         Flag::bool(
@@ -89,7 +90,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let fields: Vec<(&str, &str)> =
         fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     log::info("restoring snapshot", &fields);
-    check_hash(&path, flags.bool("skip-hash-check"))?;
+    check_hash(&path, flags.bool(SKIP_HASH_CHECK.name)).map_err(|error| Failure::error(&error))?;
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
     let growth = Growth::of("restore", &snap_dir, size.in_use_bytes);
@@ -199,13 +200,13 @@ pub(super) fn is_missing_or_empty(dir: &Path) -> bool {
 }
 
 /// Verifies the SHA-256 digest at the end of a snapshot. Databases of our server never have one.
-fn check_hash(path: &Path, is_skipped: bool) -> Result<(), Failure> {
+pub(super) fn check_hash(path: &Path, is_skipped: bool) -> Result<(), String> {
     let failed = |error: std::io::Error| {
         let error = retcd_go_format::os_error(&error);
-        Failure::error(&format!("open {}: {error}", path.display()))
+        format!("open {}: {error}", path.display())
     };
     let bytes = path.metadata().map_err(failed)?.len();
-    let is_etcds = is_bbolt(path).map_err(|error| Failure::error(&error))?;
+    let is_etcds = is_bbolt(path).map_err(|error| error.to_string())?;
     if is_skipped && (is_etcds || !trailer::is_present(bytes)) {
         return Ok(());
     }
@@ -213,12 +214,10 @@ fn check_hash(path: &Path, is_skipped: bool) -> Result<(), Failure> {
         Ok(_) => Ok(()),
         Err(trailer::Error::Io(error)) => Err(failed(error)),
         Err(trailer::Error::Missing { .. }) => {
-            Err(Failure::error(&"snapshot missing hash but --skip-hash-check=false"))
+            Err("snapshot missing hash but --skip-hash-check=false".to_owned())
         }
         Err(trailer::Error::Mismatch { expected, found }) => {
-            let message =
-                format!("expected sha256 {}, got {}", go_slice(&expected), go_slice(&found));
-            Err(Failure::error(&message))
+            Err(format!("expected sha256 {}, got {}", go_slice(&expected), go_slice(&found)))
         }
     }
 }

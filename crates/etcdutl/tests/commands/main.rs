@@ -2,5 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod check;
 mod command_line;
 mod files;

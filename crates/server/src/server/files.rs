@@ -11,6 +11,7 @@ use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
+use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
@@ -149,14 +150,23 @@ fn try_boot(
 pub(super) fn backend_options(config: &Config, context: &StartContext<'_>) -> backend::Options {
     backend::Options {
         map_bytes: context.files.map_bytes,
-        compresses: config.compresses_values(),
-        expands_up_to: (!config.compress_values)
-            .then(|| config.quota_backend_bytes.unwrap_or(u64::MAX)),
-        keys: context.keys.clone(),
+        ..database_options(config, context.keys)
     }
 }
 
-fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_machine::Config {
+pub(crate) fn database_options(config: &Config, keys: &Keys) -> backend::Options {
+    backend::Options {
+        compresses: config.compresses_values(),
+        expands_up_to: (!config.compress_values)
+            .then(|| config.quota_backend_bytes.unwrap_or(u64::MAX)),
+        ..backend::Options::with_keys(keys)
+    }
+}
+
+pub(crate) fn state_machine_config(
+    config: &Config,
+    holds_keys: bool,
+) -> retcd_state_machine::Config {
     let minimum_ttl =
         config.heartbeat_interval * u32::try_from(config.election_ticks()).unwrap_or(u32::MAX) * 3
             / 2;

@@ -1,0 +1,120 @@
+//! Estimates of disk, memory and time, and their comparison with this host and the quota. `docs/check.md` has the measurements
+//! behind the constants.
+
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use retcd_api::etcdserverpb::AlarmType;
+use retcd_config::{Config, host};
+use retcd_go_format::size::format as size;
+use retcd_storage::data_dir::Layout;
+use retcd_storage::fs::{Fs, RealFs};
+use retcd_storage::wal::SEGMENT_BYTES;
+
+use super::data::Migration;
+use super::{Estimate, Report, Topic, check_writable, existing_ancestor};
+
+/// With less free space the log cannot create even its smallest segment.
+const LOG_BYTES_MIN: u64 = SEGMENT_BYTES / 8;
+/// The memory of an empty member.
+const BASE_MEMORY_BYTES: u64 = 32 << 20;
+/// The most memory that the batches of the conversion take.
+const BATCH_MEMORY_BYTES: u64 = 80 << 20;
+/// The memory per record while the key index is built, without the key.
+const RECORD_MEMORY_BYTES: u64 = 160;
+const BYTES_PER_SECOND: u64 = 150_000_000;
+const RECORDS_PER_SECOND: u64 = 500_000;
+
+pub(super) fn check(config: &Config, migration: &Migration, report: &mut Report) {
+    let (database, records) = (migration.database.size, migration.database.records);
+    let database_bytes = database.file_bytes + database.reserve_bytes;
+    // A restore creates the first segment, too.
+    let segments = 1 + u64::from(migration.is_restore);
+    let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
+    let (snap_dir, wal_dir) = (layout.snap_dir(), layout.wal_dir());
+    let (snap_dir, wal_dir) = (existing_ancestor(&snap_dir), existing_ancestor(&wal_dir));
+    let device = |dir: &Path| dir.metadata().map(|it| it.dev()).ok();
+    if device(snap_dir) == device(wal_dir) {
+        check_disk(snap_dir, database_bytes, segments, report);
+    } else {
+        check_disk(snap_dir, database_bytes, 0, report);
+        check_disk(wal_dir, 0, segments, report);
+    }
+
+    let start_bytes = BASE_MEMORY_BYTES
+        + records.bytes.min(BATCH_MEMORY_BYTES)
+        + records.count * RECORD_MEMORY_BYTES
+        + 2 * records.key_bytes
+        + migration.log_bytes;
+    let memory_bytes = start_bytes + records.bytes.min(config.value_cache_bytes());
+    let limit = host::memory_bytes();
+    let shortage = format!(
+        "the member needs up to {} of memory, but this host or container has {}",
+        size(memory_bytes),
+        size(limit)
+    );
+    if start_bytes > limit {
+        report.error(Topic::Memory, shortage);
+    } else if memory_bytes > limit {
+        report.warn(Topic::Memory, shortage);
+    }
+
+    check_quota(config, migration, report);
+    let millis = (records.bytes + migration.log_bytes) / (BYTES_PER_SECOND / 1000)
+        + records.count / (RECORDS_PER_SECOND / 1000);
+    report.estimate = Some(Estimate {
+        database_bytes: database.file_bytes,
+        disk_bytes: database_bytes + segments * SEGMENT_BYTES,
+        memory_bytes,
+        seconds: millis.div_ceil(1000).max(1),
+    });
+}
+
+/// Checks that `dir` can take a database and so many log segments.
+fn check_disk(dir: &Path, database_bytes: u64, segments: u64, report: &mut Report) {
+    let shown = dir.display();
+    // The directory may be a copy, and the member may run as another user.
+    if let Err(error) = check_writable(dir) {
+        report.warn(
+            Topic::Disk,
+            format!(
+                "cannot write to {shown}: {error}; the member needs write access and free space"
+            ),
+        );
+        if error.kind() == ErrorKind::ReadOnlyFilesystem {
+            return;
+        }
+    }
+    let free = RealFs.free_bytes(dir).map_err(|error| format!("cannot inspect {shown}: {error}"));
+    let Some(free) = report.require(Topic::Disk, free) else { return };
+    let (least, wanted) =
+        (database_bytes + segments * LOG_BYTES_MIN, database_bytes + segments * SEGMENT_BYTES);
+    let shortage = format!(
+        "{shown} has {} of free space; the migration needs at least {}, and should have {}",
+        size(free),
+        size(least),
+        size(wanted)
+    );
+    if free < least {
+        report.error(Topic::Disk, shortage);
+    } else if free < wanted {
+        report.warn(Topic::Disk, shortage);
+    }
+}
+
+fn check_quota(config: &Config, migration: &Migration, report: &mut Report) {
+    let Some(quota) = config.quota_backend_bytes else { return };
+    let bytes = migration.database.size.file_bytes;
+    let message = format!(
+        "the database will have about {}, and puts fail at the quota of {}: raise --quota-backend-bytes or compact the history",
+        size(bytes),
+        size(quota)
+    );
+    // With the alarm, etcd refuses puts already.
+    if bytes >= quota && !migration.state.has_alarm(AlarmType::Nospace) {
+        report.error(Topic::Quota, message);
+    } else if bytes >= quota / 10 * 9 {
+        report.warn(Topic::Quota, message);
+    }
+}
