@@ -25,6 +25,8 @@ pub(super) struct Host {
     pub(super) named_seeds: Vec<usize>,
     /// A word of the message with which the process may refuse to run.
     pub(super) refusal: Option<&'static str>,
+    /// The topics for which `etcdutl check` expects the next start to fail. `None` without a prediction.
+    pub(super) predicted_refusals: Option<Vec<String>>,
     /// Its encryption keys, the current one first.
     pub(super) keys: Vec<String>,
     /// The member id, as last seen. 0 if there is none.

@@ -1,5 +1,6 @@
 //! The hosts of a run: creating, choosing, starting and stopping them, and whether they have a quorum.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use retcd_testkit::{Fault, Port, Process};
@@ -43,6 +44,7 @@ impl Run {
             is_seed: false,
             named_seeds: Vec::new(),
             refusal: None,
+            predicted_refusals: None,
             keys: self.settings.is_encrypted().then(|| self.next_key(false)).into_iter().collect(),
             id: 0,
             verified_writes: 0,
@@ -75,14 +77,9 @@ impl Run {
         if matches!(state, State::Joining { .. }) {
             self.expected.forget_configuration();
         }
-        let mut seeds = self.slots(|host| host.is_seed);
-        if seeds.iter().all(|seed| *seed == slot) {
-            seeds = self.slots(Host::has_vote);
-        }
-        self.hosts[slot].named_seeds = seeds.iter().copied().filter(|seed| *seed != slot).collect();
-        let seeds: Vec<_> = seeds.iter().map(|it| self.hosts[*it].addresses.peer_url()).collect();
-        let mut command = self.settings.member_command(&self.hosts[slot], &seeds.join(","));
-        command.args(self.pin_of(slot).map(|id| format!("--cluster-id={id:x}")));
+        self.hosts[slot].named_seeds =
+            self.seeds_of(slot).into_iter().filter(|seed| *seed != slot).collect();
+        let mut command = self.start_command(slot);
         let flags: Vec<_> = command.get_args().map(|flag| flag.to_string_lossy()).collect();
         let host = &self.hosts[slot];
         self.log(format_args!(
@@ -101,6 +98,24 @@ impl Run {
         let running = Running::new(process, self.new_monitor(slot), self.steps_begun, &log);
         self.hosts[slot].running = Some(running);
         self.update_links();
+    }
+
+    pub(super) fn start_command(&self, slot: usize) -> Command {
+        let seeds: Vec<_> =
+            self.seeds_of(slot).iter().map(|it| self.hosts[*it].addresses.peer_url()).collect();
+        let host = &self.hosts[slot];
+        let mut command = self.settings.member_command(host, &seeds.join(","));
+        command.args(self.pin_of(slot).map(|id| format!("--cluster-id={id:x}")));
+        if self.held_release.is_some() && host.program == Program::Current {
+            command.arg("--hold-cluster-version");
+        }
+        command
+    }
+
+    /// The hosts that `--join` of this host names.
+    fn seeds_of(&self, slot: usize) -> Vec<usize> {
+        let seeds = self.slots(|host| host.is_seed);
+        if seeds.iter().all(|seed| *seed == slot) { self.slots(Host::has_vote) } else { seeds }
     }
 
     /// Whether a new host cannot find the cluster, since all hosts that its `--join` names were removed.

@@ -50,6 +50,8 @@ struct Run {
     ledger: Ledger,
     background: Option<Background>,
     expected: Expected,
+    /// The etcd release whose cluster version the retcd members hold.
+    held_release: Option<Program>,
     rng: Rng,
     step: String,
     steps_begun: usize,
@@ -93,6 +95,7 @@ impl Run {
             ledger: Ledger::default(),
             background: None,
             expected: Expected::default(),
+            held_release: None,
             rng: Rng::from_seed(story.seed),
             step: "setup".to_owned(),
             steps_begun: 0,
@@ -130,6 +133,7 @@ impl Run {
                 result => result?,
             }
             self.check().await?;
+            Box::pin(self.finish_hold()).await?;
         }
         "the end".clone_into(&mut self.step);
         self.log("== the end");

@@ -197,3 +197,11 @@ pub(super) async fn http_get(port: u16, path: &str) -> Option<String> {
     };
     tokio::time::timeout(HTTP_TIMEOUT, get).await.ok().flatten()
 }
+
+/// The value of a time series that holds whole numbers.
+#[expect(clippy::cast_possible_truncation, reason = "large numbers are printed with an exponent")]
+pub(super) async fn metric(port: u16, series: &str) -> Option<i64> {
+    let page = http_get(port, "/metrics").await.unwrap_or_default();
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
+    value.map(|value| value as i64)
+}

@@ -52,6 +52,12 @@ words! {
         BeganOnLastRelease = "began-on-last-release",
         /// etcd 3.5 holds keys of the v2 API.
         V2Keys = "v2-keys",
+        /// Each migration from etcd is first tried with a flag that retcd refuses.
+        RefusedSettings = "refused-settings",
+        /// A shadow follows the cluster before each migration from etcd.
+        Shadow = "shadow",
+        /// Each migration from etcd uses `--hold-cluster-version`.
+        Hold = "hold",
         PromotedLearner = "promoted-learner",
         RemovedMember = "removed-member",
         EarlierRestore = "earlier-restore",
@@ -111,6 +117,10 @@ pub(crate) const ORIGINS: &[Choice] = &[
     Choice::BeganOnEtcd37,
 ];
 const ETCD_ORIGINS: &[Choice] = ORIGINS.split_at(1).1;
+/// The releases that can form a cluster with retcd.
+const MIXABLE_ORIGINS: &[Choice] = ETCD_ORIGINS.split_at(1).1;
+/// The choices that change a migration from etcd.
+pub(crate) const OF_MIGRATION: &[Choice] = &[Choice::RefusedSettings, Choice::Shadow, Choice::Hold];
 pub(crate) const KEYS: &[Choice] = &[Choice::EqualKeys, Choice::DifferentKeys];
 
 /// A setup has at most one choice of each group.
@@ -122,6 +132,9 @@ const EXCLUSIVE: &[&[Choice]] = &[
     &[Choice::OneMember, Choice::Mixed],
     &[Choice::V2Keys, Choice::Mixed],
     &[Choice::BeganOnEtcd34, Choice::Mixed],
+    &[Choice::RefusedSettings, Choice::BeganOnLastRelease],
+    &[Choice::Shadow, Choice::BeganOnEtcd34, Choice::BeganOnLastRelease],
+    &[Choice::Hold, Choice::BeganOnEtcd34, Choice::BeganOnLastRelease],
     &[
         Choice::V2Keys,
         Choice::BeganOnEtcd34,
@@ -139,6 +152,9 @@ const NOT_ON_ETCD: &[Choice] =
 const NEEDS: &[(Choice, &[Choice])] = &[
     (Choice::Mixed, ORIGINS),
     (Choice::KeyCommand, KEYS),
+    (Choice::RefusedSettings, ETCD_ORIGINS),
+    (Choice::Shadow, MIXABLE_ORIGINS),
+    (Choice::Hold, MIXABLE_ORIGINS),
     (Choice::V2Keys, &[Choice::BeganOnEtcd35, Choice::BeganOnLateEtcd35]),
 ];
 
@@ -154,7 +170,9 @@ impl Choice {
         let is_unknown_to =
             |one, other| NOT_ON_ETCD.contains(&one) && ETCD_ORIGINS.contains(&other);
         let is_in_group = |group: &&[Choice]| group.contains(&self) && group.contains(&other);
-        let needs_etcd = |one, other| one == Choice::V2Keys && NOT_ON_ETCD.contains(&other);
+        let needs_etcd = |one, other| {
+            (one == Choice::V2Keys || OF_MIGRATION.contains(&one)) && NOT_ON_ETCD.contains(&other)
+        };
         self != other
             && (EXCLUSIVE.iter().any(is_in_group)
                 || is_unknown_to(self, other)

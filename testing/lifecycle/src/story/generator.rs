@@ -5,7 +5,7 @@
 
 use retcd_checkers::Rng;
 
-use super::choice::{KEYS, ORIGINS, SIZES};
+use super::choice::{KEYS, OF_MIGRATION, ORIGINS, SIZES};
 use super::{
     Admission, Choice, Choices, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick,
     Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, origin,
@@ -38,6 +38,8 @@ const CHANCES: &[(Choice, u8)] = &[
     (Choice::EarlierRestore, 20),
     (Choice::TruncatedLog, 50),
 ];
+/// The chance of each choice that changes a migration, in a cluster that begins on etcd.
+const MIGRATION_CHANCE: u8 = 35;
 
 /// Amounts of data on both sides of the server's thresholds: compression from 16 MiB, an arbiter's 56 MB of log, another dictionary
 /// after 64 MiB.
@@ -89,6 +91,9 @@ impl Focus {
         let mut setup = self.with.clone();
         if !self.with_one_of.is_empty() {
             setup.insert(pick(rng, &self.with_one_of));
+        }
+        if origin(&setup.iter().chain(&drawn).copied().collect()).is_etcd() {
+            drawn.extend(OF_MIGRATION.iter().filter(|_| rng.chance(MIGRATION_CHANCE)));
         }
         for choice in drawn {
             if self.without.contains(&choice) || setup.iter().any(|it| it.excludes(choice)) {

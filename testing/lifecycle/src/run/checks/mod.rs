@@ -5,6 +5,7 @@
 //! | `supervision.rs` | at all times: there is one cluster, no member ends without cause, and a member that waits says why |
 //! | `agreement.rs` | members serve, and agree on hashes, limits, alarms and members |
 //! | `data.rs` | acknowledged writes exist, and steps change nothing that is not theirs to change |
+//! | `prediction.rs` | `etcdutl check` predicts whether a migration succeeds |
 //! | `redundancy.rs` | a cluster that reports that it is healthy survives the loss of a member |
 //! | `resources.rs` | no copy of a database is much larger than its source, and no secret is shown |
 //!
@@ -12,6 +13,7 @@
 
 mod agreement;
 mod data;
+mod prediction;
 mod redundancy;
 mod resources;
 mod supervision;

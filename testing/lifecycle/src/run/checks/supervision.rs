@@ -81,6 +81,7 @@ impl Run {
         host.running = None;
         host.state = State::Failed;
         self.log(format_args!("ended: {detail}"));
+        self.check_prediction(slot, false);
         match (has_cause, has_reason) {
             (true, true) => Ok(()),
             (true, false) => Err(violated("a member ends without saying why", detail)),
@@ -99,6 +100,8 @@ impl Run {
         if !observation.serves {
             return Ok(());
         }
+        self.check_prediction(slot, true);
+        let host = &mut self.hosts[slot];
         if matches!(host.state, State::Joining { .. }) {
             host.state = State::Up;
         }

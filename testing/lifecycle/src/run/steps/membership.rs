@@ -291,7 +291,12 @@ impl Run {
     /// Repeats a change of the members, and returns its output. `done` is the error of a change that was made already.
     ///
     /// A cluster with a fault may refuse the change, which skips the step.
-    async fn change_members(&mut self, at: &[usize], args: &[&str], done: &str) -> Outcome<String> {
+    pub(super) async fn change_members(
+        &mut self,
+        at: &[usize],
+        args: &[&str],
+        done: &str,
+    ) -> Outcome<String> {
         let begun = Instant::now();
         self.until(PATIENCE, async |run| {
             let output = run.etcdctl_at(at, args).await?;
@@ -312,7 +317,7 @@ impl Run {
     }
 
     /// The members with the peer URL of a host. There are two while one replaces the other.
-    async fn members_of(&mut self, slot: usize) -> Outcome<Vec<Member>> {
+    pub(super) async fn members_of(&mut self, slot: usize) -> Outcome<Vec<Member>> {
         let asked = self.any_voter()?;
         let list = self.hosts[asked]
             .client

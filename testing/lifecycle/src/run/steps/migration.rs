@@ -6,7 +6,15 @@ use super::DWELL;
 use crate::run::host::{Damage, Host, State, remove_dir};
 use crate::run::stop::{Answer, Outcome, Stop, require, unmet, violated};
 use crate::run::{PATIENCE, Run, require_program};
-use crate::story::{Admission, Choice, Kind, Program, Route, Target};
+use crate::story::{Admission, Choice, Kind, Program, Route, Target, pick};
+
+/// Flags that different stages of a start refuse, each with a word of the message.
+const REFUSED_FLAGS: &[(&str, &str)] = &[
+    ("--proxy=on", "not supported"),
+    ("--cipher-suites=TLS_UNKNOWN", "cipher"),
+    ("--log-outputs=/dev/null/etcd.log", "log output"),
+    ("--auth-token=jwt,sign-method=RS256,priv-key=/dev/null/jwt.key", "jwt.key"),
+];
 
 impl Run {
     pub(super) async fn migrate(&mut self, to: Program, by: Route, members_max: usize) -> Outcome {
@@ -42,6 +50,9 @@ impl Run {
             (true, true, Route::Members) => Choice::MigrateOutByMembers,
             (true, true, Route::Snapshot) => Choice::MigrateOutBySnapshot,
         });
+        if has_etcd && to == Program::Current {
+            Box::pin(self.prepare_migration(by)).await?;
+        }
         if by == Route::Snapshot {
             return self.restore_snapshot(Target::All, to).await;
         }
@@ -51,10 +62,6 @@ impl Run {
         if self.has_host(|host| host.program == Program::Etcd34) {
             return self.leave_etcd_34().await;
         }
-        if self.expected.has_v2_keys {
-            self.expect_v2_refusal(by).await?;
-            self.delete_v2_keys().await?;
-        }
         let mut slots = self.slots(|host| {
             is_old(host) && !(to.is_etcd() && matches!(host.kind, Kind::Observer | Kind::Arbiter))
         });
@@ -63,6 +70,24 @@ impl Run {
         }
         slots.truncate(members_max);
         self.move_one_by_one(&slots, to, by).await
+    }
+
+    /// What the setup adds to a migration from etcd: attempts that must be refused, a shadow, and the hold.
+    async fn prepare_migration(&mut self, by: Route) -> Outcome {
+        if self.expected.has_v2_keys && by != Route::Snapshot {
+            self.expect_v2_refusal(by).await?;
+            self.delete_v2_keys().await?;
+        }
+        let Some(slot) = self.slots(|host| host.program.is_etcd()).pop() else { return Ok(()) };
+        if self.settings.has(Choice::RefusedSettings) {
+            let (flag, word) = pick(&mut self.rng, REFUSED_FLAGS);
+            self.hosts[slot].extra_flag = Some(flag);
+            self.expect_refusal(slot, word).await?;
+        }
+        if self.settings.has(Choice::Shadow) && !self.expected.has_v2_keys {
+            self.run_shadow().await?;
+        }
+        self.begin_hold().await
     }
 
     async fn move_one_by_one(&mut self, slots: &[usize], to: Program, by: Route) -> Outcome {
@@ -86,7 +111,7 @@ impl Run {
         if slots.len() > 1 {
             self.expect_refusal(slots[0], "3.4").await?;
         }
-        self.stop(&slots).await?;
+        self.stop_with_prediction(&slots).await?;
         for &slot in &slots {
             self.hosts[slot].program = Program::Current;
             self.start(slot, State::Up);
@@ -96,11 +121,12 @@ impl Run {
 
     /// Starts the programs under test on the data of an etcd member, which they must refuse and leave usable.
     async fn expect_refusal(&mut self, slot: usize, word: &'static str) -> Outcome {
-        self.stop(&[slot]).await?;
+        self.stop_with_prediction(&[slot]).await?;
         let from = std::mem::replace(&mut self.hosts[slot].program, Program::Current);
         self.hosts[slot].refusal = Some(word);
         self.start(slot, State::Up);
         self.await_refusal(slot).await?;
+        self.hosts[slot].extra_flag = None;
         self.hosts[slot].program = from;
         self.start(slot, State::Up);
         self.await_serving(&[slot]).await
@@ -188,7 +214,11 @@ impl Run {
     /// Stops a member, and starts another program on its data directory.
     pub(super) async fn restart_as(&mut self, slot: usize, to: Program) -> Outcome {
         let from = self.hosts[slot].program;
-        self.stop(&[slot]).await?;
+        if from.is_etcd() && to == Program::Current {
+            self.stop_with_prediction(&[slot]).await?;
+        } else {
+            self.stop(&[slot]).await?;
+        }
         if to.is_etcd() && !self.export(&[slot], to).await? {
             return Err(Stop::Skipped("the export is refused".to_owned()));
         }
@@ -229,7 +259,9 @@ impl Run {
             let host = &self.hosts[slot];
             let mut args =
                 vec!["export".to_owned(), format!("--output-dir={}", exported(host).display())];
-            args.push(format!("--target-version={}", to.minor().unwrap_or_default()));
+            if self.held_release != Some(to) {
+                args.push(format!("--target-version={}", to.minor().unwrap_or_default()));
+            }
             args.extend(self.settings.directory_flags(host));
             let output = self.etcdutl(Program::Current, &args, &host.keys).await?;
             let reasons = [

@@ -1,12 +1,14 @@
 //! Steps: the commands that the manual gives to operators, and faults. Each step checks that its commands do what they say.
 
 mod faults;
+mod hold;
 mod limits;
 mod maintenance;
 mod membership;
 mod migration;
 mod recovery;
 mod setup;
+mod shadow;
 
 use std::time::Duration;
 

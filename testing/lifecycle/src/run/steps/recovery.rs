@@ -32,6 +32,13 @@ struct Rebuild {
     may_lose: bool,
 }
 
+impl Rebuild {
+    /// The snapshot file, if the programs under test restore one.
+    fn snapshot(&self) -> Option<&str> {
+        (self.program == Program::Current && self.args[0] == "snapshot").then(|| &*self.args[2])
+    }
+}
+
 impl Run {
     /// Ends all outages, and then follows the manual until every host is a working member.
     pub(in crate::run) async fn repair(&mut self) -> Outcome {
@@ -143,6 +150,9 @@ impl Run {
         self.etcdutl(Program::Current, &words(&["snapshot", "status", &file]), &[])
             .await?
             .expect()?;
+        if program == Program::Current && self.has_host(|host| host.program.is_etcd()) {
+            self.restore_damaged_copy(&file).await?;
+        }
         let mut args = words(&["snapshot", "restore", &file]);
         if !matches!(program, Program::Etcd34 | Program::Etcd35) {
             args.extend(words(&["--bump-revision=1000000000", "--mark-compacted"]));
@@ -151,6 +161,22 @@ impl Run {
         self.expected.has_v2_keys = false;
         self.rebuild(Rebuild { program, args, required, may_refuse: false, may_lose: false }, onto)
             .await
+    }
+
+    /// `etcdutl check` and the restore must agree on a damaged snapshot, too.
+    async fn restore_damaged_copy(&mut self, file: &str) -> Outcome {
+        let (copy, dir) = (format!("{file}.damaged"), format!("{file}.restored"));
+        let mut bytes = std::fs::read(file).expect("the snapshot can be read");
+        let position = self.rng.index(bytes.len());
+        bytes[position] ^= 1;
+        std::fs::write(&copy, bytes).expect("the copy can be written");
+        let slot = self.any_voter()?;
+        self.hosts[slot].predicted_refusals = Some(self.predict(slot, Some(&copy)).await?);
+        let args = words(&["snapshot", "restore", &copy, "--data-dir", &dir]);
+        let output = self.etcdutl(Program::Current, &args, &[]).await?;
+        self.check_prediction(slot, output.is_success);
+        remove_dir(dir.as_ref());
+        Ok(())
     }
 
     async fn restore_backup(&mut self, onto: Target) -> Outcome {
@@ -312,6 +338,9 @@ impl Run {
         let (mut required, mut said) = (rebuild.required, String::new());
         let members = self.initial_cluster(&first);
         for &slot in &first {
+            if let Some(file) = rebuild.snapshot() {
+                self.hosts[slot].predicted_refusals = Some(self.predict(slot, Some(file)).await?);
+            }
             let host = &self.hosts[slot];
             let mut args = [rebuild.args.clone(), self.settings.directory_flags(host)].concat();
             if onto != Target::Defaults {
@@ -325,6 +354,9 @@ impl Run {
             if rebuild.may_lose && output.stderr.contains(ACCEPT_LOSS) {
                 args.push(ACCEPT_LOSS.to_owned());
                 output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            }
+            if !output.is_success {
+                self.check_prediction(slot, false);
             }
             if !output.is_success && rebuild.may_refuse {
                 return Err(Stop::Ended(format!("what is left is refused: {}", output.error())));
