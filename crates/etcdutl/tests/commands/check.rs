@@ -130,6 +130,8 @@ fn settings_come_from_flags_variables_or_a_file() {
     check_with("", &[("ETCD_DATA_DIR", &dir)]).expect(&[]);
     check(&format!("--data-dir /none --config-file {dir}.yaml"))
         .expect_warning("/none was not checked");
+    let held = check(&format!("--data-dir {dir} --hold-cluster-version"));
+    assert!(held.expect(&[]).0["rollback"][0].as_str().unwrap().contains("is set"));
     let text = command(&format!("check --data-dir {dir}")).output().unwrap().stdout;
     let text = String::from_utf8(text).unwrap();
     assert!(text.contains("Add --hold-cluster-version"), "{text}");

@@ -87,8 +87,12 @@ fn rollback(config: &Config, migration: &Migration, version: Option<Version>) ->
         ];
     }
     let release = version.map_or_else(|| "etcd".to_owned(), |version| format!("etcd {version}"));
-    let hold = "Add --hold-cluster-version to each retcd member. Without it, the cluster version and the feature level rise when the last \
-                etcd member is gone.";
+    let hold = if config.holds_cluster_version {
+        "--hold-cluster-version is set, so the cluster version and the feature level do not rise."
+    } else {
+        "Add --hold-cluster-version to each retcd member. Without it, the cluster version and the feature level rise when the last \
+         etcd member is gone."
+    };
     let wal_flag = config.wal_dir.as_ref().map(|dir| format!(" --wal-dir {}", dir.display()));
     let dropped = if wal_flag.is_some() { "--wal-dir and " } else { "" };
     vec![
