@@ -11,6 +11,8 @@ use super::monitor::{Monitor, Observation};
 use crate::sandbox::Mount;
 use crate::story::{Kind, Program};
 
+pub(super) const SHADOW_FLAG: &str = "--shadow";
+
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,
@@ -223,6 +225,10 @@ impl Host {
 
     pub(super) fn is_member(&self) -> bool {
         self.state != State::Removed
+    }
+
+    pub(super) fn is_shadow(&self) -> bool {
+        self.extra_flag == Some(SHADOW_FLAG)
     }
 
     pub(super) fn is_retcd(&self) -> bool {

@@ -106,7 +106,7 @@ impl Run {
         let host = &self.hosts[slot];
         let mut command = self.settings.member_command(host, &seeds.join(","));
         command.args(self.pin_of(slot).map(|id| format!("--cluster-id={id:x}")));
-        if self.held_release.is_some() && host.program == Program::Current {
+        if self.held_release.is_some() && host.program == Program::Current && !host.is_shadow() {
             command.arg("--hold-cluster-version");
         }
         command

@@ -14,7 +14,6 @@ use crate::story::{Choice, Choices, KEYS, Kind, Program};
 pub(super) const ROOT_PASSWORD: &str = "root-password-4f1c";
 /// Part of the key command, as the token for a vault would be.
 pub(super) const VAULT_TOKEN: &str = "vault-token-93be";
-pub(super) const SHADOW_FLAG: &str = "--shadow";
 
 const SMALL_QUOTA_BYTES: u64 = 24 << 20;
 /// With unequal quotas, what an observer has in place of the default. The voters' default stands for a raised quota.
@@ -153,12 +152,11 @@ impl Settings {
 
     fn retcd_flags(&self, host: &Host) -> Vec<String> {
         let backup = format!("--backup-url={}", self.backup_dir.display());
-        let is_shadow = host.extra_flag == Some(SHADOW_FLAG);
         let flags = [
             (host.kind == Kind::Arbiter, "--arbiter"),
             (!self.has(Choice::Compression), "--compress-values=false"),
-            (self.has(Choice::ReplaceAfter) && !is_shadow, "--replace-after=1h"),
-            (self.has(Choice::Backup) && host.kind != Kind::Arbiter && !is_shadow, &backup),
+            (self.has(Choice::ReplaceAfter), "--replace-after=1h"),
+            (self.has(Choice::Backup) && host.kind != Kind::Arbiter && !host.is_shadow(), &backup),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
         flags.chain(self.key_flag(&host.key_file())).collect()

@@ -4,9 +4,8 @@
 
 use retcd_client::Put;
 
-use crate::run::host::State;
+use crate::run::host::{SHADOW_FLAG, State};
 use crate::run::monitor::metric;
-use crate::run::settings::SHADOW_FLAG;
 use crate::run::stop::{Answer, Outcome, unmet, violated};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Choice, Kind, Program};
