@@ -367,7 +367,7 @@ fn a_restored_member_publishes_its_rules_level_without_resetting_the_others() {
     restore(&snapshot, &to, &cluster, None, &Keys::default()).unwrap();
     let backend = LmdbBackend::open(&to.backend_path(), Options::default()).unwrap();
     let machine = StateMachine::open(Arc::new(backend), Config::default()).unwrap();
-    assert_eq!(machine.reader().missing_rules_levels(ID), [NEWEST_LEVEL]);
+    assert_eq!(machine.reader().missing_rules_levels(ID, NEWEST_LEVEL), [NEWEST_LEVEL]);
 }
 
 #[test]
