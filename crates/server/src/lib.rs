@@ -29,5 +29,6 @@ mod replacement;
 mod replacement_history;
 pub mod server;
 mod services;
+mod shadow;
 mod storage_thread;
 mod waiting_ports;

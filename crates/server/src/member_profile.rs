@@ -10,7 +10,7 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
-use crate::background::shadow::record::Record;
+use crate::shadow::record::Record;
 
 const SEGMENT_BYTES_MIN: u64 = 4_000_000;
 /// A longer log gets larger segments, since a reader keeps all of them open.

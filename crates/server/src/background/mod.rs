@@ -9,7 +9,7 @@ mod divergence;
 mod leases;
 mod member_repair;
 mod publish;
-pub(crate) mod shadow;
+mod shadow;
 mod space;
 mod start;
 mod versions;

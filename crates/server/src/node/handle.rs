@@ -33,10 +33,10 @@ use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use super::short_timer::ShortTimer;
-use crate::background::shadow::Shadow;
 use crate::damage;
 use crate::lifeline::{Failed, Lifeline};
 use crate::member_profile::MemberProfile;
+use crate::shadow::Shadow;
 use crate::storage_thread::{Exporter, StorageHandle};
 
 /// The node's part of the configuration.

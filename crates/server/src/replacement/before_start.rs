@@ -21,10 +21,10 @@ use super::search::{Search, waiting_host};
 use super::{
     Error, History, PAUSE, Prepared, ask_vacancy, forget, joined, load, new_id, save, urls_of,
 };
-use crate::background::shadow::record::Record;
 use crate::bootstrap::StartContext;
 use crate::member_profile::own_id;
 use crate::reminder::Reminder;
+use crate::shadow::record::Record;
 use crate::waiting_ports::WaitingPorts;
 
 /// Resumes the plan of an earlier start, or makes a new plan to replace this member because of `damage`, or to join a cluster.

@@ -16,7 +16,6 @@ use tokio::runtime::Runtime;
 use super::threads::Threads;
 use super::{Error, Member, announced_urls, files, mounts};
 use crate::access_log::AccessLog;
-use crate::background::shadow::Shadow;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, StartContext};
 use crate::damage;
@@ -29,6 +28,7 @@ use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{NodeHandle, NodeSettings};
 use crate::services::Services;
+use crate::shadow::Shadow;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::waiting_ports::WaitingPorts;
 

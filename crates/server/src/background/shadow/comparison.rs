@@ -18,10 +18,10 @@ use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
-use super::report::{Shadow, voters};
-use super::search::Search;
 use crate::background::corruption::fetch_hash;
 use crate::node::NodeHandle;
+use crate::shadow::report::{Shadow, voters};
+use crate::shadow::search::Search;
 
 /// The least time between two routine hashes at one voter.
 const PERIOD_MIN: Duration = Duration::from_secs(10);

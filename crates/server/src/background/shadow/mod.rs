@@ -1,20 +1,6 @@
-//! Shadow member (`--shadow`): a learner that applies the log of a cluster, compares the result with the voters', and changes nothing.
-//!
-//! For the cluster it is an ordinary learner. These rules keep it harmless:
-//!
-//! | rule | where |
-//! |---|---|
-//! | it never campaigns | `retcd_consensus::Node::forbid_campaigns` |
-//! | it neither takes a voter's place nor asks for a promotion | `retcd_replica::replacement::Plan::to_shadow` |
-//! | it removes itself if it is promoted | [`leave_if_promoted`] |
-//! | it proposes no request except its own attributes and logins | `NodeHandle::check_shadow` |
-//! | it gives peers no hash, since etcd raises CORRUPT for a learner that differs | `services/peer_requests.rs` |
-//! | its files never become another member's, nor the reverse | [`record`] |
+//! The tasks of a [shadow member](crate::shadow).
 
 mod comparison;
-pub(crate) mod record;
-mod report;
-mod search;
 mod usage;
 
 use std::time::Duration;
@@ -23,7 +9,6 @@ use retcd_replica::replacement::shadow_departure;
 use retcd_state_machine::Reader;
 
 pub(super) use self::comparison::compare;
-pub(crate) use self::report::Shadow;
 pub(super) use self::usage::measure;
 use crate::node::NodeHandle;
 use crate::reminder::Reminder;

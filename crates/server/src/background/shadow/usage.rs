@@ -10,19 +10,12 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_telemetry::metrics;
 
-use super::report::{Shadow, voters};
 use crate::node::NodeHandle;
+use crate::shadow::report::{Shadow, Usage, voters};
 
 /// The pause between two measurements doubles from the first to the second of these.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) cpu_cores: f64,
-    pub(super) memory_bytes: u64,
-    pub(super) database_bytes: u64,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Sample {

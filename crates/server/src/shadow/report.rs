@@ -14,7 +14,6 @@ use retcd_telemetry::metrics::Metrics;
 
 use super::record::Record;
 use super::search::Difference;
-use super::usage::Usage;
 
 pub(crate) struct Shadow {
     data_dir: PathBuf,
@@ -38,8 +37,15 @@ struct Findings {
     usage: Option<Result<Usage, String>>,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Usage {
+    pub(crate) cpu_cores: f64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) database_bytes: u64,
+}
+
 /// The voters that hold keys, except `own`.
-pub(super) fn voters(reader: &Reader, own: u64) -> Vec<Member> {
+pub(crate) fn voters(reader: &Reader, own: u64) -> Vec<Member> {
     let mut voters = reader.members();
     voters.retain(|member| !member.is_learner && member.kind.is_full() && member.id != own);
     voters
@@ -106,7 +112,7 @@ impl Shadow {
         }
     }
 
-    pub(super) fn log(&self, reader: &Reader) {
+    pub(crate) fn log(&self, reader: &Reader) {
         let ShadowReport {
             compared_revisions,
             differences,
@@ -141,16 +147,16 @@ impl Shadow {
         }
     }
 
-    pub(super) fn differs_from(&self, voter: u64) -> bool {
+    pub(crate) fn differs_from(&self, voter: u64) -> bool {
         self.state.lock().record.differences.contains_key(&voter)
     }
 
-    pub(super) fn verified_revision(&self, voter: u64) -> i64 {
+    pub(crate) fn verified_revision(&self, voter: u64) -> i64 {
         self.state.lock().members.get(&voter).map_or(0, |it| it.verified_revision)
     }
 
     /// Revisions that were compacted before any comparison do not count as compared.
-    pub(super) fn note_match(&self, voter: u64, revision: i64, compacted: i64) {
+    pub(crate) fn note_match(&self, voter: u64, revision: i64, compacted: i64) {
         let mut state = self.state.lock();
         state.compared_revisions += (revision - state.verified_revision.max(compacted - 1)).max(0);
         state.verified_revision = state.verified_revision.max(revision);
@@ -159,16 +165,16 @@ impl Shadow {
         (findings.verified_revision, findings.skipped) = (revision, None);
     }
 
-    pub(super) fn note_skipped(&self, voter: u64, reason: String) {
+    pub(crate) fn note_skipped(&self, voter: u64, reason: String) {
         self.state.lock().members.entry(voter).or_default().skipped = Some(reason);
     }
 
-    pub(super) fn note_usage(&self, member: u64, usage: Result<Usage, String>) {
+    pub(crate) fn note_usage(&self, member: u64, usage: Result<Usage, String>) {
         self.state.lock().members.entry(member).or_default().usage = Some(usage);
     }
 
     /// Saves the difference before it is reported, so that a restart does not forget it.
-    pub(super) async fn note_difference(self: &Arc<Self>, voter: u64, difference: Difference) {
+    pub(crate) async fn note_difference(self: &Arc<Self>, voter: u64, difference: Difference) {
         let shadow = self.clone();
         let save = tokio::task::spawn_blocking(move || {
             let mut record = shadow.state.lock().record.clone();

@@ -8,11 +8,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Difference {
+pub(crate) struct Difference {
     /// The lowest revision that is known to differ.
-    pub(super) revision: i64,
+    pub(crate) revision: i64,
     /// The revision before it is known to match.
-    pub(super) is_first: bool,
+    pub(crate) is_first: bool,
 }
 
 impl fmt::Display for Difference {
@@ -22,7 +22,7 @@ impl fmt::Display for Difference {
     }
 }
 
-pub(super) struct Search {
+pub(crate) struct Search {
     /// The highest revision below `differing` that has matched during this search.
     matching: Option<i64>,
     differing: i64,
@@ -31,12 +31,12 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn new(differing: i64, hint: i64) -> Self {
+    pub(crate) fn new(differing: i64, hint: i64) -> Self {
         Search { matching: None, differing, hint }
     }
 
     /// The next revision to compare, if any is left after the compaction at `compacted`.
-    pub(super) fn next(&self, compacted: i64) -> Option<i64> {
+    pub(crate) fn next(&self, compacted: i64) -> Option<i64> {
         let oldest = compacted.max(0) + 1;
         let next = match self.matching.filter(|matching| *matching >= oldest) {
             Some(matching) => matching.midpoint(self.differing + 1),
@@ -46,11 +46,11 @@ impl Search {
         (next < self.differing).then_some(next)
     }
 
-    pub(super) fn note(&mut self, revision: i64, matches: bool) {
+    pub(crate) fn note(&mut self, revision: i64, matches: bool) {
         if matches { self.matching = Some(revision) } else { self.differing = revision }
     }
 
-    pub(super) fn result(&self) -> Difference {
+    pub(crate) fn result(&self) -> Difference {
         Difference { revision: self.differing, is_first: self.matching == Some(self.differing - 1) }
     }
 }
