@@ -77,6 +77,10 @@ pub enum Error {
     ConflictingBootstrapFlags,
     #[error("--{0} and --{1} cannot be used together")]
     Conflict(&'static str, &'static str),
+    #[error(
+        "--{0} would be ignored, because a configuration file overrides all flags and variables: add `{0}: true` to the file"
+    )]
+    IgnoredSafeguard(&'static str),
     #[error("--{0} needs --{1}")]
     Needs(&'static str, &'static str),
     #[error(

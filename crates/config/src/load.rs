@@ -13,6 +13,9 @@ use super::value::ValueType;
 use super::warnings::Warning;
 use super::{command_line, environment, file, help, host};
 
+/// Flags that a configuration file must not override silently, because the effect cannot be undone.
+const SAFEGUARDS: [&str; 2] = ["hold-cluster-version", "shadow"];
+
 /// What the program is to do.
 #[derive(Debug)]
 pub enum Command {
@@ -79,10 +82,13 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
         return Ok(Read::Print(help::version()));
     }
     if let Some(path) = file_path(&settings, sources) {
-        settings = Settings::default();
+        let mut ignored = std::mem::take(&mut settings);
+        environment::read(&sources.variables, &BTreeSet::new(), &mut ignored, &mut Vec::new());
         let bytes = (sources.read_file)(&path)
             .map_err(|source| Error::FileUnreadable { path: path.clone(), source })?;
         file::read(&path, &bytes, &mut settings, errors)?;
+        let lost = SAFEGUARDS.into_iter().filter(|flag| ignored.bool(flag) && !settings.bool(flag));
+        errors.extend(lost.map(Error::IgnoredSafeguard));
         settings.warnings.push(Warning::FileLoaded(path));
         return Ok(Read::Settings(settings, Origin::File));
     }

@@ -840,3 +840,19 @@ fn only_the_default_batch_interval_is_extended_under_light_load() {
     assert_eq!(longest("--backend-batch-interval=0s"), 10);
     assert_eq!(longest("--backend-batch-interval=1s"), 1);
 }
+
+#[test]
+fn a_file_does_not_override_a_safeguard_silently() {
+    for (flag, variables) in [("--shadow", &[][..]), ("", &[("ETCD_HOLD_CLUSTER_VERSION", "true")])]
+    {
+        let loaded = load_from(&format!("--config-file etcd.yaml {flag}"), variables, "name: a");
+        assert!(matches!(loaded, Err(Error::IgnoredSafeguard(_))), "{loaded:?}");
+    }
+    let both = load_from(
+        "--config-file etcd.yaml --hold-cluster-version",
+        &[],
+        "hold-cluster-version: true",
+    );
+    assert!(run(both).holds_cluster_version);
+    assert_eq!(refused("--shadow"), "--shadow needs --join");
+}
