@@ -1,6 +1,6 @@
 //! Rules for members that disagree about the membership or the data.
 
-use super::fixes::{choose_a_copy, etcdctl_at, remove, replace, systemctl};
+use super::fixes::{choose_a_copy, endpoint, etcdctl_at, replace, systemctl};
 use crate::doctor::facts::{Facts, MemberFacts, configuration};
 use crate::doctor::report::Severity::{Critical, Warning};
 use crate::doctor::report::{Check, Fix};
@@ -55,7 +55,7 @@ pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
 pub(super) fn hashes(facts: &Facts, check: &mut Check) {
     let (shadows, members): (Vec<_>, Vec<_>) = facts.with_keys().partition(|it| it.is_shadow());
     for member in shadows {
-        shadow(facts, member, check);
+        shadow(member, check);
     }
     let digests: Vec<_> =
         members.iter().filter_map(|it| Some((*it, check.require(it, &it.digest)?))).collect();
@@ -80,13 +80,20 @@ pub(super) fn hashes(facts: &Facts, check: &mut Check) {
     }
 }
 
-fn shadow(facts: &Facts, member: &MemberFacts, check: &mut Check) {
+fn shadow(member: &MemberFacts, check: &mut Check) {
     if member.metric("retcd_shadow_differences_total") > Some(0) {
-        let message = format!("The data of the shadow {} differs from the voters'.", member.name);
-        let advice =
-            "Keep its log for a bug report, and remove the shadow. Do not change the voters.";
+        let message = format!(
+            "The data of the shadow {} differs from that of at least one voter.",
+            member.name
+        );
+        let advice = "Do not migrate yet, and keep the shadow's data directory. Its status names the voters and the revision; either side may be wrong.";
         check
-            .report("shadow-differs", Warning, message, Fix::new(advice, [remove(facts, member)]))
+            .report(
+                "shadow-differs",
+                Warning,
+                message,
+                Fix::new(advice, [etcdctl_at(endpoint(member), &["endpoint", "status"])]),
+            )
             .about(member);
     } else if member.metric("retcd_shadow_compared_revisions_total") == Some(0) {
         check.skip_member(member, "the shadow has not compared a revision yet");

@@ -52,12 +52,25 @@ pub(super) fn replace(facts: &Facts, member: &MemberFacts) -> Fix {
         _ => ("--learner", " Promote it when it has caught up."),
     };
     let add = ["member", "add", kind, "--peer-urls", &urls, "--", &member.member.name];
+    // A learner frees a slot for its own replacement.
+    let occupies_slot = |it: &&MemberFacts| {
+        !member.member.is_learner && it.member.is_learner && it.kind() != "observer"
+    };
+    let learner = facts.members.iter().filter(occupies_slot).max_by_key(|it| it.is_shadow());
+    let first = learner.map_or_else(String::new, |it| {
+        format!("Remove the {} {} to free a learner slot. ", it.kind(), it.name)
+    });
+    let at = other_endpoint(facts, member);
+    let removals = learner
+        .into_iter()
+        .chain([member])
+        .map(|it| etcdctl_at(at, &["member", "remove", &format!("{:x}", it.id())]));
     Fix::new(
         format!(
-            "Stop {}, replace it, and start it with an empty data directory.{then}",
+            "{first}Stop {}, replace it, and start it with an empty data directory.{then}",
             member.name
         ),
-        [remove(facts, member), etcdctl_at(other_endpoint(facts, member), &add)],
+        removals.chain([etcdctl_at(at, &add)]),
     )
 }
 

@@ -94,7 +94,12 @@ pub(super) fn errors(facts: &Facts, check: &mut Check) {
                         [read_log()],
                     )
                 };
-                ("member-damaged", Critical, "has damaged files", fix)
+                let problem = if error.contains("are damaged") {
+                    "has damaged files"
+                } else {
+                    "lacks log entries; before you replace it, check that it runs on the right --data-dir"
+                };
+                ("member-damaged", Critical, problem, fix)
             } else {
                 (
                     "member-error",

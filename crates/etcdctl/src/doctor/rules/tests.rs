@@ -170,7 +170,7 @@ fn only_a_quorum_of_voters_decides_whose_data_is_wrong() {
         found(&facts),
         "Critical hash-mismatch 1, Critical hash-mismatch 4, Critical hash-mismatch 5"
     );
-    assert_eq!(commands(&facts)[0], "etcdctl --endpoints m2:2379 member remove 1");
+    assert_eq!(commands(&facts)[1], "etcdctl --endpoints m2:2379 member remove 1");
     facts.members[1].digest = Err(Missing::because("timeout"));
     assert_eq!(found(&facts), "Critical hash-mismatch -");
     assert!(commands(&facts).iter().all(|command| command.contains("snapshot save")));
@@ -202,7 +202,15 @@ fn a_shadow_is_a_finding_only_if_it_differs() {
     set_metrics(&mut facts, 3, "retcd_shadow_differences_total 1");
     facts.members[3].digest = Ok(digest(2));
     assert_eq!(found(&facts), "Warning shadow-differs 4");
-    assert_eq!(commands(&facts), ["etcdctl --endpoints m1:2379 member remove 4"]);
+    assert_eq!(commands(&facts), ["etcdctl --endpoints m4:2379 endpoint status"]);
+}
+
+#[test]
+fn the_learner_slot_is_freed_before_a_voter_is_replaced() {
+    let mut facts = cluster(3, 1);
+    facts.members[0].digest = Ok(digest(2));
+    let removals = [4, 1].map(|id| format!("etcdctl --endpoints m2:2379 member remove {id}"));
+    assert_eq!(commands(&facts)[..2], removals);
 }
 
 #[test]

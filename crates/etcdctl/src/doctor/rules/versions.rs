@@ -28,8 +28,7 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
             .map(|(version, names)| format!("{version} ({})", names.join(", ")))
             .collect();
         let message = format!("The members run different versions: {}.", groups.join(", "));
-        let advice =
-            "Install the same release on all hosts, and restart the members one at a time.";
+        let advice = "Finish the upgrade or the migration, one member at a time. A retcd member keeps the rollback open only with --hold-cluster-version.";
         check.report("mixed-versions", Warning, message, Fix::new(advice, [systemctl("restart")]));
     } else if let Some(downgrade) = downgrades.find(|it| it.enabled) {
         let message =
