@@ -11,7 +11,10 @@ use retcd_conversion::LiveFile;
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::mvcc::KeyValue;
 use retcd_state_machine::schema::Bucket;
-use retcd_testkit::{Authority, Member, TIMEOUT, Tool, binary, older_etcd, real_etcd, small_disk};
+use retcd_testkit::{
+    Authority, Cluster, Member, MemberPlan, Plan, TIMEOUT, Tool, binary, older_etcd, real_etcd,
+    small_disk,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -315,4 +318,14 @@ fn a_scan_survives_the_reuse_of_the_pages_ahead_of_it() {
     });
     scanned.unwrap();
     assert_eq!(keys.iter().filter(|key| *key == b"unchanged").count(), 1);
+}
+
+#[tokio::test]
+async fn the_data_of_another_member_is_refused() {
+    let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![etcd; 2])).await;
+    cluster.stop(0).await;
+    let dir = cluster.data_dir(0);
+    check(&format!("--name m0 --data-dir {}", dir.display())).expect(&[]);
+    check(&format!("--name m1 --data-dir {}", dir.display())).expect(&["belongs to member \"m0\""]);
 }

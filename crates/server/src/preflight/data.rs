@@ -97,6 +97,7 @@ pub(super) fn check_data_dir(
     migration.old_peers = report.require(Topic::Data, history.old_members(&file))?;
     migration.old_peers.retain(|member| member.id != own);
     let committed = history.members(log.replayed.hard_state.commit, &file).unwrap_or_default();
+    check_owner(config, &migration.state, own, report);
     let is_leaving = migration.state.member(own).is_some()
         && !committed.is_empty()
         && committed.iter().all(|it| it.id != own);
@@ -108,6 +109,20 @@ pub(super) fn check_data_dir(
     let raft = start::start_raft(&retcd_consensus::Config::new(own, own), initial, &machine);
     report.require(Topic::Data, raft);
     Some(migration)
+}
+
+/// Detects the settings of one member with the data of another. A start accepts that, but the peers cannot reach the member then.
+fn check_owner(config: &Config, state: &Reader, own: u64, report: &mut Report) {
+    let Some(owner) = state.member(own).filter(|it| it.is_started() && it.name != config.name)
+    else {
+        return;
+    };
+    if config.name != "default" && state.members().iter().any(|it| it.name == config.name) {
+        report.error(
+            Topic::Data,
+            format!("the log belongs to member {:?}, but the settings to member {:?}: check --data-dir and --wal-dir", owner.name, config.name),
+        );
+    }
 }
 
 /// Returns `None` if the snapshot cannot be read.

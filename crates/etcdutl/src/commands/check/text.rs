@@ -42,7 +42,7 @@ fn estimate(estimate: &Estimate) -> [String; 3] {
     [
         format!("The conversion takes about {} on an SSD.", counted(estimate.seconds, "second")),
         format!(
-            "The member needs up to {} of free disk space, and {} of memory before clients connect.",
+            "The member needs up to {} of free disk space, and about {} of memory before clients connect.",
             size(estimate.disk_bytes),
             size(estimate.memory_bytes)
         ),
