@@ -214,6 +214,10 @@ settings! {
     join_token(text) = "join-token";
     /// `--observer`: join as an observer, which serves clients and never votes. Default: `false`.
     observer(bool) = "observer";
+    /// `--shadow`: join as a learner that compares its keys with the voters', serves only reads, and removes itself if it is promoted. Default: `false`.
+    shadow(bool) = "shadow";
+    /// `--hold-cluster-version`: while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back. Default: `false`.
+    hold_cluster_version(bool) = "hold-cluster-version";
     /// `--arbiter`: be an arbiter, which votes, keeps the newest part of the log and holds no keys. Default: `false`.
     arbiter(bool) = "arbiter";
     /// `--arbiter-log-bytes`: how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up. Default: `600000000`.
