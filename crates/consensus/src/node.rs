@@ -470,7 +470,7 @@ impl Node {
                         last_index,
                         commit = message.commit,
                         "the raft log ends before entries that this member has confirmed; was it corrupted, truncated \
-                         or lost? Remove the member and add it again"
+                         or lost? Check --data-dir; if it is right, remove the member and add it again"
                     );
                 }
                 message.commit = 0;

@@ -94,7 +94,7 @@ pub enum OtherKind {
     Arbiter(PathBuf),
     #[error("{} has the files of a member with keys: an arbiter needs an empty data directory", .0.display())]
     Member(PathBuf),
-    #[error("{} has the files of a shadow: start it with --shadow, or remove that member and empty the directory", .0.display())]
+    #[error("{} has the files of a shadow: add --shadow. Without that flag, --join makes a host with an empty directory a voter", .0.display())]
     Shadow(PathBuf),
     #[error("{} has the files of a member that is no shadow: give the shadow a new data directory", .0.display())]
     NoShadow(PathBuf),

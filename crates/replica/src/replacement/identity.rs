@@ -69,7 +69,9 @@ pub enum Obstacle {
          to --join; to bootstrap an empty cluster instead, stop its members, empty the data and log directories, and restart the hosts without --cluster-id"
     )]
     ClusterExists,
-    #[error("waiting for a member of the cluster of --cluster-id; this host never bootstraps one")]
+    #[error(
+        "waiting for a member of the cluster to answer at the peer URLs of --join; with --cluster-id or --shadow, this host never bootstraps one"
+    )]
     Pinned,
     #[error(
         "waiting, because members of different clusters answer; correct --join, or name the right cluster with --cluster-id"

@@ -140,7 +140,9 @@ pub enum Reason {
     NoAnswer,
     #[error("there is no majority of other members")]
     NoMajority,
-    #[error("another learner is being added; if it stays a learner, promote or remove it")]
+    #[error(
+        "another learner is being added; if it stays a learner, promote or remove it; a shadow can only be removed"
+    )]
     OtherLearner,
 }
 
