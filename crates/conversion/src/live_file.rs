@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use retcd_bbolt::newest_transaction;
 use retcd_state_machine::backend::{Backend, Batch, Change, Failure, MemoryBackend, Size, Visit};
-use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 
 use crate::{BboltFile, Error};
@@ -86,17 +85,6 @@ impl Backend for LiveFile {
             return self.pinned.get(bucket, key);
         }
         Ok(self.read(|database| database.get(bucket, key))?)
-    }
-
-    fn get_records(
-        &self,
-        keys: &[RecordKey],
-        visit: &mut dyn FnMut(usize, Option<&[u8]>),
-    ) -> Result<(), Failure> {
-        for (position, key) in keys.iter().enumerate() {
-            visit(position, self.get(Bucket::Key, key.as_bytes())?.as_deref());
-        }
-        Ok(())
     }
 
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use retcd_bbolt::{Database, ReadAt};
 use retcd_state_machine::backend::{Backend, Batch, Failure, Size, Visit};
-use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_storage::data_dir::{is_bbolt, is_lmdb};
@@ -116,17 +115,6 @@ impl Backend for BboltFile {
             ControlFlow::Break(())
         })?;
         Ok(value)
-    }
-
-    fn get_records(
-        &self,
-        keys: &[RecordKey],
-        visit: &mut dyn FnMut(usize, Option<&[u8]>),
-    ) -> Result<(), Failure> {
-        for (position, key) in keys.iter().enumerate() {
-            visit(position, self.get(Bucket::Key, key.as_bytes())?.as_deref());
-        }
-        Ok(())
     }
 
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {

@@ -109,7 +109,12 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         keys: &[RecordKey],
         visit: &mut dyn FnMut(usize, Option<&[u8]>),
-    ) -> Result<(), Failure>;
+    ) -> Result<(), Failure> {
+        for (position, key) in keys.iter().enumerate() {
+            visit(position, self.get(Bucket::Key, key.as_bytes())?.as_deref());
+        }
+        Ok(())
+    }
 
     /// Visits entries in key order, from `from` (included) until `visit` breaks or the bucket ends.
     fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure>;
