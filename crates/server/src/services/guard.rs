@@ -35,13 +35,12 @@ pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Res
     if !services.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
         return Err(no_keys());
     }
-    let is_serializable =
-        || rpc == Rpc::Range && pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
+    let is_serializable = || pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
     let is_served = match (services.node.shadow(), rpc) {
         (None, _) => {
             !services.is_promotable()
                 || rpc.is_served_by(LimitedMember::Learner)
-                || is_serializable()
+                || (rpc == Rpc::Range && is_serializable())
         }
         // Health checks of all members need these two. After a difference, a read cannot be linearizable.
         (Some(shadow), Rpc::Range | Rpc::RangeStream) => {
