@@ -9,6 +9,7 @@ mod access_log;
 mod background;
 mod backup;
 mod bootstrap;
+mod client_tls;
 mod coarse_clock;
 pub mod control;
 mod damage;

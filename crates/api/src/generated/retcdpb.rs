@@ -1242,6 +1242,12 @@ pub struct ComparedMember {
     /// Why its metrics cannot be read.
     #[prost(string, tag = "7")]
     pub metrics_error: ::prost::alloc::string::String,
+    /// The average time between two hashes of all its keys; 0 before the first match and after a difference.
+    #[prost(uint64, tag = "8")]
+    pub hash_period_seconds: u64,
+    /// Why the shadow cannot watch its keys, and so compares only hashes.
+    #[prost(string, tag = "9")]
+    pub watch_error: ::prost::alloc::string::String,
 }
 impl ::prost::Name for ComparedMember {
     const NAME: &'static str = "ComparedMember";

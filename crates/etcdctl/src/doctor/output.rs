@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::facts::{Facts, Liveness, MemberFacts};
 use super::report::{Check, Report, Severity};
+use crate::print::without_controls;
 
 pub(crate) fn text(facts: &Facts, report: &Report) -> String {
     let mut lines = Vec::new();
@@ -50,8 +51,7 @@ pub(crate) fn text(facts: &Facts, report: &Report) -> String {
     lines.push(format!(
         "{found} found. Checks: {passed} passed, {failed} failed, {skipped} skipped."
     ));
-    // Text from members must not control the terminal or add lines.
-    lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}") + "\n").collect()
+    lines.iter().map(|line| without_controls(line) + "\n").collect()
 }
 
 pub(crate) fn json(facts: &Facts, report: &Report) -> Value {

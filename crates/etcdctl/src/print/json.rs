@@ -362,6 +362,10 @@ fn shadow(report: &ShadowReport) -> String {
                 fields.json("database_bytes", member.database_bytes);
             }
             fields.string_unless_empty("metrics_error", &member.metrics_error);
+            if member.hash_period_seconds > 0 {
+                fields.json("hash_period_seconds", member.hash_period_seconds);
+            }
+            fields.string_unless_empty("watch_error", &member.watch_error);
         })
     });
     object(|fields| {

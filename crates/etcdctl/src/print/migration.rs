@@ -7,7 +7,7 @@ use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_command_line::table;
 use retcd_go_format::size;
 
-use super::EndpointStatus;
+use super::{EndpointStatus, without_controls};
 
 /// Outside a migration, only a terminal gets the rollback state.
 pub(crate) fn notes(all: &[EndpointStatus], is_terminal: bool) -> String {
@@ -25,35 +25,52 @@ pub(crate) fn notes(all: &[EndpointStatus], is_terminal: bool) -> String {
         }
     }
     for (summary, endpoints) in rollbacks {
-        let _ = writeln!(text, "{}: {}", printable(&endpoints.join(", ")), printable(summary));
+        let _ = writeln!(
+            text,
+            "{}: {}",
+            without_controls(&endpoints.join(", ")),
+            without_controls(summary)
+        );
     }
     text
 }
 
 fn shadow(endpoint: &str, report: &ShadowReport) -> String {
     let rows: Vec<_> = report.members.iter().map(row).collect();
-    let table = table::draw(&["MEMBER", "ID", "KEYS", "CPU", "MEMORY", "DB SIZE"], &rows);
-    let mut text =
-        format!("{} is a shadow. {}\n{table}", printable(endpoint), printable(&report.summary));
-    for member in report.members.iter().filter(|member| !member.metrics_error.is_empty()) {
-        let (name, error) = (printable(&member.name), printable(&member.metrics_error));
-        let _ = writeln!(text, "The shadow cannot read the metrics of {name}: {error}");
+    let table =
+        table::draw(&["MEMBER", "ID", "KEYS", "HASH PERIOD", "CPU", "MEMORY", "DB SIZE"], &rows);
+    let mut text = format!(
+        "{} is a shadow. {}\n{table}",
+        without_controls(endpoint),
+        without_controls(&report.summary)
+    );
+    for member in &report.members {
+        for (problem, error) in [
+            ("compares only hashes, because it cannot watch all keys", &member.watch_error),
+            ("cannot read the metrics", &member.metrics_error),
+        ] {
+            if !error.is_empty() {
+                text +=
+                    &without_controls(&format!("The shadow {problem} of {}: {error}", member.name));
+                text.push('\n');
+            }
+        }
     }
     text
 }
 
-fn row(member: &ComparedMember) -> [String; 6] {
+fn row(member: &ComparedMember) -> [String; 7] {
     let known = |text| if member.database_bytes > 0 { text } else { "-".to_owned() };
     [
-        printable(&member.name),
+        without_controls(&member.name),
         format!("{:x}", member.member),
-        printable(&member.result),
+        without_controls(&member.result),
+        match member.hash_period_seconds {
+            0 => "-".to_owned(),
+            seconds => format!("{seconds} s"),
+        },
         known(format!("{:.1}%", 100.0 * member.cpu_cores)),
         known(size::format(member.memory_bytes)),
         known(size::format(member.database_bytes)),
     ]
-}
-
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }

@@ -259,6 +259,11 @@ pub(crate) fn printable(key: &[u8]) -> String {
     }
 }
 
+/// Text from a member must not control the terminal or add lines.
+pub(crate) fn without_controls(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
 fn unsupported(format: &str) -> Failure {
     Failure::new(Exit::BadFeature, format!("{format} not supported as output format"))
 }

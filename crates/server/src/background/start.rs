@@ -40,9 +40,9 @@ pub(crate) fn start(
         tasks.spawn(Exporter::new(tracer.clone()).run(stop.clone()));
     }
     if let Some(state) = node.shadow() {
-        let tls = config.client_security.tls.clone();
+        let tls = shadow::identities(config);
         tasks.until_stop(shadow::leave_if_promoted(node.clone(), reader.clone()));
-        tasks.until_stop(shadow::compare(node.clone(), reader.clone(), state.clone()));
+        tasks.until_stop(shadow::compare(node.clone(), reader.clone(), state.clone(), tls.clone()));
         tasks.until_stop(shadow::measure(node.clone(), reader.clone(), state.clone(), tls));
         // The remaining tasks change the cluster.
         return;

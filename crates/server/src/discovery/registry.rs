@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::mvccpb::KeyValue;
-use retcd_client::{Client, Get, Put, Tls};
+use retcd_client::{Client, Get, Put};
 use retcd_config::{InitialCluster, Registry, RegistryEndpoint};
 use retcd_net::tls::{self, Connector};
 
@@ -117,17 +117,7 @@ fn client(registry: &Registry) -> Result<Client, Error> {
     if registry.endpoints.iter().any(|endpoint| endpoint.is_encrypted) {
         // Only validates the TLS files, to report errors in etcd's words.
         Connector::new(files, &[], *skips_verification)?;
-        let mut tls = Tls::new();
-        if !files.is_empty() {
-            tls = tls.identity_files(&files.cert_file, &files.key_file);
-        }
-        if !files.trusted_ca_file.as_os_str().is_empty() {
-            tls = tls.ca_file(&files.trusted_ca_file);
-        }
-        if *skips_verification {
-            tls = tls.insecure_skip_verify();
-        }
-        client = client.tls(tls);
+        client = client.tls(crate::client_tls::from_settings(files, *skips_verification));
     }
     if let Some(user) = &registry.user {
         client = client.credentials(&user.name, &user.password);

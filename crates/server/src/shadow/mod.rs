@@ -13,6 +13,7 @@
 //! | it gives peers no hash, since etcd raises CORRUPT for a learner that differs | `services/peer_requests.rs` |
 //! | its files never become another member's, nor the reverse | [`record`] |
 
+pub(crate) mod budget;
 pub(crate) mod record;
 pub(crate) mod report;
 pub(crate) mod search;

@@ -1,9 +1,10 @@
 //! The findings of a shadow, and their presentation in the log, the status and the metrics.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
@@ -18,6 +19,8 @@ use super::search::Difference;
 pub(crate) struct Shadow {
     data_dir: PathBuf,
     state: Mutex<State>,
+    /// Held while the record is saved.
+    saving: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -34,6 +37,8 @@ struct Findings {
     verified_revision: i64,
     /// Why the last comparison had no result.
     skipped: Option<String>,
+    hash_period: Duration,
+    watch_error: Option<String>,
     usage: Option<Result<Usage, String>>,
 }
 
@@ -57,6 +62,7 @@ impl Shadow {
         Shadow {
             data_dir: data_dir.to_owned(),
             state: Mutex::new(State { record, ..State::default() }),
+            saving: Mutex::default(),
         }
     }
 
@@ -155,14 +161,33 @@ impl Shadow {
         self.state.lock().members.get(&voter).map_or(0, |it| it.verified_revision)
     }
 
-    /// Revisions that were compacted before any comparison do not count as compared.
-    pub(crate) fn note_match(&self, voter: u64, revision: i64, compacted: i64) {
+    pub(crate) fn note_match(&self, voter: u64, revisions: RangeInclusive<i64>) {
+        let (first, last) = revisions.into_inner();
         let mut state = self.state.lock();
-        state.compared_revisions += (revision - state.verified_revision.max(compacted - 1)).max(0);
-        state.verified_revision = state.verified_revision.max(revision);
+        state.compared_revisions += (last - state.verified_revision.max(first - 1)).max(0);
+        state.verified_revision = state.verified_revision.max(last);
         state.matched_at = Some(SystemTime::now());
         let findings = state.members.entry(voter).or_default();
-        (findings.verified_revision, findings.skipped) = (revision, None);
+        (findings.verified_revision, findings.skipped) = (last, None);
+    }
+
+    pub(crate) fn note_hash_period(&self, voter: u64, period: Duration) {
+        self.state.lock().members.entry(voter).or_default().hash_period = period;
+    }
+
+    /// Logs the first of consecutive errors.
+    pub(crate) fn note_watch_error(&self, voter: u64, error: Option<String>) {
+        let mut state = self.state.lock();
+        let known = &mut state.members.entry(voter).or_default().watch_error;
+        if known.is_none() && error.is_some() {
+            let voter = format!("{voter:x}");
+            tracing::warn!(
+                voter,
+                error,
+                "the shadow cannot watch all keys of a voter, so it finds a difference only with the next hash"
+            );
+        }
+        *known = error;
     }
 
     pub(crate) fn note_skipped(&self, voter: u64, reason: String) {
@@ -173,18 +198,26 @@ impl Shadow {
         self.state.lock().members.entry(member).or_default().usage = Some(usage);
     }
 
-    /// Saves the difference before it is reported, so that a restart does not forget it.
-    pub(crate) async fn note_difference(self: &Arc<Self>, voter: u64, difference: Difference) {
+    /// Saves the difference before it is reported, so that a restart does not forget it. Returns true if it is new or more precise.
+    pub(crate) async fn note_difference(
+        self: &Arc<Self>,
+        voter: u64,
+        difference: Difference,
+    ) -> bool {
         let shadow = self.clone();
         let save = tokio::task::spawn_blocking(move || {
+            let _saving = shadow.saving.lock();
             let mut record = shadow.state.lock().record.clone();
-            record.differences.insert(voter, difference);
+            if record.differences.insert(voter, difference) == Some(difference) {
+                return false;
+            }
             if let Err(error) = record.save(&shadow.data_dir) {
                 tracing::warn!(%error, "cannot save the difference that this shadow has found");
             }
             shadow.state.lock().record = record;
+            true
         });
-        let _ = save.await;
+        save.await.unwrap_or(false)
     }
 }
 
@@ -232,6 +265,10 @@ impl State {
             (None, None) if findings.verified_revision == 0 => "not compared yet".to_owned(),
             (None, None) => format!("matches at revision {}", findings.verified_revision),
         };
+        if !self.record.differences.contains_key(&member.id) {
+            row.hash_period_seconds = findings.hash_period.as_secs();
+            row.watch_error = findings.watch_error.unwrap_or_default();
+        }
         match findings.usage {
             Some(Ok(usage)) => {
                 row.cpu_cores = usage.cpu_cores;

@@ -1,8 +1,10 @@
 //! Shadow members of etcd clusters: what they report, and that they change nothing.
 
 use std::path::Path;
+use std::time::Duration;
 
-use retcd_api::retcdpb::ShadowReport;
+use retcd_api::retcdpb::{ComparedMember, ShadowReport};
+use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, older_etcd, real_etcd};
 
 use crate::corruption::{VALUE, change_value};
@@ -66,8 +68,72 @@ async fn a_shadow_serves_reads_and_reports_a_match() {
 
     enable_auth(&voter);
     let root = etcdctl.with_env("ETCDCTL_USER", "root:root-password");
+    until(&mut cluster, "the shadow reports that its watches are refused", async |_| {
+        let notes = String::from_utf8(root.run(&["endpoint", "status"]).stderr).unwrap();
+        notes.matches("cannot watch all keys").count() == 3
+    })
+    .await;
     root.expect(&["member", "remove", &format!("{:x}", cluster.id(shadow))]);
     assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
+}
+
+#[tokio::test]
+async fn new_revisions_are_verified_without_a_hash() {
+    let Some(etcd) = real_etcd() else { return };
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 1)).await;
+    let shadow = add_shadow(&mut cluster).await;
+    let (voter, endpoint) = (client_of(&cluster, 0), cluster.endpoint(0));
+    let hash_count = || {
+        let metrics = get(&endpoint, "/metrics").1;
+        metrics
+            .lines()
+            .find(|it| it.starts_with("etcd_mvcc_hash_rev_duration_seconds_count"))
+            .unwrap()
+            .to_owned()
+    };
+    for restarts in [false, true] {
+        if restarts {
+            cluster.kill(0);
+            cluster.start_again(0);
+            cluster.serving(0).await;
+        }
+        // A routine hash may fall into some attempts.
+        for attempt in 0.. {
+            assert!(attempt < 8, "each attempt needed a hash");
+            let before = hash_count();
+            let lease = voter.grant_lease(Duration::from_secs(600)).await.unwrap().id;
+            let puts = (0..100).map(|key| Put::new(format!("k{key}"), "value").lease(lease));
+            voter.txn(puts.fold(Txn::new(), Txn::put)).await.unwrap();
+            voter.put(Put::new("k1", "")).await.unwrap();
+            voter.delete_range(Delete::prefix("k2")).await.unwrap();
+            let revision = voter.lease_revoke(lease).await.unwrap().header.unwrap().revision;
+            report_when(&mut cluster, shadow, |it| it.verified_revision == revision).await;
+            if hash_count() == before {
+                break;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn watch_events_reveal_a_request_that_was_applied_differently() {
+    let Some(etcd) = older_etcd() else { return };
+    for later_writes in [0, 5] {
+        let mut cluster = Cluster::start(etcd_plan(&etcd, 3)).await;
+        let shadow = add_shadow(&mut cluster).await;
+        let is_watching =
+            |it: &ComparedMember| it.result.starts_with("matches") && it.watch_error.is_empty();
+        report_when(&mut cluster, shadow, |it| it.members.iter().skip(1).all(is_watching)).await;
+        let voter = client_of(&cluster, 0);
+        voter.put(put("k", "v")).await.unwrap();
+        // A known difference: the other etcd members skip the read that fails, and apply the put.
+        let _ = voter.txn(Txn::new().range(Get::key("k").at(99)).put(put("t", "v"))).await;
+        for _ in 0..later_writes {
+            voter.put(put("k", "v")).await.unwrap();
+        }
+        cluster.process(shadow).expect("watch events differ", CLUSTER_TIMEOUT);
+        cluster.process(shadow).expect("the first revision that differs is 3.", CLUSTER_TIMEOUT);
+    }
 }
 
 #[tokio::test]

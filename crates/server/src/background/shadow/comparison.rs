@@ -1,222 +1,165 @@
-//! Compares the shadow's keys with those of one voter after the other.
+//! Decides when the shadow compares itself with each voter, and by which method.
 //!
-//! ```text
-//!   shadow   position ─┐                        ┌─► read barrier ─► position ─► hash at the voter's revision
-//!   voter              └─► read barrier ─► hash ┘
-//! ```
-//!
-//! The barriers put the voter's state between the shadow's two positions in the log. So a revision outside that range is a
-//! difference and not a lag, even on an idle cluster.
+//! A [hash](super::hashes) covers all stored revisions but stalls the voter. [Events](super::events) are cheap but cover only new
+//! revisions. So each watch is followed by one hash, for the revisions before it. Further hashes confirm a mismatch of events, or look
+//! for damage as often as the [budget](crate::shadow::budget) allows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use retcd_api::error::RpcError;
-use retcd_net::Url;
-use retcd_peer::client::{self, Client};
-use retcd_peer::requests::HashAnswer;
+use retcd_net::tls;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
-use crate::background::corruption::fetch_hash;
+use super::events::{Events, Outcome};
+use super::hashes::{Hashes, Skipped, voter_barrier};
+use super::request_timeout;
 use crate::node::NodeHandle;
+use crate::shadow::budget::{Budget, Reason};
 use crate::shadow::report::{Shadow, voters};
-use crate::shadow::search::Search;
 
-/// The least time between two routine hashes at one voter.
-const PERIOD_MIN: Duration = Duration::from_secs(10);
-/// etcd reads its whole database for a hash, and applies no write meanwhile. A voter's period is this many times as long as its hash
-/// took, so that the delayed requests stay well below the slowest percent.
-const PERIOD_FACTOR: u32 = 300;
-/// The same while a difference is confirmed and located, which happens once per voter.
-const SEARCH_FACTOR: u32 = 10;
-/// A search ends after this many revisions that could not be compared.
-const SEARCH_FAILURES_MAX: usize = 10;
+/// The pause between two comparisons of events.
+const TICK: Duration = Duration::from_secs(2);
+/// The pause after a refused watch doubles up to this.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why a comparison has no result.
-#[derive(Debug, thiserror::Error)]
-enum Skipped {
-    #[error("{0}")]
-    Voter(#[from] client::Error),
-    #[error("the shadow has not caught up ({0})")]
-    Lagging(#[from] RpcError),
-    #[error("a compaction ran during the comparison")]
-    Compaction,
-    #[error("hashes of a compacted store without keys are not comparable")]
-    NoKeys,
-}
-
-enum Outcome {
-    Match { revision: i64, compacted: i64 },
-    Mismatch { revision: i64 },
-}
-
-/// Runs until it is dropped.
-pub(crate) async fn compare(node: NodeHandle, reader: Reader, shadow: Arc<Shadow>) {
+/// `identities`: the certificates that the voters' client ports may accept. Runs until it is dropped.
+pub(crate) async fn compare(
+    node: NodeHandle,
+    reader: Reader,
+    shadow: Arc<Shadow>,
+    identities: Vec<tls::Settings>,
+) {
     tracing::warn!(
         "this member is a shadow. It takes up a learner slot of the cluster, by default the only one, so no other learner can be \
          added until you run `etcdctl member remove {:x}`",
         node.member_id()
     );
-    let mut logged: Option<Instant> = None;
+    while node.read_barrier().await.is_err() {
+        tokio::time::sleep(node.election_timeout()).await;
+    }
+    let (mut tasks, mut known, hash_lock) = (JoinSet::new(), BTreeSet::new(), Arc::default());
+    let mut log_at = Instant::now();
     loop {
-        while node.read_barrier().await.is_err() || voters(&reader, node.member_id()).is_empty() {
-            tokio::time::sleep(node.election_timeout()).await;
-        }
-        let voters = voters(&reader, node.member_id());
-        let count = u32::try_from(voters.len()).unwrap_or(u32::MAX);
-        for voter in &voters {
-            let mut comparison = Comparison {
-                node: &node,
-                reader: &reader,
-                voter,
-                overhead: Duration::ZERO,
-                cost: Duration::ZERO,
+        // Member IDs are never reused.
+        for voter in voters(&reader, node.member_id()).into_iter().filter(|it| known.insert(it.id))
+        {
+            let comparison = Comparison {
+                node: node.clone(),
+                reader: reader.clone(),
+                shadow: shadow.clone(),
+                identities: identities.clone(),
+                events: None,
+                retry_at: Instant::now(),
+                retry_pause: TICK,
+                hash_lock: Arc::clone(&hash_lock),
+                budget: Budget::new(Instant::now()),
+                reason: Reason::Gap,
             };
-            if !shadow.differs_from(voter.id) {
-                comparison.run(&shadow).await;
-            }
-            if logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                shadow.log(&reader);
-                logged = Some(Instant::now());
-            }
-            tokio::time::sleep(PERIOD_MIN.max(comparison.cost * PERIOD_FACTOR) / count).await;
+            tasks.spawn(comparison.run(voter.id));
+        }
+        tokio::time::sleep(TICK).await;
+        if log_at <= Instant::now() {
+            shadow.log(&reader);
+            log_at = Instant::now() + LOG_INTERVAL;
         }
     }
 }
 
-struct Comparison<'a> {
-    node: &'a NodeHandle,
-    reader: &'a Reader,
-    voter: &'a Member,
-    /// The duration of a request that costs the voter nothing.
-    overhead: Duration,
-    /// The time that the voter has spent on the last hash.
-    cost: Duration,
+/// The comparison with one voter. Each has its own task, so that an unreachable voter does not delay the others.
+struct Comparison {
+    node: NodeHandle,
+    reader: Reader,
+    shadow: Arc<Shadow>,
+    identities: Vec<tls::Settings>,
+    events: Option<Events>,
+    /// When to open the next watch.
+    retry_at: Instant,
+    retry_pause: Duration,
+    hash_lock: Arc<Mutex<()>>,
+    budget: Budget,
+    /// The reason for the next hash.
+    reason: Reason,
 }
 
-impl Comparison<'_> {
-    async fn run(&mut self, shadow: &Arc<Shadow>) {
-        let mut outcome = self.compare_newest().await;
-        // A single mismatch proves nothing: the voter may have restarted between the two requests.
-        if matches!(outcome, Ok(Outcome::Mismatch { .. })) {
-            tokio::time::sleep(self.node.election_timeout().max(self.cost * SEARCH_FACTOR)).await;
-            outcome = self.compare_newest().await;
-        }
-        match outcome {
-            Ok(Outcome::Match { revision, compacted }) => {
-                shadow.note_match(self.voter.id, revision, compacted);
-            }
-            Ok(Outcome::Mismatch { revision }) => self.locate(shadow, revision).await,
-            Err(reason) => shadow.note_skipped(self.voter.id, reason.to_string()),
-        }
-    }
-
-    /// Records a difference at `revision`, and then narrows it down.
-    async fn locate(&mut self, shadow: &Arc<Shadow>, revision: i64) {
-        let mut search = Search::new(revision, shadow.verified_revision(self.voter.id));
-        let (began, mut failures) = (Instant::now(), 0);
-        while let Some(revision) = search.next(self.reader.compacted_revision())
-            && failures < SEARCH_FAILURES_MAX
+impl Comparison {
+    async fn run(mut self, id: u64) {
+        while let Some(voter) = self.reader.member(id)
+            && !self.shadow.differs_from(id)
         {
-            // A long search must not delay the report.
-            if began.elapsed() + self.cost * SEARCH_FACTOR > PERIOD_MIN / 2 {
-                shadow.note_difference(self.voter.id, search.result()).await;
+            if let Err(skipped) = self.step(&voter).await {
+                self.shadow.note_skipped(id, skipped.to_string());
+                self.request_hash(Reason::Gap);
             }
-            tokio::time::sleep(self.cost * SEARCH_FACTOR).await;
-            match self.compare_at(revision).await {
-                Ok(matches) => search.note(revision, matches),
-                Err(_) => failures += 1,
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn step(&mut self, voter: &Member) -> Result<(), Skipped> {
+        self.compare_events(voter.id).await;
+        if self.events.is_none() && self.retry_at <= Instant::now() {
+            // A voter that is down must not lengthen the pause, so that the watch begins as soon as it is back.
+            voter_barrier(&self.node, voter).await?;
+            self.open_watch(voter).await;
+        }
+        let Comparison { node, reader, shadow, hash_lock, budget, reason, .. } = self;
+        let delay = budget.delay(*reason, Instant::now());
+        if delay.is_zero() {
+            Hashes { node, reader, shadow, voter, lock: hash_lock, budget }
+                .compare(*reason)
+                .await?;
+            *reason = Reason::Routine;
+        } else if *reason != Reason::Routine {
+            return Err(Skipped::Budget { delay_secs: delay.as_secs() + 1 });
+        }
+        Ok(())
+    }
+
+    async fn compare_events(&mut self, voter: u64) {
+        let Some(events) = &mut self.events else { return };
+        match events.compare(&self.node, &self.reader).await {
+            // Equal events say nothing about the earlier revisions that wait for a hash.
+            Outcome::Match(_) if self.reason != Reason::Routine => {}
+            Outcome::Match(revisions) => self.shadow.note_match(voter, revisions),
+            Outcome::Postponed(reason) => self.shadow.note_skipped(voter, reason),
+            Outcome::Mismatch { revision } => {
+                let voter = format!("{voter:x}");
+                tracing::info!(
+                    voter,
+                    revision,
+                    "a voter's watch events differ from the shadow's; a hash will check the keys"
+                );
+                self.request_hash(Reason::Suspect(revision));
+                self.events = None;
             }
-        }
-        shadow.note_difference(self.voter.id, search.result()).await;
-        shadow.log(self.reader);
-    }
-
-    async fn compare_newest(&mut self) -> Result<Outcome, Skipped> {
-        let reader = self.reader;
-        let position = || (reader.revision(), reader.compacted_revision().max(0));
-        let (revision_min, compacted_min) = position();
-        self.voter_barrier().await?;
-        let mut answer = self.voter_hash(0).await?;
-        let revision = answer.header.revision;
-        // After a compaction at revision 0, etcd answers a request for the newest hash with the stored hash of that compaction.
-        if answer.compact_revision < 0 && reader.compacted_revision() >= 0 {
-            answer = self.voter_hash(revision).await?;
-        }
-        self.node.read_barrier().await?;
-        let (revision_max, compacted_max) = position();
-        let compacted = answer.compact_revision.max(0);
-        if !(revision_min..=revision_max).contains(&revision) {
-            return Ok(Outcome::Mismatch { revision: revision.min(revision_max) + 1 });
-        }
-        if (compacted_min..=compacted_max).contains(&compacted)
-            && self.matches(&answer, revision).await?
-        {
-            return Ok(Outcome::Match { revision, compacted });
-        }
-        Ok(Outcome::Mismatch { revision })
-    }
-
-    async fn compare_at(&mut self, revision: i64) -> Result<bool, Skipped> {
-        let answer = self.voter_hash(revision).await?;
-        self.matches(&answer, revision).await
-    }
-
-    /// Whether the shadow's hash at `revision` is that of `answer`.
-    async fn matches(&self, answer: &HashAnswer, revision: i64) -> Result<bool, Skipped> {
-        // A request for the compact revision itself returns the hash from before that compaction.
-        let requested = if revision == answer.compact_revision { 0 } else { revision };
-        let own = match self.node.hash_kv(requested).await {
-            Err(RpcError::Compacted) => return Err(Skipped::Compaction),
-            own => own?,
-        };
-        let compacted = own.compact_revision.max(0);
-        if (own.hash_revision, compacted) != (revision, answer.compact_revision.max(0)) {
-            Err(Skipped::Compaction)
-        } else if own.hash != answer.hash && !own.has_keys && compacted > 0 {
-            Err(Skipped::NoKeys)
-        } else {
-            Ok(own.hash == answer.hash)
+            // The voter may be stopping, so the hash waits for the next watch.
+            Outcome::Gap => self.events = None,
         }
     }
 
-    /// Waits until the voter has applied all committed entries. The downgrade state is the only linearizable read on etcd's peer port.
-    async fn voter_barrier(&mut self) -> Result<(), client::Error> {
-        let (dialer, limit) = (self.node.network().dialer(), 2 * self.node.peer_timeout());
-        let mut result = Err(RpcError::MemberBadUrls.into());
-        for url in self.voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-            let began = Instant::now();
-            result = Client { dialer, url: &url, limit }.downgrade_enabled().await.map(drop);
-            if result.is_ok() {
-                self.overhead = began.elapsed();
-                break;
+    async fn open_watch(&mut self, voter: &Member) {
+        match Events::open(voter, &mut self.identities, request_timeout(&self.node)).await {
+            Ok(events) => {
+                (self.events, self.retry_pause) = (Some(events), TICK);
+                self.request_hash(Reason::Gap);
+                self.shadow.note_watch_error(voter.id, None);
+            }
+            Err(error) => {
+                self.retry_at = Instant::now() + self.retry_pause;
+                self.retry_pause = RETRY_PAUSE_MAX.min(2 * self.retry_pause);
+                self.shadow.note_watch_error(voter.id, Some(error));
             }
         }
-        result
     }
 
-    async fn voter_hash(&mut self, revision: i64) -> Result<HashAnswer, client::Error> {
-        let cost_max = self.cost_max().await;
-        let (dialer, cluster) = (self.node.network().dialer(), self.node.cluster_id());
-        let (limit, began) = (2 * self.node.peer_timeout() + 4 * cost_max, Instant::now());
-        let answer = fetch_hash(dialer, cluster, &self.voter.peer_urls, revision, limit).await;
-        self.cost = began.elapsed().saturating_sub(self.overhead).min(cost_max);
-        answer
-    }
-
-    /// The time that a slow host needs to hash this much data. A longer request was delayed by something else, such as a lost
-    /// packet, and must not postpone the next comparison by minutes.
-    async fn cost_max(&self) -> Duration {
-        const BYTES_PER_MICROSECOND: u64 = 100;
-        const MICROSECONDS_PER_VERSION: u64 = 3;
-        let reader = self.reader.clone();
-        // The census locks the store, which the background runtime must not.
-        let census = tokio::task::spawn_blocking(move || reader.census()).await;
-        Duration::from_micros(census.map_or(0, |it| {
-            (it.live_bytes + it.historic_bytes) / BYTES_PER_MICROSECOND
-                + (it.live_versions + it.historic_versions) * MICROSECONDS_PER_VERSION
-        }))
+    /// The first suspect revision stays until a hash has checked it.
+    fn request_hash(&mut self, reason: Reason) {
+        if !matches!(self.reason, Reason::Suspect(_)) {
+            self.reason = reason;
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! The tasks of a [shadow member](crate::shadow).
 
 mod comparison;
+mod events;
+mod hashes;
+mod identities;
 mod usage;
 
 use std::time::Duration;
@@ -9,6 +12,7 @@ use retcd_replica::replacement::shadow_departure;
 use retcd_state_machine::Reader;
 
 pub(super) use self::comparison::compare;
+pub(super) use self::identities::identities;
 pub(super) use self::usage::measure;
 use crate::node::NodeHandle;
 use crate::reminder::Reminder;
@@ -31,4 +35,9 @@ pub(super) async fn leave_if_promoted(node: NodeHandle, reader: Reader) {
         let _ =
             tokio::time::timeout(node.election_timeout() / 4, node.propose_change(removal)).await;
     }
+}
+
+/// The timeout of a request to a voter, which may include a TLS handshake and a linearizable read.
+fn request_timeout(node: &NodeHandle) -> Duration {
+    3 * node.peer_timeout()
 }

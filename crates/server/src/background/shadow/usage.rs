@@ -10,10 +10,11 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_telemetry::metrics;
 
+use super::request_timeout;
 use crate::node::NodeHandle;
 use crate::shadow::report::{Shadow, Usage, voters};
 
-/// The pause between two measurements doubles from the first to the second of these.
+/// The pause between two measurements grows from the first to the second of these.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -24,18 +25,14 @@ struct Sample {
     database_bytes: u64,
 }
 
-/// `client_tls`: the settings of this member's client port. Runs until it is dropped.
+/// Runs until it is dropped.
 pub(crate) async fn measure(
     node: NodeHandle,
     reader: Reader,
     shadow: Arc<Shadow>,
-    client_tls: tls::Settings,
+    identities: Vec<tls::Settings>,
 ) {
-    // Either certificate may be the one that the voters' client ports accept.
-    let mut dialers = vec![node.network().dialer().clone()];
-    if !client_tls.is_empty() {
-        dialers.extend(Dialer::new(client_tls, None));
-    }
+    let mut dialers: Vec<_> = identities.into_iter().flat_map(|it| Dialer::new(it, None)).collect();
     let (mut earlier, mut pause) = (BTreeMap::new(), PAUSE_MIN);
     let mut note = |id, sample: Sample| {
         let Sample { cpu_seconds, memory_bytes, database_bytes } = sample;
@@ -59,13 +56,13 @@ pub(crate) async fn measure(
             Sample { cpu_seconds: metrics::cpu_seconds(), memory_bytes, database_bytes },
         );
         for voter in voters(&reader, node.member_id()) {
-            match fetch(&mut dialers, &voter, node.peer_timeout()).await {
+            match fetch(&mut dialers, &voter, request_timeout(&node)).await {
                 Ok(sample) => note(voter.id, sample),
                 Err(error) => shadow.note_usage(voter.id, Err(error)),
             }
         }
         tokio::time::sleep(pause).await;
-        pause = PAUSE_MAX.min(2 * pause);
+        pause = PAUSE_MAX.min(5 * pause);
     }
 }
 

@@ -36,14 +36,16 @@ export function Shadow({ differences, verified_revision, summary, members = [] }
         <p>{summary.split('`').map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>
       </div>
       <Table label="Shadow comparison" kind="cards" head={head}>
-        {members.map(({ member, name, result, cpu_cores = 0, memory_bytes, database_bytes, metrics_error }) => (
+        {members.map(({ member, name, result, cpu_cores = 0, memory_bytes, database_bytes, metrics_error, hash_period_seconds, watch_error }) => (
           <tr key={member}>
             <th scope="row">
               {visible(name ?? hex(member))}
+              {watch_error && <small>Hashes only, no watch: {visible(watch_error)}</small>}
               {metrics_error && <small>No metrics: {visible(metrics_error)}</small>}
             </th>
             <td data-label="Keys" class="wide">
               {visible(result)}
+              {hash_period_seconds && `; hashed every ${number(hash_period_seconds)} s`}
             </td>
             {[`${(100 * cpu_cores).toFixed(1)}%`, size(number(memory_bytes)), size(number(database_bytes))].map((text, at) => (
               <td key={at} data-label={figures[at]} class="number">

@@ -1,0 +1,225 @@
+//! Compares the hash of the shadow's keys with that of one voter, and locates a difference.
+//!
+//! ```text
+//!   shadow   position ─┐                        ┌─► read barrier ─► position ─► hash at the voter's revision
+//!   voter              └─► read barrier ─► hash ┘
+//! ```
+//!
+//! The barriers put the voter's state between the shadow's two positions in the log. So a revision outside that range is a
+//! difference and not a lag, even on an idle cluster.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use retcd_api::error::RpcError;
+use retcd_net::Url;
+use retcd_peer::client::{self, Client};
+use retcd_peer::requests::HashAnswer;
+use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Member;
+use tokio::sync::Mutex;
+
+use super::request_timeout;
+use crate::node::NodeHandle;
+use crate::shadow::Shadow;
+use crate::shadow::budget::{Budget, Reason};
+use crate::shadow::search::Search;
+
+/// The search for the first difference, which happens once per voter, pauses this many times as long as a hash takes.
+const SEARCH_FACTOR: u32 = 10;
+/// A search ends after this many revisions that could not be compared.
+const SEARCH_FAILURES_MAX: usize = 10;
+/// A longer search reports its intermediate results.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// Why a comparison has no result.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Skipped {
+    #[error("{0}")]
+    Voter(#[from] client::Error),
+    #[error("the cluster has no quorum, or the shadow lags ({0})")]
+    Lagging(#[from] RpcError),
+    #[error("a compaction ran during the comparison")]
+    Compaction,
+    #[error("hashes of a compacted store without keys are not comparable")]
+    NoKeys,
+    #[error("the next hash is due in {delay_secs} s")]
+    Budget { delay_secs: u64 },
+}
+
+enum Outcome {
+    Match { revision: i64, compacted: i64 },
+    Mismatch { revision: i64 },
+}
+
+pub(super) struct Hashes<'a> {
+    pub(super) node: &'a NodeHandle,
+    pub(super) reader: &'a Reader,
+    pub(super) shadow: &'a Arc<Shadow>,
+    pub(super) voter: &'a Member,
+    /// Only one voter hashes at a time.
+    pub(super) lock: &'a Mutex<()>,
+    pub(super) budget: &'a mut Budget,
+}
+
+impl Hashes<'_> {
+    /// Records a match or a difference.
+    pub(super) async fn compare(&mut self, reason: Reason) -> Result<(), Skipped> {
+        // The voter must not hash in vain for a shadow that lags.
+        self.node.read_barrier().await?;
+        if let Reason::Suspect(revision) = reason
+            && revision <= self.reader.revision()
+            && matches!(self.compare_at(revision).await, Ok(false))
+        {
+            self.locate(Search::new(revision, revision - 1)).await;
+            return Ok(());
+        }
+        let mut outcome = self.compare_newest().await?;
+        // A single mismatch proves nothing: the voter may have restarted between the two requests.
+        if matches!(outcome, Outcome::Mismatch { .. }) {
+            tokio::time::sleep(self.node.election_timeout()).await;
+            outcome = self.compare_newest().await?;
+        }
+        let voter = self.voter.id;
+        match outcome {
+            Outcome::Match { revision, compacted } => {
+                self.shadow.note_hash_period(voter, self.budget.period());
+                self.shadow.note_match(voter, compacted..=revision);
+            }
+            Outcome::Mismatch { revision } => {
+                self.locate(Search::new(revision, self.shadow.verified_revision(voter))).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a difference, and narrows it down.
+    async fn locate(&mut self, mut search: Search) {
+        let (began, mut failures) = (Instant::now(), 0);
+        while let Some(revision) = search.next(self.reader.compacted_revision())
+            && failures < SEARCH_FAILURES_MAX
+        {
+            let pause = self.budget.cost() * SEARCH_FACTOR;
+            if began.elapsed() + pause > REPORT_DELAY_MAX {
+                self.report(&search).await;
+            }
+            tokio::time::sleep(pause).await;
+            match self.compare_at(revision).await {
+                Ok(matches) => search.note(revision, matches),
+                Err(_) => failures += 1,
+            }
+        }
+        self.report(&search).await;
+    }
+
+    async fn report(&self, search: &Search) {
+        if self.shadow.note_difference(self.voter.id, search.result()).await {
+            self.shadow.log(self.reader);
+        }
+    }
+
+    async fn compare_newest(&mut self) -> Result<Outcome, Skipped> {
+        let reader = self.reader;
+        let position = || (reader.revision(), reader.compacted_revision().max(0));
+        let (revision_min, compacted_min) = position();
+        voter_barrier(self.node, self.voter).await?;
+        let mut answer = self.voter_hash(0).await?;
+        let revision = answer.header.revision;
+        // After a compaction at revision 0, etcd answers a request for the newest hash with the stored hash of that compaction.
+        if answer.compact_revision < 0 && reader.compacted_revision() >= 0 {
+            answer = self.voter_hash(revision).await?;
+        }
+        self.node.read_barrier().await?;
+        let (revision_max, compacted_max) = position();
+        let compacted = answer.compact_revision.max(0);
+        if !(revision_min..=revision_max).contains(&revision) {
+            return Ok(Outcome::Mismatch { revision: revision.min(revision_max) + 1 });
+        }
+        if (compacted_min..=compacted_max).contains(&compacted)
+            && self.matches(&answer, revision).await?
+        {
+            return Ok(Outcome::Match { revision, compacted });
+        }
+        Ok(Outcome::Mismatch { revision })
+    }
+
+    async fn compare_at(&mut self, revision: i64) -> Result<bool, Skipped> {
+        let answer = self.voter_hash(revision).await?;
+        self.matches(&answer, revision).await
+    }
+
+    /// Whether the shadow's hash at `revision` is that of `answer`.
+    async fn matches(&self, answer: &HashAnswer, revision: i64) -> Result<bool, Skipped> {
+        // A request for the compact revision itself returns the hash from before that compaction.
+        let requested = if revision == answer.compact_revision { 0 } else { revision };
+        let own = match self.node.hash_kv(requested).await {
+            Err(RpcError::Compacted) => return Err(Skipped::Compaction),
+            own => own?,
+        };
+        let compacted = own.compact_revision.max(0);
+        if (own.hash_revision, compacted) != (revision, answer.compact_revision.max(0)) {
+            Err(Skipped::Compaction)
+        } else if own.hash != answer.hash && !own.has_keys && compacted > 0 {
+            Err(Skipped::NoKeys)
+        } else {
+            Ok(own.hash == answer.hash)
+        }
+    }
+
+    async fn voter_hash(&mut self, revision: i64) -> Result<HashAnswer, client::Error> {
+        let estimate = self.estimate().await;
+        let (url, overhead) = voter_ping(self.node, self.voter).await?;
+        let limit = request_timeout(self.node) + 10 * estimate;
+        let client = Client { dialer: self.node.network().dialer(), url: &url, limit };
+        let _only_voter = self.lock.lock().await;
+        let began = Instant::now();
+        let answer = client.hash_kv(self.node.cluster_id(), revision).await;
+        // etcd rejects a revision before it reads anything.
+        if !matches!(answer, Err(client::Error::Rpc(_))) {
+            self.budget.charge(began.elapsed().saturating_sub(overhead), estimate, Instant::now());
+        }
+        answer
+    }
+
+    /// The time that a slow host needs to hash this much data.
+    async fn estimate(&self) -> Duration {
+        const BYTES_PER_MICROSECOND: u64 = 100;
+        const MICROSECONDS_PER_VERSION: u64 = 3;
+        let reader = self.reader.clone();
+        // The census locks the store, which the background runtime must not.
+        let census = tokio::task::spawn_blocking(move || reader.census()).await;
+        Duration::from_micros(census.map_or(0, |it| {
+            (it.live_bytes + it.historic_bytes) / BYTES_PER_MICROSECOND
+                + (it.live_versions + it.historic_versions) * MICROSECONDS_PER_VERSION
+        }))
+    }
+}
+
+/// Waits until the voter has applied all committed entries. The downgrade state is the only linearizable read on etcd's peer port.
+pub(super) async fn voter_barrier(node: &NodeHandle, voter: &Member) -> Result<(), client::Error> {
+    let mut result = Err(RpcError::MemberBadUrls.into());
+    for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let client =
+            Client { dialer: node.network().dialer(), url: &url, limit: request_timeout(node) };
+        result = client.downgrade_enabled().await.map(drop);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
+/// Returns a peer URL that answers, and the duration of a request that costs the voter nothing.
+async fn voter_ping(node: &NodeHandle, voter: &Member) -> Result<(Url, Duration), client::Error> {
+    let mut last_error = RpcError::MemberBadUrls.into();
+    for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let client =
+            Client { dialer: node.network().dialer(), url: &url, limit: request_timeout(node) };
+        let began = Instant::now();
+        match client.members().await {
+            Ok(_) => return Ok((url, began.elapsed())),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
