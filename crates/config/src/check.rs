@@ -264,7 +264,7 @@ fn discovery(settings: &Settings) -> Option<Discovery> {
         keepalive_time: unless_zero(settings.duration("discovery-keepalive-time"))
             .map(|interval| interval.max(MIN_PING_INTERVAL)),
         keepalive_timeout: settings.duration("discovery-keepalive-timeout"),
-        user: discovery_user(settings),
+        user: User::read(settings, "discovery-user", "discovery-password"),
     })))
 }
 
@@ -291,19 +291,6 @@ fn backup(settings: &Settings) -> Option<Backup> {
         max_age: settings.duration("backup-max-age"),
         max_copies: usize::try_from(settings.uint("backup-max-copies")).unwrap_or(usize::MAX),
     })
-}
-
-/// `name:password` in one flag, or in two.
-fn discovery_user(settings: &Settings) -> Option<User> {
-    let (user, password) = (settings.text("discovery-user"), settings.text("discovery-password"));
-    if user.is_empty() {
-        return None;
-    }
-    let (name, password) = match user.split_once(':') {
-        Some((name, in_user)) if password.is_empty() => (name.to_owned(), in_user.to_owned()),
-        _ => (user, password),
-    };
-    Some(User { name, password })
 }
 
 struct Urls {

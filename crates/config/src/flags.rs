@@ -177,6 +177,8 @@ pub static FLAGS: &[Flag] = &[
     flag("join-token", "", Text, Own, "join-token", "a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates").secret(),
     flag("observer", "false", Bool, Own, "observer", "join as an observer, which serves clients and never votes"),
     flag("shadow", "false", Bool, Own, "shadow", "join as a learner that compares its keys with the voters', serves only reads, and removes itself if it is promoted"),
+    flag("shadow-user", "", Text, Own, "shadow-user", "user[:password] with which a shadow watches the voters; it needs read permission for all keys").secret(),
+    flag("shadow-password", "", Text, Own, "shadow-password", "password of shadow-user").secret(),
     flag("hold-cluster-version", "false", Bool, Own, "hold-cluster-version", "while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back"),
     flag("arbiter", "false", Bool, Own, "arbiter", "be an arbiter, which votes, keeps the newest part of the log and holds no keys"),
     flag("arbiter-log-bytes", "600000000", Uint, Own, "arbiter-log-bytes", "how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up"),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use retcd_net::{InitialCluster, Url};
 
 use super::error::Error;
+use super::member_config::User;
 use super::settings::Settings;
 
 /// How a member without data finds its cluster, and how a leader treats such members.
@@ -15,6 +16,8 @@ pub struct Joining {
     pub token: Option<String>,
     pub is_observer: bool,
     pub is_shadow: bool,
+    /// The user with which a shadow logs in at the voters.
+    pub shadow_user: Option<User>,
     /// `--cluster-id` or `--shadow` is set, so this host never bootstraps.
     pub is_pinned: bool,
     /// The ID that it names, unless it is `any`.
@@ -49,18 +52,30 @@ const CONFLICTS: [(&str, &str); 15] = [
     ("join", "discovery-endpoints"),
 ];
 
+/// The first flag of each pair needs the second.
+const DEPENDENCIES: [(&str, &str); 4] = [
+    ("join-token", "join"),
+    ("shadow", "join"),
+    ("shadow-user", "shadow"),
+    ("shadow-password", "shadow-user"),
+];
+
 pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Result<Joining, Error> {
     let is_set = |flag| settings.changes_default(super::flags::Flag::named(flag));
     if let Some((one, other)) = CONFLICTS.into_iter().find(|(a, b)| is_set(*a) && is_set(*b)) {
         return Err(Error::Conflict(one, other));
     }
+    if let Some((one, other)) = DEPENDENCIES.into_iter().find(|(a, b)| is_set(*a) && !is_set(*b)) {
+        return Err(Error::Needs(one, other));
+    }
+    let shadow_user = User::read(settings, "shadow-user", "shadow-password");
+    if shadow_user.as_ref().is_some_and(|user| user.password.is_empty()) {
+        return Err(Error::Needs("shadow-user", "shadow-password"));
+    }
     let mut urls: Vec<Url> = settings.urls("join").iter().cloned().collect();
     urls.iter().try_for_each(Url::check_advertisable)?;
     if urls.is_empty() {
         let is_new = settings.text("initial-cluster-state") == "new";
-        if let Some(flag) = ["join-token", "shadow"].into_iter().find(|flag| is_set(*flag)) {
-            return Err(Error::Needs(flag, "join"));
-        }
         if is_set("observer") && is_new {
             return Err(Error::Needs("observer", "join"));
         }
@@ -75,6 +90,7 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
         urls,
         token: Some(token).filter(|token| !token.is_empty()),
         is_shadow: settings.bool("shadow"),
+        shadow_user,
         is_pinned: !pin.is_empty() || settings.bool("shadow"),
         cluster_id: cluster_id(&pin)?,
         is_observer: settings.bool("observer"),

@@ -13,6 +13,7 @@ use super::host;
 use super::joining::Joining;
 use super::protection::{AccessLog, Encryption};
 use super::security::Security;
+use super::settings::Settings;
 use super::warnings::Warning;
 use crate::logging;
 
@@ -213,6 +214,21 @@ pub struct RegistryEndpoint {
 pub struct User {
     pub name: String,
     pub password: String,
+}
+
+impl User {
+    /// Reads `name:password` from one flag, or the name and the password from two.
+    pub(super) fn read(settings: &Settings, user_flag: &str, password_flag: &str) -> Option<Self> {
+        let (user, password) = (settings.text(user_flag), settings.text(password_flag));
+        if user.is_empty() {
+            return None;
+        }
+        let (name, password) = match user.split_once(':') {
+            Some((name, in_user)) if password.is_empty() => (name.to_owned(), in_user.to_owned()),
+            _ => (user, password),
+        };
+        Some(User { name, password })
+    }
 }
 
 /// Without the password.

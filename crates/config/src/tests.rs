@@ -856,3 +856,19 @@ fn a_file_does_not_override_a_safeguard_silently() {
     assert!(run(both).holds_cluster_version);
     assert_eq!(refused("--shadow"), "--shadow needs --join");
 }
+
+#[test]
+fn a_shadow_user_needs_a_shadow_and_a_password() {
+    let shadow = "--shadow --join http://10.0.0.1:2380";
+    for flags in ["--shadow-user me:a:b", "--shadow-user me --shadow-password a:b"] {
+        let user = run(load_from(&format!("{shadow} {flags}"), &[], "")).joining.shadow_user;
+        assert_eq!(user.map(|it| [it.name, it.password]).unwrap(), ["me", "a:b"]);
+        assert_eq!(refused(flags), "--shadow-user needs --shadow");
+    }
+    for (flags, error) in [
+        ("--shadow-user me", "--shadow-user needs --shadow-password"),
+        ("--shadow-password a", "--shadow-password needs --shadow-user"),
+    ] {
+        assert_eq!(refused(&format!("{shadow} {flags}")), error);
+    }
+}

@@ -216,6 +216,10 @@ settings! {
     observer(bool) = "observer";
     /// `--shadow`: join as a learner that compares its keys with the voters', serves only reads, and removes itself if it is promoted. Default: `false`.
     shadow(bool) = "shadow";
+    /// `--shadow-user`: user\[:password] with which a shadow watches the voters; it needs read permission for all keys.
+    shadow_user(text) = "shadow-user";
+    /// `--shadow-password`: password of shadow-user.
+    shadow_password(text) = "shadow-password";
     /// `--hold-cluster-version`: while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back. Default: `false`.
     hold_cluster_version(bool) = "hold-cluster-version";
     /// `--arbiter`: be an arbiter, which votes, keeps the newest part of the log and holds no keys. Default: `false`.

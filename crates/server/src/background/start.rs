@@ -42,7 +42,14 @@ pub(crate) fn start(
     if let Some(state) = node.shadow() {
         let tls = shadow::identities(config);
         tasks.until_stop(shadow::leave_if_promoted(node.clone(), reader.clone()));
-        tasks.until_stop(shadow::compare(node.clone(), reader.clone(), state.clone(), tls.clone()));
+        let user = config.joining.shadow_user.clone();
+        tasks.until_stop(shadow::compare(
+            node.clone(),
+            reader.clone(),
+            state.clone(),
+            tls.clone(),
+            user,
+        ));
         tasks.until_stop(shadow::measure(node.clone(), reader.clone(), state.clone(), tls));
         // The remaining tasks change the cluster.
         return;

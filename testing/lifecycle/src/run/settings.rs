@@ -152,7 +152,9 @@ impl Settings {
 
     fn retcd_flags(&self, host: &Host) -> Vec<String> {
         let backup = format!("--backup-url={}", self.backup_dir.display());
+        let shadow_user = format!("--shadow-user=root:{ROOT_PASSWORD}");
         let flags = [
+            (host.is_shadow() && self.needs_login(), shadow_user.as_str()),
             (host.kind == Kind::Arbiter, "--arbiter"),
             (!self.has(Choice::Compression), "--compress-values=false"),
             (self.has(Choice::ReplaceAfter), "--replace-after=1h"),

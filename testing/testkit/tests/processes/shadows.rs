@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use retcd_api::etcdserverpb::AuthUserChangePasswordRequest;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, older_etcd, real_etcd};
@@ -133,6 +134,42 @@ async fn watch_events_reveal_a_request_that_was_applied_differently() {
         }
         cluster.process(shadow).expect("watch events differ", CLUSTER_TIMEOUT);
         cluster.process(shadow).expect("the first revision that differs is 3.", CLUSTER_TIMEOUT);
+    }
+}
+
+#[tokio::test]
+async fn a_shadow_with_a_password_watches_until_the_password_changes() {
+    for etcd in [older_etcd(), real_etcd()].into_iter().flatten() {
+        let plan = etcd_plan(&etcd, 1).with_args(&["--bcrypt-cost=4"]);
+        let mut cluster = Cluster::start(plan).await;
+        let shadow = add_shadow(&mut cluster).await;
+        cluster.stop(shadow).await;
+        let (root, _) = enable_auth(&etcdctl_of(&cluster, 0));
+        let join = format!("--join={}", cluster.peer_url(0));
+        let args = ["--shadow", &join, "--shadow-user=ci:ci-password"];
+        cluster.start_again_with(shadow, MemberPlan::new().with_args(&args));
+        let status = etcdctl_of(&cluster, shadow).with_env("ETCDCTL_USER", "root:root-password");
+        let notes = || String::from_utf8(status.run(&["endpoint", "status"]).stderr).unwrap();
+
+        let denied = "with --shadow-user: etcdserver: permission denied";
+        until(&mut cluster, denied, async |_| notes().contains(denied)).await;
+        root.expect(&["role", "grant-permission", "ci", "--prefix", "read", ""]);
+        root.expect(&["put", "a", "1"]);
+        until(&mut cluster, "the shadow watches", async |_| {
+            let notes = notes();
+            notes.contains("matches at revision 2") && !notes.contains("cannot watch")
+        })
+        .await;
+
+        let client = client_of(&cluster, 0).with_credentials("root", "root-password");
+        let change = AuthUserChangePasswordRequest {
+            name: "ci".into(),
+            password: "other".into(),
+            ..Default::default()
+        };
+        client.user_change_password(change).await.unwrap();
+        let failed = "with --shadow-user: etcdserver: authentication failed";
+        until(&mut cluster, failed, async |_| notes().contains(failed)).await;
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use retcd_config::User;
 use retcd_net::tls;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -33,6 +34,7 @@ pub(crate) async fn compare(
     reader: Reader,
     shadow: Arc<Shadow>,
     identities: Vec<tls::Settings>,
+    user: Option<User>,
 ) {
     tracing::warn!(
         "this member is a shadow. It takes up a learner slot of the cluster, by default the only one, so no other learner can be \
@@ -53,6 +55,7 @@ pub(crate) async fn compare(
                 reader: reader.clone(),
                 shadow: shadow.clone(),
                 identities: identities.clone(),
+                user: user.clone(),
                 events: None,
                 retry_at: Instant::now(),
                 retry_pause: TICK,
@@ -76,6 +79,7 @@ struct Comparison {
     reader: Reader,
     shadow: Arc<Shadow>,
     identities: Vec<tls::Settings>,
+    user: Option<User>,
     events: Option<Events>,
     /// When to open the next watch.
     retry_at: Instant,
@@ -142,7 +146,8 @@ impl Comparison {
     }
 
     async fn open_watch(&mut self, voter: &Member) {
-        match Events::open(voter, &mut self.identities, request_timeout(&self.node)).await {
+        let limit = request_timeout(&self.node);
+        match Events::open(voter, &mut self.identities, self.user.as_ref(), limit).await {
             Ok(events) => {
                 (self.events, self.retry_pause) = (Some(events), TICK);
                 self.request_hash(Reason::Gap);

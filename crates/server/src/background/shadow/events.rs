@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use retcd_client::{Client, Event, EventType, Get, KeyValue, Tls, Watch, Watcher};
+use retcd_config::User;
 use retcd_net::{Url, tls};
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -59,6 +60,7 @@ impl Events {
     pub(super) async fn open(
         voter: &Member,
         identities: &mut [tls::Settings],
+        user: Option<&User>,
         limit: Duration,
     ) -> Result<Self, String> {
         let (mut denials, mut failures) = (BTreeSet::new(), BTreeSet::new());
@@ -66,8 +68,12 @@ impl Events {
             let identity = &identities[0];
             for url in &voter.client_urls {
                 let tls = client_tls::from_settings(identity, identity.is_self_signed);
-                match timeout(limit, Self::open_at(url, voter.id, tls, limit)).await {
+                match timeout(limit, Self::open_at(url, voter.id, tls, user, limit)).await {
                     Ok(Ok(events)) => return Ok(events),
+                    // Another certificate would not help, and each login costs the voter a password hash.
+                    Ok(Err(error)) if user.is_some() && is_denied(&error) => {
+                        return Err(format!("with --shadow-user: {error}"));
+                    }
                     Ok(Err(error)) => {
                         let errors = if is_denied(&error) { &mut denials } else { &mut failures };
                         errors.insert(format!("{}: {error}", describe(identity)))
@@ -87,6 +93,7 @@ impl Events {
         url: &str,
         voter: u64,
         tls: Tls,
+        user: Option<&User>,
         limit: Duration,
     ) -> Result<Self, retcd_client::Error> {
         // The client would reconnect and resume the watch, and so hide a restart of the voter.
@@ -103,6 +110,9 @@ impl Events {
             );
         if Url::parse(url).is_ok_and(|url| url.is_tls()) {
             client = client.tls(tls);
+        }
+        if let Some(User { name, password }) = user {
+            client = client.credentials(name, password);
         }
         let client = client.build()?;
         let header = client.range(any_read()).await?.header.unwrap_or_default();
@@ -165,8 +175,8 @@ fn any_read() -> Get {
 }
 
 fn is_denied(error: &retcd_client::Error) -> bool {
-    use retcd_client::RpcError::{PermissionDenied, UserEmpty};
-    matches!(error.rpc(), Some(PermissionDenied | UserEmpty))
+    use retcd_client::RpcError::{AuthFailed, PermissionDenied, UserEmpty};
+    matches!(error.rpc(), Some(AuthFailed | PermissionDenied | UserEmpty))
 }
 
 /// Queues one digest for each revision from `next` on, until the watch ends or skips a revision.

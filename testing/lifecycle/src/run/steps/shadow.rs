@@ -26,6 +26,10 @@ impl Run {
         }
         self.start(slot, State::Removed);
         self.await_verification(slot).await?;
+        // With users and mTLS, the shadow's certificate has no permissions, and it compares only hashes.
+        if !(self.settings.has(Choice::Auth) && self.settings.has(Choice::Mtls)) {
+            self.await_watches(slot).await?;
+        }
         self.send_requests(REQUESTS).await?;
         self.await_verification(slot).await?;
 
@@ -102,6 +106,18 @@ impl Run {
                 Some(1..) => Err(violated("a shadow reports a difference", detail)),
                 Some(0) if verified >= Some(revision) && compared > Some(0) => Ok(()),
                 _ => Err(unmet("a shadow does not verify new revisions", detail)),
+            }
+        })
+        .await
+    }
+
+    async fn await_watches(&mut self, slot: usize) -> Outcome {
+        self.until(PATIENCE, async |run| {
+            let status = run.hosts[slot].client.inspection().migration().await;
+            let members = status.or_unmet("a shadow's report")?.shadow.unwrap_or_default().members;
+            match members.iter().find(|member| !member.watch_error.is_empty()) {
+                Some(voter) => Err(unmet("a shadow cannot watch a voter", &voter.watch_error)),
+                None => Ok(()),
             }
         })
         .await
