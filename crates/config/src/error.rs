@@ -84,6 +84,10 @@ pub enum Error {
     #[error("--{0} needs --{1}")]
     Needs(&'static str, &'static str),
     #[error(
+        "the shadow's password is given twice: after the colon in --shadow-user, and as --shadow-password"
+    )]
+    TwoShadowPasswords,
+    #[error(
         "--cluster-id {0:?} is neither `any` nor an ID as `etcdctl endpoint status -w fields` prints it"
     )]
     ClusterId(String),

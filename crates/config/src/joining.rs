@@ -68,6 +68,10 @@ pub(super) fn read(settings: &Settings, first_members: &InitialCluster) -> Resul
     if let Some((one, other)) = DEPENDENCIES.into_iter().find(|(a, b)| is_set(*a) && !is_set(*b)) {
         return Err(Error::Needs(one, other));
     }
+    // The voters would log the first password as a part of the name.
+    if is_set("shadow-password") && settings.text("shadow-user").contains(':') {
+        return Err(Error::TwoShadowPasswords);
+    }
     let shadow_user = User::read(settings, "shadow-user", "shadow-password");
     if shadow_user.as_ref().is_some_and(|user| user.password.is_empty()) {
         return Err(Error::Needs("shadow-user", "shadow-password"));

@@ -871,4 +871,6 @@ fn a_shadow_user_needs_a_shadow_and_a_password() {
     ] {
         assert_eq!(refused(&format!("{shadow} {flags}")), error);
     }
+    let twice = refused(&format!("{shadow} --shadow-user me:secret --shadow-password secret"));
+    assert!(twice.contains("given twice") && !twice.contains("secret"), "{twice}");
 }

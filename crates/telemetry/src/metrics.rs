@@ -207,6 +207,7 @@ metrics! {
     shadow_first_differing_revision: GaugeVec<0> = by([]), "retcd_shadow_first_differing_revision", "Lowest revision at which the shadow is known to differ from a voter; 0 without a difference.";
     shadow_last_match_timestamp_seconds: GaugeVec<0> = by([]), "retcd_shadow_last_match_timestamp_seconds", "When the shadow's keys last matched a voter's.";
     shadow_member_usage: GaugeVec<2> = by(["member_id", "resource"]), "retcd_shadow_member_usage", "What the shadow and each voter use: cpu_cores, memory_bytes and database_bytes.";
+    shadow_unwatched_voters: GaugeVec<0> = by([]), "retcd_shadow_unwatched_voters", "Voters that the shadow cannot watch, and compares only by hashes.";
     shadow_verified_revision: GaugeVec<0> = by([]), "retcd_shadow_verified_revision", "Newest revision at which the shadow matched a voter.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";
     traces_dropped_spans_total: Counter = one(), "retcd_traces_dropped_spans_total", "Spans dropped because the trace collector is slow or unreachable.";

@@ -56,6 +56,10 @@ pub(crate) fn voters(reader: &Reader, own: u64) -> Vec<Member> {
     voters
 }
 
+fn unwatched_voters(report: &ShadowReport) -> u64 {
+    report.members.iter().filter(|member| !member.watch_error.is_empty()).count() as u64
+}
+
 impl Shadow {
     pub(crate) fn open(data_dir: &Path, member: u64) -> Self {
         let record = Record { member, ..Record::load(data_dir).unwrap_or_default() };
@@ -77,8 +81,8 @@ impl Shadow {
         report.verified_revision = state.verified_revision;
         report.differences = u32::try_from(state.record.differences.len()).unwrap_or(u32::MAX);
         report.first_differing_revision = state.first_difference().map_or(0, |it| it.revision);
-        report.summary = state.summary();
         report.members = members.map(|member| state.row(member)).collect();
+        report.summary = state.summary(unwatched_voters(&report));
         report
     }
 
@@ -102,6 +106,7 @@ impl Shadow {
             .shadow_first_differing_revision
             .with([])
             .set_count(report.first_differing_revision.cast_unsigned());
+        metrics.shadow_unwatched_voters.with([]).set_count(unwatched_voters(&report));
         let matched_at =
             self.state.lock().matched_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         metrics
@@ -236,7 +241,7 @@ impl State {
         ))
     }
 
-    fn summary(&self) -> String {
+    fn summary(&self, unwatched_voters: u64) -> String {
         let verdict = match (self.problem(), self.matched_at) {
             (Some(problem), _) => {
                 format!("Difference found: {problem}. Do not migrate until the cause is known.")
@@ -249,8 +254,14 @@ impl State {
                 at.elapsed().unwrap_or_default().as_secs()
             ),
         };
+        let delay = match unwatched_voters {
+            0 => String::new(),
+            count => format!(
+                " The shadow cannot watch {count} of the voters, so it finds differences later."
+            ),
+        };
         format!(
-            "{verdict} The shadow takes up a learner slot until you run `etcdctl member remove {:x}`.",
+            "{verdict}{delay} The shadow takes up a learner slot until you run `etcdctl member remove {:x}`.",
             self.record.member
         )
     }

@@ -170,6 +170,7 @@ retcd_shadow_differences_total counter - -
 retcd_shadow_first_differing_revision gauge - -
 retcd_shadow_last_match_timestamp_seconds gauge - -
 retcd_shadow_member_usage gauge member_id,resource -
+retcd_shadow_unwatched_voters gauge - -
 retcd_shadow_verified_revision gauge - -
 retcd_replacements_total counter - -
 retcd_request_memory_bytes gauge use -

@@ -170,6 +170,9 @@ async fn a_shadow_with_a_password_watches_until_the_password_changes() {
         client.user_change_password(change).await.unwrap();
         let failed = "with --shadow-user: etcdserver: authentication failed";
         until(&mut cluster, failed, async |_| notes().contains(failed)).await;
+        let metrics = get(&cluster.endpoint(shadow), "/metrics").1;
+        assert!(metrics.contains("retcd_shadow_unwatched_voters 1"));
+        assert!(notes().contains("cannot watch 1 of the voters"));
     }
 }
 

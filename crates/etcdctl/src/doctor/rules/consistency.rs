@@ -97,5 +97,7 @@ fn shadow(member: &MemberFacts, check: &mut Check) {
             .about(member);
     } else if member.metric("retcd_shadow_compared_revisions_total") == Some(0) {
         check.skip_member(member, "the shadow has not compared a revision yet");
+    } else if member.metric("retcd_shadow_unwatched_voters") > Some(0) {
+        check.skip_member(member, "the shadow cannot watch every voter; its status says why");
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use prost::Message as _;
 use retcd_client::{Client, Event, EventType, Get, KeyValue, Tls, Watch, Watcher};
 use retcd_config::User;
-use retcd_net::{Url, tls};
+use retcd_net::tls;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::Record;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::hashes::Skipped;
-use super::identities::describe;
+use super::identities::{describe, is_tls};
 use super::request_timeout;
 use crate::client_tls;
 use crate::node::NodeHandle;
@@ -71,12 +71,16 @@ impl Events {
                 match timeout(limit, Self::open_at(url, voter.id, tls, user, limit)).await {
                     Ok(Ok(events)) => return Ok(events),
                     // Another certificate would not help, and each login costs the voter a password hash.
-                    Ok(Err(error)) if user.is_some() && is_denied(&error) => {
-                        return Err(format!("with --shadow-user: {error}"));
+                    Ok(Err(error)) if user.is_some() && error.rpc().is_some() => {
+                        let has_newline =
+                            user.is_some_and(|it| it.password.ends_with(['\n', '\r']));
+                        let hint =
+                            if has_newline { " (the password ends with a line break)" } else { "" };
+                        return Err(format!("with --shadow-user: {error}{hint}"));
                     }
                     Ok(Err(error)) => {
                         let errors = if is_denied(&error) { &mut denials } else { &mut failures };
-                        errors.insert(format!("{}: {error}", describe(identity)))
+                        errors.insert(format!("{}: {error}", describe(identity, url)))
                     }
                     Err(_) => failures.insert(format!("{url} does not answer")),
                 };
@@ -108,7 +112,7 @@ impl Events {
                     None::<Pending<std::io::Result<tokio::net::TcpStream>>>
                 },
             );
-        if Url::parse(url).is_ok_and(|url| url.is_tls()) {
+        if is_tls(url) {
             client = client.tls(tls);
         }
         if let Some(User { name, password }) = user {
