@@ -7,6 +7,7 @@ use retcd_api::etcdserverpb::AuthUserChangePasswordRequest;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, older_etcd, real_etcd};
+use tokio::task::JoinSet;
 
 use crate::corruption::{VALUE, change_value};
 use crate::fixture::{client_of, enable_auth, etcdctl_of, get, put, until};
@@ -114,6 +115,39 @@ async fn new_revisions_are_verified_without_a_hash() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_shadow_pauses_its_watch_and_reads_no_long_history() {
+    let Some(etcd) = real_etcd() else { return };
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 1).with_args(&["--unsafe-no-fsync"])).await;
+    let shadow = add_shadow(&mut cluster).await;
+    let (voter, endpoint) = (client_of(&cluster, 0), cluster.endpoint(0));
+    let has_metric = |line| get(&endpoint, "/metrics").1.lines().any(|it| it == line);
+    until(&mut cluster, "the shadow stands still without a watch", async |it| {
+        it.pause(shadow);
+        let is_paused = has_metric("etcd_debugging_mvcc_watcher_total 0");
+        if !is_paused {
+            it.resume(shadow);
+        }
+        is_paused
+    })
+    .await;
+    let mut writers = JoinSet::new();
+    for _ in 0..30 {
+        let voter = voter.clone();
+        writers.spawn(async move {
+            for _ in 0..350 {
+                voter.put(put("k", "v")).await.unwrap();
+            }
+        });
+    }
+    writers.join_all().await;
+    // The shadow may have sent a new watch just before it was stopped.
+    let had_watch = !has_metric("etcd_debugging_mvcc_events_total 0");
+    cluster.resume(shadow);
+    report_when(&mut cluster, shadow, |it| it.verified_revision == 10_501).await;
+    assert!(had_watch || has_metric("etcd_debugging_mvcc_events_total 0"));
 }
 
 #[tokio::test]

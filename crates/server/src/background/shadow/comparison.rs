@@ -22,7 +22,7 @@ use crate::node::NodeHandle;
 use crate::shadow::budget::{Budget, Reason};
 use crate::shadow::report::{Shadow, voters};
 
-/// The pause between two comparisons of events.
+/// The longest pause between two comparisons of events.
 const TICK: Duration = Duration::from_secs(2);
 /// The pause after a refused watch doubles up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -99,7 +99,10 @@ impl Comparison {
                 self.shadow.note_skipped(id, skipped.to_string());
                 self.request_hash(Reason::Gap);
             }
-            tokio::time::sleep(TICK).await;
+            match &mut self.events {
+                Some(events) => events.wait(&self.reader, TICK).await,
+                None => tokio::time::sleep(TICK).await,
+            }
         }
     }
 

@@ -2,34 +2,43 @@
 //!
 //! The cost for the voter does not depend on the size of its database. Some etcd releases lose or repeat events, so a mismatch is only
 //! a suspicion until a [hash](super::hashes) confirms it.
+//!
+//! A running watch costs etcd one network write for each event, which raises its latency by several percent. The same events from its
+//! history cost a fraction of that. So the watch is paused between two comparisons. etcd blocks writes while it reads the history, so
+//! the pauses are kept to a few hundred revisions, and there are none under heavy load.
 
 use std::collections::BTreeSet;
 use std::future::Pending;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use prost::Message as _;
-use retcd_client::{Client, Event, EventType, Get, KeyValue, Tls, Watch, Watcher};
+use retcd_client::{Client, Get, KeyValue, Tls, Watch};
 use retcd_config::User;
 use retcd_net::tls;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::Record;
 use retcd_state_machine::watch::History as _;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use super::hashes::Skipped;
 use super::identities::{describe, is_tls};
 use super::request_timeout;
+use super::watch::{VoterWatch, digest};
 use crate::client_tls;
 use crate::node::NodeHandle;
 
-/// Digests that wait for their comparison: 8 MiB. A full queue ends the watch, because a slow watcher is expensive for etcd.
-const QUEUED_REVISIONS_MAX: usize = 1 << 20;
+/// A pause ends after this many new revisions, which etcd reads in about a millisecond.
+const PAUSE_REVISIONS: i64 = 500;
+/// Polls only local state.
+const PAUSE_POLL: Duration = Duration::from_millis(50);
+/// From this rate on the watch is not paused. etcd sends history at 10,000 revisions per second at most.
+const BUSY_REVISIONS_PER_SECOND: u128 = 2500;
+/// A paused watch that is further behind is not resumed: etcd would read the whole rest of its history for each 1,000 revisions.
+const BACKLOG_REVISIONS_MAX: usize = 10_000;
 /// The shadow's records are read in batches of this size.
 const BATCH_RECORDS: usize = 64;
 
@@ -49,9 +58,10 @@ pub(super) struct Events {
     client: Client,
     /// The first revision that has not been compared.
     next: i64,
-    /// The voter's digests of consecutive revisions, from `next` on.
-    digests: mpsc::Receiver<u64>,
-    _ends_watch: DropGuard,
+    /// Its digests begin at `next`.
+    watch: VoterWatch,
+    /// When the last wait began, and `next` at that time.
+    last_wait: (Instant, i64),
 }
 
 impl Events {
@@ -125,16 +135,27 @@ impl Events {
         }
         // Only a subscription reports that a watch is permitted. It is not kept, because it restarts its watch after a burst of events.
         let next = client.watch(Watch::all()).await.created().await? + 1;
-        let mut watcher = client.watcher();
-        watcher.create(Watch::all().from_revision(next)).await;
-        let (queue, digests) = mpsc::channel(QUEUED_REVISIONS_MAX);
-        tokio::spawn(end.clone().run_until_cancelled_owned(receive(watcher, next, queue)));
-        Ok(Events { client, next, digests, _ends_watch: end.drop_guard() })
+        let watch = VoterWatch::start(client.clone(), next, end);
+        Ok(Events { client, next, watch, last_wait: (Instant::now(), next) })
+    }
+
+    /// Waits for at most `limit`, until the next comparison is due.
+    pub(super) async fn wait(&mut self, reader: &Reader, limit: Duration) {
+        let (began, first) = std::mem::replace(&mut self.last_wait, (Instant::now(), self.next));
+        let revisions = u128::from((self.next - first).unsigned_abs());
+        if revisions * 1000 > BUSY_REVISIONS_PER_SECOND * began.elapsed().as_millis() {
+            return tokio::time::sleep(limit).await;
+        }
+        self.watch.pause();
+        let (deadline, due) = (Instant::now() + limit, reader.revision() + PAUSE_REVISIONS);
+        while Instant::now() < deadline && reader.revision() < due {
+            tokio::time::sleep(PAUSE_POLL).await;
+        }
     }
 
     /// Compares the revisions since the last call. After a mismatch or a gap, a new watch is needed.
     pub(super) async fn compare(&mut self, node: &NodeHandle, reader: &Reader) -> Outcome {
-        if self.digests.is_closed() {
+        if self.watch.digests.is_closed() {
             return Outcome::Gap;
         }
         // With linearizable reads on both sides, a revision outside the shadow's range is a difference and not a lag.
@@ -142,9 +163,18 @@ impl Events {
         let revision = match self.client.range(any_read()).await {
             Ok(response) => response.header.unwrap_or_default().revision,
             // etcd keeps a watch running after its user has lost the permission.
-            Err(error) if is_denied(&error) || self.digests.is_closed() => return Outcome::Gap,
+            Err(error) if is_denied(&error) || self.watch.digests.is_closed() => {
+                return Outcome::Gap;
+            }
             Err(error) => return Outcome::Postponed(error.to_string()),
         };
+        let uncompared = usize::try_from(revision + 1 - self.next).unwrap_or(0);
+        if !self.watch.is_running() && uncompared > self.watch.digests.len() + BACKLOG_REVISIONS_MAX
+        {
+            return Outcome::Gap;
+        }
+        // Also without new revisions, since a long hash may follow.
+        self.watch.resume();
         if reader.revision() < revision
             && let Err(error) = node.read_barrier().await
         {
@@ -154,7 +184,7 @@ impl Events {
 
         let (deadline, mut digests) = (Instant::now() + request_timeout(node), Vec::new());
         for _ in first..=last {
-            let Ok(Some(digest)) = timeout_at(deadline, self.digests.recv()).await else {
+            let Ok(Some(digest)) = timeout_at(deadline, self.watch.digests.recv()).await else {
                 return Outcome::Gap;
             };
             digests.push(digest);
@@ -183,24 +213,6 @@ fn is_denied(error: &retcd_client::Error) -> bool {
     matches!(error.rpc(), Some(AuthFailed | PermissionDenied | UserEmpty))
 }
 
-/// Queues one digest for each revision from `next` on, until the watch ends or skips a revision.
-async fn receive(mut watcher: Watcher, mut next: i64, queue: mpsc::Sender<u64>) {
-    let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
-    while let Ok(response) = watcher.next().await
-        && !response.canceled
-    {
-        for events in response.events.chunk_by(|a, b| revision(a) == revision(b)) {
-            let changes = events.iter().map(|event| {
-                (event.r#type() == EventType::Delete, event.kv.clone().unwrap_or_default())
-            });
-            if revision(&events[0]) != Some(next) || queue.try_send(digest(changes)).is_err() {
-                return;
-            }
-            next += 1;
-        }
-    }
-}
-
 /// `digests`: the voter's, of consecutive revisions from `first` on.
 fn compare_with_history(reader: &Reader, first: i64, mut digests: &[u64]) -> Outcome {
     let (mut revision, mut records) = (first, Vec::new());
@@ -220,14 +232,4 @@ fn compare_with_history(reader: &Reader, first: i64, mut digests: &[u64]) -> Out
         }
     }
     Outcome::Match(first..=revision - 1)
-}
-
-/// The digest of one revision. Each change is whether it deletes the key, and the key-value pair.
-fn digest(changes: impl Iterator<Item = (bool, KeyValue)>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for (is_delete, kv) in changes {
-        // A stored tombstone has no mod revision.
-        (is_delete, kv.key, kv.value, kv.create_revision, kv.version, kv.lease).hash(&mut hasher);
-    }
-    hasher.finish()
 }

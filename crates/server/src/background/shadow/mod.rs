@@ -5,6 +5,7 @@ mod events;
 mod hashes;
 mod identities;
 mod usage;
+mod watch;
 
 use std::time::Duration;
 
