@@ -4,6 +4,7 @@ import { useEffect, useState } from 'preact/hooks';
 import { call, logOut, whenLoginNeeded } from './api/client';
 import { useRead } from './api/hooks';
 import { visible } from './api/invisible';
+import { LeaderContext } from './api/leader';
 import { alarmsOf, hex, type Reply, type Status } from './api/messages';
 import { readRights, RightsContext } from './api/rights';
 import { Header } from './header';
@@ -47,7 +48,9 @@ export function App() {
             {trouble} <a href={linkTo('cluster')}>What to do</a>
           </p>
         )}
-        {needsLogin ? <Login trouble={status.error} onDone={() => setNeedsLogin(false)} /> : <Page key={name} name={name} query={query} />}
+        <LeaderContext.Provider value={!status.data || (!status.error && status.data.leader !== undefined)}>
+          {needsLogin ? <Login trouble={status.error} onDone={() => setNeedsLogin(false)} /> : <Page key={name} name={name} query={query} />}
+        </LeaderContext.Provider>
       </main>
     </RightsContext.Provider>
   );

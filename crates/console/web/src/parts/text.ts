@@ -49,3 +49,9 @@ export function duration(seconds: number): string {
   if (seconds < 172_800) return `${Math.floor(seconds / 3600)} h`;
   return `${Math.floor(seconds / 86_400)} days`;
 }
+
+/** A moment in the browser's time zone, as `2026-12-26 23:22:04`. Every page uses this format, and chart axes use parts of it. */
+export function timestamp(milliseconds: number): string {
+  const offset = new Date(milliseconds).getTimezoneOffset() * 60_000;
+  return new Date(milliseconds - offset).toISOString().slice(0, 19).replace('T', ' ');
+}
