@@ -38,7 +38,18 @@ const INTERNAL: [&str; 7] = [
 ];
 
 /// Messages of our own that may get more fields. For those of earlier releases that would break programs.
-const EXTENSIBLE: [&str; 8] = [
+const EXTENSIBLE: [&str; 19] = [
+    "OverviewRequest",
+    "OverviewResponse",
+    "MemberOverview",
+    "Curve",
+    "DistributionCurve",
+    "Distribution",
+    "BackupState",
+    "EncryptionState",
+    "ClientLoad",
+    "LoadShare",
+    "SlowRequest",
     "ComparedMember",
     "MigrationRequest",
     "MigrationResponse",

@@ -4,8 +4,8 @@ use retcd_api::retcdpb::{
     ChildrenRequest, ChildrenResponse, DecodeRequest, DecodeResponse, HistoryRequest,
     HistoryResponse, KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest,
     LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, MigrationRequest,
-    MigrationResponse, RedundancyRequest, RedundancyResponse, RulesRequest, RulesResponse,
-    SearchRequest, SearchResponse, UsageRequest, UsageResponse,
+    MigrationResponse, OverviewRequest, OverviewResponse, RedundancyRequest, RedundancyResponse,
+    RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -113,6 +113,11 @@ impl Inspection {
     /// What the member has done since its start.
     pub async fn load(&self) -> Result<LoadResponse, Error> {
         self.ask("/retcdpb.Inspection/Load", &LoadRequest {}).await
+    }
+
+    /// The state, release and load of every member, and who causes the load. Prefixes are those of the store, without a namespace.
+    pub async fn overview(&self, request: OverviewRequest) -> Result<OverviewResponse, Error> {
+        self.ask("/retcdpb.Inspection/Overview", &request).await
     }
 
     /// By which rules the cluster computes.

@@ -88,6 +88,7 @@ routes! {
     "inspection/rules" => "retcdpb.Inspection/Rules";
     "inspection/kinds" => "retcdpb.Inspection/Kinds";
     "inspection/migration" => "retcdpb.Inspection/Migration";
+    "inspection/overview" => "retcdpb.Inspection/Overview";
     "inspection/redundancy" => "retcdpb.Inspection/Redundancy";
     "inspection/search" => "retcdpb.Inspection/Search";
     "inspection/decode" => "retcdpb.Inspection/Decode";

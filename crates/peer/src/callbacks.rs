@@ -9,7 +9,7 @@ use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::cluster::{Member, Vacancy};
@@ -105,6 +105,9 @@ pub trait PeerRequests: Send + Sync + 'static {
 
     /// This member's state, for `GET /retcd/state`.
     fn state(&self) -> BoxFuture<MemberState>;
+
+    /// This member's part of an overview, for `POST /retcd/overview`.
+    fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>>;
 
     /// Whether a downgrade is enabled, by a linearizable read.
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>>;

@@ -10,7 +10,7 @@ use http::{Method, Request, Response, StatusCode};
 use prost::Message as _;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_api::{leasepb, raftpb};
 use retcd_http_server::http_response::Version;
 use retcd_net::Dialer;
@@ -26,7 +26,9 @@ use super::ids::Ids;
 use super::joining::{ADMISSION, APPLICANT, Applicant, Denial, JoinRequest, PLACE};
 use super::kept_connections::ConnectionPool;
 use super::pipeline::{self, PROTOBUF};
-use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER, REDUNDANCY, STATE};
+use super::requests::{
+    HashAnswer, HashRequest, OVERVIEW, PROMOTE_UNKNOWN, PROMOTE_VOTER, REDUNDANCY, STATE,
+};
 use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
 use super::wire::own;
 
@@ -82,6 +84,20 @@ impl Client<'_> {
         let answer = self.call(Method::GET, STATE, None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
         MemberState::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
+    }
+
+    /// `POST /retcd/overview`. `None` if the peer does not support the request.
+    pub async fn overview(
+        &self,
+        request: &OverviewRequest,
+    ) -> Result<Option<MemberOverview>, Error> {
+        let answer =
+            self.call(Method::POST, OVERVIEW, None, request.encode_to_vec().into()).await?;
+        if answer.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let overview = MemberOverview::decode(self.expect_ok(answer)?.into_body());
+        overview.map(Some).map_err(|error| self.unreadable(&error))
     }
 
     /// The host at this URL, if it has no data and waits for a cluster.

@@ -10,6 +10,7 @@ use prost::Message as _;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::leasepb;
+use retcd_api::retcdpb::OverviewRequest;
 use retcd_http_server::http_response;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ const JSON_REQUEST_BYTES_MAX: usize = 64 << 10;
 const PROMOTE: &str = "/members/promote/";
 /// A retcd extension; etcd members do not serve this path.
 pub const STATE: &str = "/retcd/state";
+/// `POST` an `OverviewRequest` → this member's `MemberOverview`, both as protobuf.
+pub(crate) const OVERVIEW: &str = "/retcd/overview";
 /// `POST` → the [`Redundancy`](retcd_replica::redundancy::Redundancy) as JSON; `null` if this member cannot tell.
 pub(crate) const REDUNDANCY: &str = "/retcd/redundancy";
 
@@ -60,6 +63,7 @@ pub async fn answer(
             let state = requests.state().await.encode_to_vec();
             http_response::respond(StatusCode::OK, "application/protobuf", state)
         }
+        OVERVIEW => overview(requests, body).await,
         _ => promote(requests, cluster_id, head, &path[PROMOTE.len()..]).await,
     }
 }
@@ -69,7 +73,9 @@ fn method_of(path: &str) -> Option<Method> {
         "/members" | "/version" | "/members/hashkv" | "/downgrade/enabled" | STATE => {
             Some(Method::GET)
         }
-        "/leases" | "/leases/internal" | ADMISSION | PLACE | REDUNDANCY => Some(Method::POST),
+        "/leases" | "/leases/internal" | ADMISSION | PLACE | REDUNDANCY | OVERVIEW => {
+            Some(Method::POST)
+        }
         _ if path.starts_with(PROMOTE) => Some(Method::POST),
         _ => None,
     }
@@ -292,6 +298,19 @@ async fn json_request<T: DeserializeOwned>(
     let bytes = body::read(body, JSON_REQUEST_BYTES_MAX).await;
     let bytes = bytes.map_err(|_| refused("error reading body"))?;
     serde_json::from_slice(&bytes).map_err(|_| refused("error unmarshalling request"))
+}
+
+async fn overview(requests: &dyn PeerRequests, body: hyper::body::Incoming) -> Response<Bytes> {
+    let bytes = body::read(body, JSON_REQUEST_BYTES_MAX).await;
+    let Some(request) = bytes.ok().and_then(|bytes| OverviewRequest::decode(bytes).ok()) else {
+        return http_response::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
+    };
+    match requests.overview(request).await {
+        Ok(overview) => {
+            http_response::respond(StatusCode::OK, "application/protobuf", overview.encode_to_vec())
+        }
+        Err(error) => http_response::error(StatusCode::SERVICE_UNAVAILABLE, error.message()),
+    }
 }
 
 async fn downgrade_enabled(requests: &dyn PeerRequests, cluster_id: u64) -> Response<Bytes> {

@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use retcd_api::retcdpb::BackupState;
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{BackupLocation, Error, Keys, Logged, Tail};
 use retcd_config::{self as config, Config};
@@ -113,6 +114,15 @@ impl BackupStatus {
         metrics.backup_written_bytes_total.copy_from(written_bytes.load(Ordering::Relaxed));
         let copied = copied_ms.load(Ordering::Relaxed) / 1000;
         metrics.backup_last_copy_timestamp_seconds.set_count(u64::try_from(copied).unwrap_or(0));
+    }
+
+    pub(crate) fn state(&self) -> BackupState {
+        let mut state = BackupState::default();
+        state.is_writing = self.status.is_writing.load(Ordering::Relaxed);
+        state.lag_seconds = self.tail.lag().as_secs_f64();
+        state.copy_time_ms = self.status.copied_ms.load(Ordering::Relaxed);
+        state.problem = self.problem().unwrap_or_default();
+        state
     }
 
     /// The backup's problem, if any, for the errors in the member's status.

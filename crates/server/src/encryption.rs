@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use retcd_api::error::RpcError;
+use retcd_api::retcdpb::EncryptionState;
 use retcd_config::Config;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::Layout;
@@ -146,6 +147,13 @@ impl Encryption {
             self.changes.fetch_add(1, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    pub(crate) fn state(&self) -> EncryptionState {
+        let (mut state, current) = (EncryptionState::default(), self.keys.current());
+        state.key_id = if current == KeyId::NONE { String::new() } else { current.to_string() };
+        state.is_changing = !self.former.lock().is_empty();
+        state
     }
 
     pub(crate) fn sample(&self, metrics: &Metrics) {

@@ -17,7 +17,7 @@ pub mod registry;
 mod requests;
 pub mod timeline;
 
-use retcd_api::ETCD_VERSION;
+use retcd_api::{ETCD_VERSION, RETCD_VERSION};
 
 pub use self::applied::{CommitHistograms, Hop, request_id};
 pub use self::grpc::Grpc;
@@ -201,6 +201,7 @@ metrics! {
     member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader has it.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
+    build_info: GaugeVec<1> = by(["version"]), "retcd_build_info", "1 for the retcd release of this member. etcd does not have this metric.";
     cluster_version_held: Gauge = one(), "retcd_cluster_version_held", "1 if this member keeps the cluster version and the feature level from rising.";
     shadow_compared_revisions_total: CounterVec<0> = by([]), "retcd_shadow_compared_revisions_total", "Revisions that matched a voter's. Only a shadow has this metric.";
     shadow_differences_total: CounterVec<0> = by([]), "retcd_shadow_differences_total", "Voters whose keys have differed from the shadow's. A restart does not reset it.";
@@ -225,6 +226,7 @@ impl Metrics {
     pub fn new(extensive: bool, gates: &FeatureGates) -> Self {
         let metrics = Self::empty(extensive);
         metrics.server_version.with([ETCD_VERSION]).set(1.0);
+        metrics.build_info.with([RETCD_VERSION]).set(1.0);
         metrics.server_go_version.with(["none"]).set(1.0);
         for (row, on) in gates.iter() {
             metrics.server_feature_enabled.with([row.name, row.stage.name()]).set_bool(on);
@@ -233,6 +235,12 @@ impl Metrics {
             metrics.promhttp_metric_handler_requests_total.with([code]);
         }
         metrics
+    }
+
+    /// Sets the gauges that are computed at a scrape.
+    pub fn refresh(&self, sources: &dyn Sources) {
+        let _alone = self.rendering.lock();
+        sources.sample(self);
     }
 
     /// All metrics in Prometheus's text format, sorted by name.

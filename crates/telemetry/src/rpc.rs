@@ -154,6 +154,7 @@ rpcs! {
     AddObserver: "retcdpb.Operations" "AddObserver" Unary Change [];
     JoinToken: "retcdpb.Operations" "JoinToken" Unary Change [];
     SetLimit: "retcdpb.Operations" "SetLimit" Unary Change [];
+    Overview: "retcdpb.Inspection" "Overview" Unary Read [Learner Arbiter];
 }
 
 /// The error for a path that is not in the table.

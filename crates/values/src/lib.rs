@@ -12,11 +12,14 @@
 //! Members decode what clients send them, so memory, stack and output are bounded for every input (`limits.rs`).
 
 mod compression;
+mod decode;
 mod diff;
 mod kubernetes;
 mod layout;
 mod limits;
 mod yaml;
+
+pub use self::decode::decode;
 
 use std::borrow::Cow;
 

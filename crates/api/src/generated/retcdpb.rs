@@ -1259,6 +1259,341 @@ impl ::prost::Name for ComparedMember {
         "/retcdpb.ComparedMember".into()
     }
 }
+/// Asks for the state and the load of the cluster.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OverviewRequest {
+    /// How far back the curves go: at most 366 days. With 0 they have only their latest values.
+    #[prost(int64, tag = "1")]
+    pub range_seconds: i64,
+    /// How many values a curve has at most: 120 if it is 0, at most 360. Values are at least 5 seconds apart.
+    #[prost(int64, tag = "2")]
+    pub points: i64,
+    /// The names of the curves to return. Empty means all.
+    #[prost(string, repeated, tag = "3")]
+    pub curves: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Adds who causes the load. While authentication is on, this needs the root role.
+    #[prost(bool, tag = "4")]
+    pub clients: bool,
+    /// Leaves out the other members.
+    #[prost(bool, tag = "5")]
+    pub local: bool,
+    /// Adds each member's distributions and clients, with which the overviews of several members can be combined.
+    #[prost(bool, tag = "6")]
+    pub distributions: bool,
+    /// The current time in milliseconds since 1970, by the clock that the times are to follow; 0 for the member's clock.
+    #[prost(int64, tag = "7")]
+    pub time_ms: i64,
+}
+impl ::prost::Name for OverviewRequest {
+    const NAME: &'static str = "OverviewRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.OverviewRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.OverviewRequest".into()
+    }
+}
+/// The state and the load of the cluster.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OverviewResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// The end of the period of each value, in seconds since 1970, ascending.
+    #[prost(int64, repeated, tag = "2")]
+    pub times: ::prost::alloc::vec::Vec<i64>,
+    /// The members by their IDs.
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<MemberOverview>,
+    /// The curves of all members together: sums of work that they share, percentiles of all requests, and otherwise the maximum.
+    #[prost(message, repeated, tag = "4")]
+    pub curves: ::prost::alloc::vec::Vec<Curve>,
+    /// The clients of all retcd members together, if they were requested.
+    #[prost(message, optional, tag = "5")]
+    pub clients: ::core::option::Option<ClientLoad>,
+}
+impl ::prost::Name for OverviewResponse {
+    const NAME: &'static str = "OverviewResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.OverviewResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.OverviewResponse".into()
+    }
+}
+/// The state and the load of one member.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberOverview {
+    /// Its name, addresses and status.
+    #[prost(message, optional, tag = "1")]
+    pub state: ::core::option::Option<MemberState>,
+    /// The program and its version, such as "retcd 0.2.2" or "etcd 3.6.5"; empty if the member does not answer.
+    #[prost(string, tag = "2")]
+    pub release: ::prost::alloc::string::String,
+    /// Its load.
+    #[prost(message, repeated, tag = "3")]
+    pub curves: ::prost::alloc::vec::Vec<Curve>,
+    /// Why a member that answers has no curves.
+    #[prost(string, tag = "4")]
+    pub load_error: ::prost::alloc::string::String,
+    /// Absent without continuous backup.
+    #[prost(message, optional, tag = "5")]
+    pub backup: ::core::option::Option<BackupState>,
+    /// Absent for etcd and for older releases.
+    #[prost(message, optional, tag = "6")]
+    pub encryption: ::core::option::Option<EncryptionState>,
+    /// The durations of its writes and reads, if they were requested.
+    #[prost(message, repeated, tag = "7")]
+    pub distributions: ::prost::alloc::vec::Vec<DistributionCurve>,
+    /// Its clients, if both they and the distributions were requested.
+    #[prost(message, optional, tag = "8")]
+    pub clients: ::core::option::Option<ClientLoad>,
+}
+impl ::prost::Name for MemberOverview {
+    const NAME: &'static str = "MemberOverview";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.MemberOverview".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.MemberOverview".into()
+    }
+}
+/// One figure over time. NaN means unknown.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Curve {
+    /// What it is. Counters are given per second.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// One value for each time.
+    #[prost(double, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<f64>,
+    /// The current value. Rates and percentiles cover the last 30 seconds.
+    #[prost(double, tag = "3")]
+    pub latest: f64,
+}
+impl ::prost::Name for Curve {
+    const NAME: &'static str = "Curve";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Curve".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Curve".into()
+    }
+}
+/// The durations of one kind of request over time.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DistributionCurve {
+    /// "write" or "read".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// One distribution for each time.
+    #[prost(message, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<Distribution>,
+    /// That of the last 30 seconds.
+    #[prost(message, optional, tag = "3")]
+    pub latest: ::core::option::Option<Distribution>,
+}
+impl ::prost::Name for DistributionCurve {
+    const NAME: &'static str = "DistributionCurve";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.DistributionCurve".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.DistributionCurve".into()
+    }
+}
+/// The buckets of a histogram that are not empty, as three lists of equal length.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Distribution {
+    /// The lower bound of each bucket.
+    #[prost(float, repeated, tag = "1")]
+    pub lower_seconds: ::prost::alloc::vec::Vec<f32>,
+    /// The upper bound of each bucket.
+    #[prost(float, repeated, tag = "2")]
+    pub upper_seconds: ::prost::alloc::vec::Vec<f32>,
+    /// The requests per second in each bucket.
+    #[prost(float, repeated, tag = "3")]
+    pub rates: ::prost::alloc::vec::Vec<f32>,
+}
+impl ::prost::Name for Distribution {
+    const NAME: &'static str = "Distribution";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Distribution".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Distribution".into()
+    }
+}
+/// The continuous backup, as one member sees it.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupState {
+    /// Whether this member writes it.
+    #[prost(bool, tag = "1")]
+    pub is_writing: bool,
+    /// The age of the oldest applied entry that a restore would lack.
+    #[prost(double, tag = "2")]
+    pub lag_seconds: f64,
+    /// When this member last copied its database, in milliseconds since 1970; 0 if it has not.
+    #[prost(int64, tag = "3")]
+    pub copy_time_ms: i64,
+    /// What is wrong with it; empty if nothing is.
+    #[prost(string, tag = "4")]
+    pub problem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for BackupState {
+    const NAME: &'static str = "BackupState";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.BackupState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.BackupState".into()
+    }
+}
+/// The encryption at rest of one member.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EncryptionState {
+    /// The ID of the current key; empty if new data is not encrypted.
+    #[prost(string, tag = "1")]
+    pub key_id: ::prost::alloc::string::String,
+    /// Whether some files may still use another key, or none.
+    #[prost(bool, tag = "2")]
+    pub is_changing: bool,
+}
+impl ::prost::Name for EncryptionState {
+    const NAME: &'static str = "EncryptionState";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.EncryptionState".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.EncryptionState".into()
+    }
+}
+/// Who causes the load: the unary calls of the last minute. Under a heavy load the rates are estimates from a sample.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientLoad {
+    /// By user, or else by the common name of the client certificate. The most requests come first.
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<LoadShare>,
+    /// By IP address.
+    #[prost(message, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<LoadShare>,
+    /// By the first two parts of the first key.
+    #[prost(message, repeated, tag = "3")]
+    pub prefixes: ::prost::alloc::vec::Vec<LoadShare>,
+    /// The latest calls that took longer than --warning-unary-request-duration, the newest first.
+    #[prost(message, repeated, tag = "4")]
+    pub slow_requests: ::prost::alloc::vec::Vec<SlowRequest>,
+}
+impl ::prost::Name for ClientLoad {
+    const NAME: &'static str = "ClientLoad";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ClientLoad".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ClientLoad".into()
+    }
+}
+/// The load of one user, address or prefix.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadShare {
+    /// The name, cut after 256 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    /// Calls per second that read.
+    #[prost(double, tag = "2")]
+    pub reads: f64,
+    /// Calls per second that change something.
+    #[prost(double, tag = "3")]
+    pub writes: f64,
+    /// Bytes per second, of requests and responses.
+    #[prost(double, tag = "4")]
+    pub bytes: f64,
+}
+impl ::prost::Name for LoadShare {
+    const NAME: &'static str = "LoadShare";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.LoadShare".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.LoadShare".into()
+    }
+}
+/// A slow call. Names and keys are cut after 256 bytes.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SlowRequest {
+    /// Its start in milliseconds since 1970, by its member's clock.
+    #[prost(int64, tag = "1")]
+    pub time_ms: i64,
+    /// Its duration.
+    #[prost(double, tag = "2")]
+    pub seconds: f64,
+    /// The ID of the member that has served it.
+    #[prost(uint64, tag = "3")]
+    pub member: u64,
+    /// The gRPC method, such as "Range".
+    #[prost(string, tag = "4")]
+    pub method: ::prost::alloc::string::String,
+    /// Its first key.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub key: ::prost::bytes::Bytes,
+    /// The end of that key's range.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub range_end: ::prost::bytes::Bytes,
+    /// The user, or else the common name of the client certificate.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub user: ::prost::bytes::Bytes,
+    /// The client's IP address.
+    #[prost(string, tag = "8")]
+    pub address: ::prost::alloc::string::String,
+    /// The size of the response.
+    #[prost(uint64, tag = "9")]
+    pub response_bytes: u64,
+    /// The gRPC code of its error; empty for a success.
+    #[prost(string, tag = "10")]
+    pub code: ::prost::alloc::string::String,
+}
+impl ::prost::Name for SlowRequest {
+    const NAME: &'static str = "SlowRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.SlowRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.SlowRequest".into()
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -1623,6 +1958,31 @@ pub mod inspection_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("retcdpb.Inspection", "Migration"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports the state, release and load of every member, for which the member asks the others.
+        pub async fn overview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Overview",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Inspection", "Overview"));
             self.inner.unary(req, path, codec).await
         }
     }

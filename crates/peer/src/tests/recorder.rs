@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{Message, MessageType};
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_state_machine::cluster::{Member as ClusterMember, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
@@ -272,6 +272,12 @@ impl PeerRequests for Recorder {
     fn state(&self) -> BoxFuture<MemberState> {
         let error = "recorded".to_owned();
         Box::pin(async move { MemberState { error, ..MemberState::default() } })
+    }
+
+    fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {
+        let mut overview = MemberOverview::default();
+        overview.release = request.curves.concat();
+        Box::pin(async move { Ok(overview) })
     }
 
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {

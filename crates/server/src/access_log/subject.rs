@@ -167,7 +167,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<'a>> {
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = Range<'a>> {
         self.first.iter().chain(&self.others).copied()
     }
 

@@ -10,10 +10,11 @@ use retcd_ports::calls::{Call, Requests};
 use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
+use super::attribution::AttributedCall;
 use super::logged_calls::{self, LoggedCall};
 use super::{
     Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
-    limits, lock, maintenance, migration, slow_calls, snapshot, values, watch,
+    limits, lock, maintenance, migration, overview, slow_calls, snapshot, values, watch,
 };
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
@@ -26,12 +27,20 @@ pub(crate) async fn execute(
 ) -> Result<Answer, RpcError> {
     let request = message.clone();
     let mut logged = LoggedCall::begin(services, call.rpc, metadata, &request, call.started());
+    let attributed = AttributedCall {
+        services,
+        rpc: call.rpc,
+        metadata,
+        request: &request,
+        started: call.started(),
+    };
     let outcome = execute_traced(services, call, metadata, message).await;
     logged.iter().for_each(LoggedCall::prepare_end);
     let took = call.answered();
     if let Some(logged) = &mut logged {
         logged.end(outcome.as_ref().map(Some), took);
     }
+    attributed.end(&outcome, took);
     if took > services.config.warning_unary_request_duration {
         slow_calls::warn(call.rpc, took, remote, &request, &outcome);
     }
@@ -89,6 +98,7 @@ async fn unary(
         Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
         Rpc::Redundancy => Box::pin(inspection::redundancy(services, metadata)).await,
         Rpc::Migration => Box::pin(migration::state(services, metadata)).await,
+        Rpc::Overview => Box::pin(overview::overview(services, metadata, message)).await,
         Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
         Rpc::Search => Box::pin(inspection::search(services, metadata, message)).await,
         Rpc::Decode => Box::pin(values::decode(services, metadata, message)).await,

@@ -9,6 +9,7 @@ use retcd_api::error::RpcError;
 use retcd_api::retcdpb as pb;
 use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
+use retcd_load::ETCD_MEMBER;
 use retcd_net::{Dialer, Url};
 use retcd_peer::client;
 use retcd_replica::redundancy::Progress;
@@ -19,6 +20,8 @@ use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::metering::{ResponseMeters, admit_read};
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
+
+pub(super) const NO_PEER_URL: &str = "the member has no usable peer URL";
 
 pub(super) async fn children(
     services: &Services,
@@ -114,7 +117,7 @@ pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<
 
 pub(super) async fn load(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(services, metadata).await?;
-    Ok(answer(services, &services.load.report(services.node.metrics())))
+    Ok(answer(services, &services.load.samples()))
 }
 
 pub(super) async fn rules(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
@@ -194,16 +197,19 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
 }
 
 /// Fetches another member's state from its peer URLs. A failure is returned in the `error` field.
-async fn fetch_state(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::MemberState {
+pub(super) async fn fetch_state(
+    dialer: Dialer,
+    urls: Vec<String>,
+    limit: Duration,
+) -> pb::MemberState {
     let unknown = |error: String| pb::MemberState { error, ..Default::default() };
-    let mut error = "the member has no usable peer URL".to_owned();
+    let mut error = NO_PEER_URL.to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         let client = client::Client { dialer: &dialer, url: &url, limit };
         match client.state().await {
             Ok(state) => return state,
             Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
-                // etcdctl and the console match the first four words, to tell an etcd member from an unreachable one.
-                return unknown("a member of etcd tells its state only to clients".to_owned());
+                return unknown(format!("{ETCD_MEMBER} tells its state only to clients"));
             }
             Err(failure) => error = failure.to_string(),
         }
@@ -213,7 +219,5 @@ async fn fetch_state(dialer: Dialer, urls: Vec<String>, limit: Duration) -> pb::
 
 /// Measures the load for as long as it is polled.
 pub(crate) async fn measure_load(services: Arc<Services>) {
-    use retcd_telemetry::metrics::Sources;
-    let metrics = services.node.metrics();
-    services.load.measure(metrics, || services.sample(metrics)).await;
+    services.load.measure(services.node.metrics(), &*services).await;
 }

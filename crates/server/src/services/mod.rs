@@ -7,6 +7,7 @@
 pub(crate) mod admin;
 mod admission;
 mod answer;
+mod attribution;
 mod auth;
 mod cluster;
 pub(crate) mod conditions;
@@ -26,6 +27,7 @@ mod logged_calls;
 mod maintenance;
 mod metering;
 mod migration;
+mod overview;
 pub(crate) mod peer_requests;
 mod slow_calls;
 mod snapshot;
@@ -76,7 +78,9 @@ pub(crate) struct Services {
     large_answers: LargeAnswers,
     /// One permit: decoding a value may take tens of megabytes.
     decoding: Arc<Semaphore>,
-    load: Load,
+    load: Arc<Load>,
+    /// One permit: overviews are computed one at a time.
+    reporting: Arc<Semaphore>,
     join_tokens: JoinTokens,
     replacements: History,
     backup: Option<backup::BackupStatus>,
@@ -111,7 +115,8 @@ impl Services {
             health: Health::default(),
             large_answers,
             decoding: Arc::new(Semaphore::new(1)),
-            load: Load::default(),
+            load: Arc::new(Load::new()),
+            reporting: Arc::new(Semaphore::new(1)),
             join_tokens: JoinTokens::default(),
             replacements,
             backup,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_api::retcdpb::MemberState;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_http_server::grpc::Credentials;
 use retcd_peer::joining::{Denial, JoinRequest};
 use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
@@ -16,7 +16,7 @@ use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
-use super::{Services, admission, cluster, guard, inspection, lease};
+use super::{Services, admission, cluster, guard, inspection, lease, overview};
 use crate::background::{Minor, held_version};
 use crate::node::mailbox::Mailbox;
 
@@ -130,6 +130,11 @@ impl PeerRequests for PeerService {
     fn state(&self) -> BoxFuture<MemberState> {
         let services = self.services.clone();
         Box::pin(async move { inspection::own_state(&services).await })
+    }
+
+    fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {
+        let services = self.services.clone();
+        Box::pin(async move { overview::own(&services, request).await })
     }
 
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use retcd_api::error::{Code, RpcError};
 
-use super::registry::Histogram;
+use super::registry::{Histogram, exponential};
 use super::{Metrics, success_label};
 use crate::rpc::Rpc;
 
@@ -71,6 +71,10 @@ pub struct RequestHistograms {
     durations: Vec<[OnceLock<Arc<Histogram>>; 2]>,
     /// `etcd_server_range_duration_seconds` by success.
     ranges: [OnceLock<Arc<Histogram>>; 2],
+    /// Puts, deletions and transactions that may write, whatever their outcome. For the console's percentiles, not for scrapes.
+    pub writes: Histogram,
+    /// The same for ranges and read-only transactions.
+    pub reads: Histogram,
 }
 
 impl RequestHistograms {
@@ -82,7 +86,14 @@ impl RequestHistograms {
 
     pub(super) fn new() -> Self {
         let durations = (0..=Rpc::ALL.len()).map(|_| Default::default()).collect();
-        Self { durations, ranges: Default::default() }
+        // Buckets are 9 % wide, from 4 microseconds to a minute.
+        let bounds = exponential(4e-6, 2_f64.powf(1.0 / 8.0), 192);
+        Self {
+            durations,
+            ranges: Default::default(),
+            writes: Histogram::new(&bounds),
+            reads: Histogram::new(&bounds),
+        }
     }
 }
 
@@ -97,6 +108,15 @@ impl Metrics {
 
     /// Records the duration of a request that has ended.
     pub fn request_took(&self, kind: RequestKind, is_success: bool, took: Duration) {
+        match kind {
+            RequestKind::Call(Rpc::Put | Rpc::Txn | Rpc::DeleteRange) => {
+                self.requests.writes.observe_duration(took)
+            }
+            RequestKind::Call(Rpc::Range) | RequestKind::ReadonlyTxn => {
+                self.requests.reads.observe_duration(took)
+            }
+            RequestKind::Call(_) => {}
+        }
         let handle = &self.requests.durations[kind.index()][usize::from(is_success)];
         if let Some(histogram) = handle.get() {
             histogram.observe_duration(took);

@@ -164,6 +164,7 @@ retcd_data_copies gauge - -
 retcd_member_kind gauge kind -
 retcd_member_needed gauge member_id -
 retcd_observer_source gauge member_id -
+retcd_build_info gauge version -
 retcd_cluster_version_held gauge - -
 retcd_shadow_compared_revisions_total counter - -
 retcd_shadow_differences_total counter - -

@@ -1,0 +1,124 @@
+//! `Inspection.Overview`: the state, release and load of this member, or of all members, which it asks at their peer URLs.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use retcd_api::RETCD_VERSION;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::Member;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_http_server::grpc::Metadata;
+use retcd_net::{Dialer, Url};
+use retcd_peer::client::Client;
+
+use super::{Answer, HeaderKind, Services, cluster, decode, guard, inspection};
+use crate::backup::BackupStatus;
+
+pub(super) async fn overview(
+    services: &Services,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Answer, RpcError> {
+    let mut request: OverviewRequest = decode(message)?;
+    if request.clients {
+        guard::require_administrator(services, metadata).await?;
+    } else {
+        guard::require_authenticated(services, metadata).await?;
+    }
+    if request.time_ms == 0 {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        request.time_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+    }
+    let mut forwarded = request.clone();
+    forwarded.distributions = true;
+
+    let own_id = services.node.member_id();
+    let listed =
+        services.reader.members().into_iter().filter(|it| !request.local && it.id != own_id);
+    let mut requests = tokio::task::JoinSet::new();
+    for member in listed {
+        let (dialer, request) = (services.node.network().dialer().clone(), forwarded.clone());
+        let limit = services.config.peer_timeout().min(services.config.election_timeout * 2);
+        requests.spawn(async move {
+            let mut overview = fetch(&dialer, &member.peer_urls, &request, limit).await;
+            overview.state.get_or_insert_default().member = Some(cluster::to_api(member));
+            overview
+        });
+    }
+    let mut members = vec![own(services, forwarded).await?];
+    members.extend(requests.join_all().await);
+    members.sort_by_key(|overview| Some(overview.state.as_ref()?.member.as_ref()?.id));
+    let response = off_thread(services, move || retcd_load::combine(&request, members)).await?;
+    Ok(Answer::message(HeaderKind::Full { revision: services.reader.revision() }, &response))
+}
+
+/// This member's overview. May be called on the background runtime.
+pub(super) async fn own(
+    services: &Services,
+    request: OverviewRequest,
+) -> Result<MemberOverview, RpcError> {
+    let mut state = inspection::own_state(services).await;
+    // A member that has just joined does not yet find itself in the list.
+    let id = services.node.member_id();
+    let unlisted = || Member { id, name: services.config.name.clone(), ..Member::default() };
+    state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_api));
+    let mut overview = MemberOverview::default();
+    overview.state = Some(state);
+    overview.release = format!("retcd {RETCD_VERSION}");
+    overview.backup = services.backup.as_ref().map(BackupStatus::state);
+    overview.encryption = Some(services.encryption.state());
+    let (load, reader, metrics) =
+        (services.load.clone(), services.reader.clone(), services.node.metrics().clone());
+    off_thread(services, move || {
+        // Other pages show the number of keys, too, so it must not be that of the last sample.
+        metrics.mvcc_keys_total.set_count(reader.census().live_versions);
+        load.report(&request, &metrics, &mut overview);
+        overview
+    })
+    .await
+}
+
+/// Runs work of some milliseconds where it delays no other call, one at a time.
+async fn off_thread<T: Send + 'static>(
+    services: &Services,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    let permit = services.reporting.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
+    let done = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    done.await.map_err(|_| RpcError::Stopped)
+}
+
+/// Another member's overview. A failure is returned in the `error` of its state.
+async fn fetch(
+    dialer: &Dialer,
+    urls: &[String],
+    request: &OverviewRequest,
+    limit: Duration,
+) -> MemberOverview {
+    let mut overview = MemberOverview::default();
+    let mut error = inspection::NO_PEER_URL.to_owned();
+    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let client = Client { dialer, url: &url, limit };
+        match client.overview(request).await {
+            Ok(Some(overview)) => return overview,
+            Ok(None) => {
+                let state = inspection::fetch_state(dialer.clone(), vec![url.to_string()], limit);
+                let (state, version) = tokio::join!(state, client.version());
+                if state.status.is_some() {
+                    overview.release = retcd_load::OLDER_RETCD.into();
+                } else if let Ok(version) = version {
+                    overview.release = format!("etcd {}", version.etcdserver);
+                }
+                overview.state = Some(state);
+                overview.load_error = "only etcdctl console can read its metrics".into();
+                return overview;
+            }
+            Err(failure) => error = failure.to_string(),
+        }
+    }
+    overview.state = Some(MemberState { error, ..MemberState::default() });
+    overview
+}
