@@ -279,7 +279,7 @@ fn console(settings: &Settings) -> Result<retcd_console::Settings, Error> {
         _ => Mode::Read,
     };
     let (cluster, member) = (settings.text("console-name"), settings.text("name"));
-    Ok(retcd_console::Settings { mode, cluster, member, color })
+    Ok(retcd_console::Settings { mode, cluster, member, color, is_etcdctl: false })
 }
 
 fn backup(settings: &Settings) -> Option<Backup> {

@@ -1,4 +1,4 @@
-//! The console: pages for people under `/console/`, which the member serves itself.
+//! The console: pages for people under `/console/`, served by a member or by `etcdctl console`.
 //!
 //! The pages are made from `web/` and kept in `dist/`, so that a build needs no Node; `just console` rebuilds them. They use the JSON
 //! gateway like any other client: whoever opens them may do what their etcd user may, and nothing else.
@@ -146,7 +146,13 @@ mod tests {
     }
 
     fn settings(mode: Mode) -> Settings {
-        Settings { mode, cluster: String::new(), member: "m1".to_owned(), color: None }
+        Settings {
+            mode,
+            cluster: String::new(),
+            member: "m1".to_owned(),
+            color: None,
+            is_etcdctl: false,
+        }
     }
 
     fn text(response: &Response<Bytes>) -> &str {

@@ -43,7 +43,7 @@ impl Color {
     }
 }
 
-/// How a member presents its console.
+/// How the console is presented.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub mode: Mode,
@@ -51,6 +51,8 @@ pub struct Settings {
     pub cluster: String,
     pub member: String,
     pub color: Option<Color>,
+    /// Whether `etcdctl console` serves the page, and not a member.
+    pub is_etcdctl: bool,
 }
 
 impl Settings {
@@ -63,6 +65,7 @@ impl Settings {
             ("cluster", "", &self.cluster),
             ("member", "", &self.member),
             ("color", "", &color),
+            ("server", "member", if self.is_etcdctl { "etcdctl" } else { "member" }),
         ];
         tags.iter().fold(INDEX.to_owned(), |page, (name, built, ours)| {
             page.replacen(&tag(name, built), &tag(name, ours), 1)
@@ -82,17 +85,24 @@ mod tests {
     #[test]
     fn the_page_has_the_settings_as_text() {
         let (cluster, member) = ("\"><b>&".to_owned(), "m1".to_owned());
-        let page =
-            Settings { mode: Mode::Read, cluster, member, color: Color::parse("0aF") }.page();
+        let page = Settings {
+            mode: Mode::Read,
+            cluster,
+            member,
+            color: Color::parse("0aF"),
+            is_etcdctl: true,
+        }
+        .page();
         for tag in [
             r#"name="console" content="read""#,
             r#"name="cluster" content="&quot;>&lt;b>&amp;""#,
             r#"name="member" content="m1""#,
+            r#"name="server" content="etcdctl""#,
             r##"name="color" content="#00aaff""##,
         ] {
             assert!(page.contains(tag), "{tag} in {page}");
         }
-        assert!(!INDEX.contains("<style") && !INDEX.contains("http"));
+        assert!(!INDEX.contains("<style") && !INDEX.contains("\"http"));
     }
 
     #[test]

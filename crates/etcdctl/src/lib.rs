@@ -10,6 +10,7 @@
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
 //!   doctor/        facts about a cluster, and the rules that find its problems
+//!   console/       the server of `etcdctl console`           overview/      release and load of an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lock_queue.rs  the queue that `lock` and `elect` wait in
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
@@ -28,6 +29,7 @@ mod arguments;
 mod columns;
 mod commands;
 mod connector;
+mod console;
 mod decode;
 mod diagnosis;
 mod doctor;
@@ -41,6 +43,7 @@ mod log;
 #[cfg(test)]
 mod manual;
 mod metrics;
+mod overview;
 mod password;
 mod print;
 mod security;

@@ -1,7 +1,7 @@
 // The frame around all pages: header, login, and trouble of the member that affects every page.
 
 import { useEffect, useState } from 'preact/hooks';
-import { call, logOut, whenLoginNeeded } from './api/client';
+import { call, logOut, type Refused, whenLoginNeeded } from './api/client';
 import { useRead } from './api/hooks';
 import { visible } from './api/invisible';
 import { LeaderContext } from './api/leader';
@@ -11,13 +11,15 @@ import { Header } from './header';
 import { linkTo, usePlace } from './location';
 import { Login } from './pages/login';
 import { Page, type PageName, PAGES } from './pages/pages';
-import { clusterName } from './settings';
+import { clusterName, isEtcdctl } from './settings';
 
 export function App() {
   const { page, query } = usePlace();
   const name = Object.hasOwn(PAGES, page) ? (page as PageName) : 'cluster';
   const [needsLogin, setNeedsLogin] = useState(false);
-  useEffect(() => whenLoginNeeded(() => setNeedsLogin(true)), []);
+  // etcdctl has the credentials, so its console has no login form.
+  const [denial, setDenial] = useState<Refused>();
+  useEffect(() => whenLoginNeeded(isEtcdctl ? setDenial : () => setNeedsLogin(true)), []);
   const status = useRead(
     // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
     (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),
@@ -28,9 +30,10 @@ export function App() {
   const id = status.data?.header?.cluster_id;
   const cluster = visible(clusterName) || (id ? hex(id) : '');
   useEffect(() => {
-    document.title = [PAGES[name].title, cluster, 'etcd'].filter((part) => part !== '').join(' · ');
+    document.title = [PAGES[name].title, cluster, 'retcd'].filter((part) => part !== '').join(' · ');
   }, [name, cluster]);
   useEffect(() => scrollTo(0, 0), [name]);
+  if (denial && !(status.data && !status.error)) return <Denied error={denial} />;
   const trouble = !needsLogin && name !== 'cluster' && troubleOf(status.data, status.error);
   return (
     <RightsContext.Provider value={rights}>
@@ -56,10 +59,32 @@ export function App() {
   );
 }
 
+function Denied({ error }: { error: Refused }) {
+  return (
+    <main>
+      <div class="notice bad" role="alert">
+        <h1>No access</h1>
+        {error.message.includes('etcdctl console') ? (
+          <p>
+            Each URL of <code>etcdctl console</code> admits one browser, and ends when the command stops. Open the newest URL that it has printed.
+          </p>
+        ) : (
+          <p>
+            The cluster refuses etcdctl's credentials ({error.message}). Start <code>etcdctl console</code> again with <code>--user</code> or another certificate.
+          </p>
+        )}
+      </div>
+    </main>
+  );
+}
+
 function troubleOf(status: Status | undefined, error: Error | undefined): string | undefined {
   if (!status) return undefined;
-  if (error) return 'This member has stopped answering. What you see may be old.';
-  if (!status.leader) return 'This member has no leader. You see its own copy of the data, which may be old, and nothing can be changed.';
+  if (error) return `${isEtcdctl ? error.message.replace(/\.?$/, '.') : 'This member has stopped answering.'} What you see may be old.`;
+  if (!status.leader) {
+    const subject = isEtcdctl ? "No member has a leader. You see one member's" : 'This member has no leader. You see its own';
+    return `${subject} copy of the data, which may be old, and nothing can be changed.`;
+  }
   const [first] = alarmsOf(status);
   return first && `The alarm ${first.alarm} is raised, and writes are refused.`;
 }

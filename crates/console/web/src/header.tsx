@@ -7,15 +7,23 @@ import { linkTo } from './location';
 import { type PageName, PAGES } from './pages/pages';
 import { textColorOn } from './parts/color';
 import { nextTheme, theme } from './parts/theme';
-import { canEdit, clusterColor, memberName } from './settings';
+import { canEdit, clusterColor, isEtcdctl, memberName, readOnlyCause } from './settings';
 
 export function Header({ cluster, page, onLogOut }: { cluster: string; page: PageName; onLogOut: () => void }) {
   const [shownTheme, setShownTheme] = useState(theme);
   const name = user();
   return (
     <header style={clusterColor ? { '--cluster': clusterColor, '--on-cluster': textColorOn(clusterColor) } : {}}>
-      <a class="identity" href={linkTo('cluster')} title={`Cluster ${cluster}, member ${visible(memberName)}`}>
-        <b>{cluster || 'etcd'}</b> <span>{visible(memberName)}</span>
+      <span class="product">
+        <svg viewBox="0 0 20 20" aria-hidden="true">
+          <circle cx="10" cy="5" r="4" />
+          <circle cx="4.5" cy="15" r="4" />
+          <circle cx="15.5" cy="15" r="4" />
+        </svg>
+        retcd
+      </span>
+      <a class="identity" href={linkTo('cluster')} title={`Cluster ${cluster}${memberName && `, member ${visible(memberName)}`}`}>
+        <b>{cluster || 'Cluster'}</b> {memberName && <span>{visible(memberName)}</span>}
       </a>
       <nav aria-label="Pages">
         {Object.entries(PAGES).map(([path, { title }]) => (
@@ -26,17 +34,22 @@ export function Header({ cluster, page, onLogOut }: { cluster: string; page: Pag
       </nav>
       <div class="who">
         {!canEdit && (
-          <span class="tag" title="The member was started without --console=edit">
+          <span class="tag" title={readOnlyCause}>
             read only
           </span>
         )}
-        {name !== undefined && (
+        {name !== undefined && isEtcdctl && (
+          <span class="user dim" title="The user of etcdctl console">
+            {visible(name)}
+          </span>
+        )}
+        {name !== undefined && !isEtcdctl && (
           <button type="button" onClick={onLogOut}>
             Log out {visible(name)}
           </button>
         )}
-        <button type="button" onClick={() => setShownTheme(nextTheme())} title="Change the colors">
-          {{ system: 'Auto', light: 'Light', dark: 'Dark' }[shownTheme]}
+        <button type="button" onClick={() => setShownTheme(nextTheme())}>
+          Theme: {shownTheme === 'system' ? 'auto' : shownTheme}
         </button>
       </div>
     </header>

@@ -32,7 +32,7 @@ test.each([
   ['uee', 'good: The cluster survives the loss of 1 member'],
   ['uua', 'good: The cluster survives the loss of 1 member'],
   ['uaa', 'warn: One more loss stops writes'],
-  ['udd', 'bad: This member reaches no majority'],
+  ['udd', 'bad: No majority can be reached from here'],
 ])('the members %s with a leader', (letters, expected) => expect(verdict(letters)).toBe(expected));
 
 test('without a leader, a lost majority is not mistaken for an election', () => {

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { textColorOn } from '../src/parts/color';
 import { linesOf } from '../src/parts/differences';
-import { roundUp } from '../src/parts/plot';
+import { timeTicks, valueTicks } from '../src/parts/plot';
 import { count, duration, short, size } from '../src/parts/text';
 
 test('numbers are short', () => {
@@ -11,7 +11,14 @@ test('numbers are short', () => {
   expect([0, 0.5, 12, 1234, 2_500_000].map(short)).toEqual(['0', '0.50', '12', '1.2k', '2.5M']);
   expect([0, 0.00025, 0.0042, 0.25, 7, 600, 90_000, 400_000].map(duration)).toEqual(['0', '250 µs', '4.2 ms', '250 ms', '7.0 s', '10 min', '25 h', '4 days']);
   expect(count(1234567)).toBe('1\u202f234\u202f567');
-  expect([0, 0.03, 1, 11, 49, 51].map(roundUp)).toEqual([1, 0.05, 1, 20, 50, 100]);
+  expect(short(99.7)).toBe('100');
+});
+
+test('the axes of a chart have round labels', () => {
+  expect([0, 0.03, 1, 11, 400].map(valueTicks)).toEqual([[0], [0, 0.01, 0.02, 0.03], [0, 0.5, 1], [0, 5, 10, 15], [0, 100, 200, 300, 400]]);
+  const labels = (from: Date, seconds: number) => timeTicks(from.getTime() / 1000, from.getTime() / 1000 + seconds).map(({ label }) => label);
+  expect(labels(new Date(2026, 0, 9, 23, 51), 900)).toEqual(['23:55', '00:00', '00:05']);
+  expect(labels(new Date(2026, 0, 9, 12), 4 * 86_400)).toEqual(['01-10', '01-11', '01-12', '01-13']);
 });
 
 test('only the lines around a change are shown', () => {

@@ -12,6 +12,7 @@ use super::member_list::{Fallback, MemberList};
 use crate::diagnosis::{Survey, cause, name};
 use crate::failure::{self, last_attempt};
 use crate::log;
+use crate::overview;
 use crate::print::{
     EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, migration, status_columns,
 };
@@ -200,20 +201,27 @@ fn describe(reply: &AlarmResponse) -> Option<String> {
 
 fn status(invocation: &Invocation) -> Result<(), Failure> {
     let session = Session::open(invocation)?;
-    let prints_rules = session.printer.format == Format::Fields;
+    let prints_fields = session.printer.format == Format::Fields;
     let (all, failure) = call_each(&session, "status", async |client| {
         let status = client.status().await?;
         // Members of etcd do not know this question.
-        let rules = if prints_rules { client.inspection().rules().await.ok() } else { None };
+        let rules = if prints_fields { client.inspection().rules().await.ok() } else { None };
+        let release = if prints_fields { overview::release(&client, &status).await } else { None };
         let inspection = client.inspection();
         let (kinds, migration) = tokio::join!(Kinds::ask(&client), inspection.migration());
         let kind = kinds.of(status.header.unwrap_or_default().member_id);
-        Ok((status, rules.map_or(0, |rules| rules.level), kind, migration.unwrap_or_default()))
+        Ok((
+            status,
+            rules.map_or(0, |rules| rules.level),
+            kind,
+            migration.unwrap_or_default(),
+            release,
+        ))
     })?;
     let all: Vec<_> = all
         .into_iter()
-        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind, migration) }| {
-            EndpointStatus { endpoint, reply, rules_level, kind, migration }
+        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind, migration, release) }| {
+            EndpointStatus { endpoint, reply, rules_level, kind, migration, release }
         })
         .collect();
     session.print(&Reply::EndpointStatus(&all))?;

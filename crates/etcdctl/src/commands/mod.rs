@@ -9,6 +9,7 @@ mod auth;
 mod check;
 mod compaction;
 mod completion;
+mod console;
 mod defrag;
 mod del;
 mod doctor;
@@ -81,6 +82,7 @@ pub(crate) static ROOT: Command = Command {
         downgrade::COMMAND,
         options::COMMAND,
         HELP,
+        console::COMMAND,
         doctor::COMMAND,
         history::COMMAND,
         limit::COMMAND,

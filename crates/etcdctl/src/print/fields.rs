@@ -215,6 +215,7 @@ impl Fields {
             self.field("ShadowDifferences", shadow.differences);
             self.field("ShadowFirstDifferingRevision", shadow.first_differing_revision);
         }
+        status.release.iter().for_each(|release| self.quoted("Release", release));
         self.output.line("");
     }
 

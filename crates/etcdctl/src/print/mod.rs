@@ -156,6 +156,8 @@ pub(crate) struct EndpointStatus {
     pub(crate) kind: Option<&'static str>,
     /// Empty for an etcd member.
     pub(crate) migration: MigrationResponse,
+    /// Such as "retcd 0.2.2", if it was requested.
+    pub(crate) release: Option<String>,
 }
 
 impl EndpointStatus {

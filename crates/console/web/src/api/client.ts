@@ -1,6 +1,8 @@
-// Calls of the JSON gateway of the member that has served this page.
+// Calls of the JSON gateway of the server of this page: a member, or `etcdctl console`.
 
+import { isEtcdctl } from '../settings';
 import type { Reply, WatchReply } from './messages';
+import { session } from './session';
 
 const TOKEN = 'retcd-token';
 const USER = 'retcd-user';
@@ -38,15 +40,15 @@ export class Refused extends Error {
   }
 }
 
-let onLoginNeeded = (): void => undefined;
+let onLoginNeeded: (refused: Refused) => void = () => undefined;
 
 /** Sets what to do when a call is refused for want of a login. */
-export function whenLoginNeeded(action: () => void): void {
+export function whenLoginNeeded(action: (refused: Refused) => void): void {
   onLoginNeeded = action;
 }
 
 export function user(): string | undefined {
-  return sessionStorage.getItem(USER) ?? undefined;
+  return (isEtcdctl ? session()?.user : sessionStorage.getItem(USER)) ?? undefined;
 }
 
 export async function logIn(name: string, password: string): Promise<void> {
@@ -63,20 +65,24 @@ export function logOut(): void {
 /** Calls that a member answers from what it has itself. */
 const LOCAL = /^(inspection\/|watch$|maintenance\/(status|defragment)$)/;
 
-async function send(path: string, body: object, signal?: AbortSignal): Promise<Response> {
-  const headers: Record<string, string> = { 'Content-Type': 'application/json' };
-  const token = sessionStorage.getItem(TOKEN);
-  if (token) headers['Authorization'] = token;
+function send(path: string, body: object, signal?: AbortSignal, metadata: Record<string, string> = {}): Promise<Response> {
   // Without a leader the others would wait until they time out, and take up the few connections that a browser opens.
-  if (!LOCAL.test(path) && !('serializable' in body)) headers['Grpc-Metadata-Hasleader'] = 'true';
+  const needsLeader = !LOCAL.test(path) && !('serializable' in body);
+  return post(`../v3/${path}`, body, signal, { ...metadata, ...(needsLeader && { 'Grpc-Metadata-Hasleader': 'true' }) });
+}
+
+async function post(url: string, body: object, signal: AbortSignal | undefined, metadata: Record<string, string>): Promise<Response> {
+  const headers: Record<string, string> = { ...metadata, 'Content-Type': 'application/json' };
+  const token = isEtcdctl ? session()?.session : sessionStorage.getItem(TOKEN);
+  if (token) headers['Authorization'] = token;
   const init: RequestInit = { method: 'POST', headers, body: JSON.stringify(body) };
   if (signal) init.signal = signal;
   let response;
   try {
-    response = await fetch(`../v3/${path}`, init);
+    response = await fetch(url, init);
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Refused('This member does not answer.', 14);
+    throw new Refused(isEtcdctl ? 'etcdctl console does not answer. Start it again, and open the URL that it prints.' : 'This member does not answer.', 14);
   }
   if (!response.ok) throw refusal(await response.text(), response.status);
   return response;
@@ -94,7 +100,7 @@ function refusal(text: string, status: number): Refused {
   }
   if (refused.needsLogin) {
     logOut();
-    onLoginNeeded();
+    onLoginNeeded(refused);
   }
   return refused;
 }
@@ -103,6 +109,16 @@ function refusal(text: string, status: number): Refused {
 export async function call<T extends Reply>(path: string, body: object = {}, signal?: AbortSignal): Promise<T> {
   const response = await send(path, body, signal);
   return (await response.json()) as T;
+}
+
+/** Calls a method at one member. A member's own console reaches only that member. */
+export async function callMember(id: string, path: string): Promise<void> {
+  await send(path, {}, undefined, { 'Grpc-Metadata-Console-Member': id });
+}
+
+/** Calls a function of `etcdctl console` itself. */
+export async function callEtcdctl<T>(name: string, signal: AbortSignal): Promise<T> {
+  return (await (await post(name, {}, signal, {})).json()) as T;
 }
 
 /** Watches until `signal` is triggered, or the member ends it. */

@@ -150,10 +150,6 @@ export interface MemberState {
   round_trips?: { member: Int64; seconds?: number }[];
 }
 
-export interface Members extends Reply {
-  members?: MemberState[];
-}
-
 export interface Kinds extends Reply {
   observers?: string[];
   arbiters?: string[];
@@ -215,11 +211,6 @@ export interface Permission {
   permType?: 'READ' | 'WRITE' | 'READWRITE';
   key?: Base64;
   range_end?: Base64;
-}
-
-export interface Load extends Reply {
-  times?: Int64[];
-  series?: { name: string; values?: number[] }[];
 }
 
 export function number(text: Int64 | number | undefined): number {

@@ -2,7 +2,7 @@
 
 import { createContext } from 'preact';
 import { useContext } from 'preact/hooks';
-import { canEdit } from '../settings';
+import { canEdit, readOnlyCause } from '../settings';
 import { type Base64, compareBytes, type KeyRange, startsWith, toBytes } from './bytes';
 import { call, Refused, user } from './client';
 import type { Reply } from './messages';
@@ -21,7 +21,8 @@ export async function readRights(): Promise<Rights> {
   const name = user();
   if (name === undefined) return { isRoot: true, granted: [] };
   try {
-    const [{ enabled }, roles] = await Promise.all([call<Reply & { enabled?: boolean }>('auth/status'), rolesOf(name)]);
+    const enabled = await isAuthEnabled();
+    const roles = enabled ? await rolesOf(name).catch(noRolesIfUnknown) : [];
     const isRoot = !enabled || roles.includes('root');
     const rights = { isRoot, granted: isRoot ? [] : (await Promise.all(roles.map(permissionsOf))).flat() };
     sessionStorage.setItem(KEPT, JSON.stringify(rights));
@@ -33,13 +34,31 @@ export async function readRights(): Promise<Rights> {
   }
 }
 
+async function isAuthEnabled(): Promise<boolean> {
+  try {
+    return (await call<Reply & { enabled?: boolean }>('auth/status')).enabled === true;
+  } catch (error) {
+    // etcd before 3.7 tells only root.
+    if (error instanceof Refused && (error.isForbidden || isUnknownUser(error))) return true;
+    throw error;
+  }
+}
+
+/** The common name of a certificate need not be a user. */
+const isUnknownUser = (error: Error) => error.message.includes('user name not found');
+
+function noRolesIfUnknown(error: Error): string[] {
+  if (isUnknownUser(error)) return [];
+  throw error;
+}
+
 /** Undefined until the rights are known. */
 export const RightsContext = createContext<Rights | undefined>(undefined);
 
 /** Whether the console offers changes of members, alarms and the database, and the reason if it does not. */
 export function useAdministration(): { isOffered: boolean; reason?: string } {
   const rights = useContext(RightsContext);
-  if (!canEdit) return { isOffered: false, reason: 'This console is read-only: the member was started without --console=edit.' };
+  if (!canEdit) return { isOffered: false, reason: `This console is read-only: ${readOnlyCause}.` };
   if (rights?.isRoot === false) return { isOffered: false, reason: 'Only users with the role root may change the cluster.' };
   return { isOffered: rights !== undefined };
 }

@@ -1,65 +1,99 @@
-// What the member has done since its start.
+// Charts of all members over a range of time.
 
-import { call } from '../api/client';
+import { useState } from 'preact/hooks';
 import { useRead } from '../api/hooks';
-import { type Load as Measured, number } from '../api/messages';
-import { Nothing, Problem } from '../parts/notes';
+import { number } from '../api/messages';
+import { latestOf, nameOf, type Overview, readOverview, valuesOf } from '../api/overview';
+import { replace } from '../location';
+import { LoadGaps } from '../parts/load-gaps';
+import { Problem } from '../parts/notes';
 import { type Line, Plot } from '../parts/plot';
-import { duration, short, size } from '../parts/text';
+import { duration, perSecond, short, size } from '../parts/text';
 
-interface PlotOf {
+const RANGES: Record<string, number> = { '5m': 300, '15m': 900, '1h': 3600, '6h': 21_600, '24h': 86_400, '7d': 604_800 };
+const POINTS = 120;
+
+interface Chart {
   title: string;
   unit: (value: number) => string;
-  /** Names of the series, with their labels. */
-  lines: Record<string, string>;
-  /** Whether the values count what has happened since the moment before. */
-  isRate?: boolean;
+  /** The names of the curves that can be chosen, by their labels. */
+  curves: Record<string, string>;
+  /** Whether the cluster has a line of its own, as a sum or a percentile of all requests. */
+  hasTotal?: boolean;
 }
 
-const perSecond = (value: number) => `${short(value)}/s`;
+const percentiles = (name: string) => ({ p99: `${name}_p99_seconds`, p50: `${name}_p50_seconds` });
 
-const PLOTS: PlotOf[] = [
-  { title: 'Requests', unit: perSecond, isRate: true, lines: { puts: 'puts', ranges: 'reads', transactions: 'transactions', deletes: 'deletes' } },
-  { title: 'Answer time of puts and reads', unit: duration, lines: { put_p50_seconds: 'put, half', put_p99_seconds: 'put, 99 %', range_p99_seconds: 'read, 99 %' } },
-  { title: 'Where writes spend their time (99 %)', unit: duration, lines: { queue_p99_seconds: 'queue', log_p99_seconds: 'log, with sync to disk', apply_p99_seconds: 'apply' } },
-  { title: 'Writes of the database file', unit: duration, lines: { database_commit_p50_seconds: 'half', database_commit_p99_seconds: '99 %' } },
-  { title: 'Watch events', unit: perSecond, isRate: true, lines: { watch_events: 'events' } },
-  { title: 'Revisions that the slowest watcher is behind', unit: short, lines: { watch_lag_revisions: 'revisions' } },
-  { title: 'Memory and database', unit: size, lines: { memory_bytes: 'memory', database_bytes: 'database', database_in_use_bytes: 'in use' } },
-  { title: 'Traffic of clients', unit: (value) => `${size(value)}/s`, isRate: true, lines: { received_bytes: 'received', sent_bytes: 'sent' } },
-  { title: 'Keys', unit: short, lines: { keys: 'keys' } },
-  { title: 'Trouble', unit: short, lines: { failed_proposals: 'failed proposals', leader_changes: 'changes of the leader', waiting_proposals: 'waiting proposals' } },
+const CHARTS: Chart[] = [
+  { title: 'Requests', unit: perSecond, hasTotal: true, curves: { Writes: 'writes', Reads: 'reads' } },
+  { title: 'Write latency', unit: duration, hasTotal: true, curves: percentiles('write') },
+  { title: 'Read latency', unit: duration, hasTotal: true, curves: percentiles('read') },
+  { title: 'Write path p99', unit: duration, curves: { 'WAL sync': 'log_p99_seconds', Queue: 'queue_p99_seconds', Apply: 'apply_p99_seconds' } },
+  { title: 'Backend commits', unit: duration, curves: percentiles('database_commit') },
+  { title: 'Applied operations', unit: perSecond, curves: { Puts: 'puts', Deletes: 'deletes', Txns: 'transactions' } },
+  { title: 'Watches', unit: short, curves: { 'Events/s': 'watch_events', Watchers: 'watchers', 'Lag in revisions': 'watch_lag_revisions' } },
+  { title: 'Client traffic', unit: (value) => `${size(value)}/s`, hasTotal: true, curves: { Sent: 'sent_bytes', Received: 'received_bytes' } },
+  { title: 'Database and memory', unit: size, curves: { Size: 'database_bytes', 'In use': 'database_in_use_bytes', Memory: 'memory_bytes' } },
+  { title: 'CPU', unit: (value) => `${short(100 * value)}\u00a0%`, curves: { CPU: 'cpu_seconds' } },
+  { title: 'Keys', unit: short, curves: { Keys: 'keys' } },
+  { title: 'Proposals and elections', unit: short, curves: { Pending: 'waiting_proposals', 'Failed/s': 'failed_proposals', 'Elections/s': 'leader_changes' } },
 ];
 
-export function Load() {
-  const { data, error } = useRead((signal) => call<Measured>('inspection/load', {}, signal), [], { interval: 5000 });
-  const times = (data?.times ?? []).map(number);
-  const line = (name: string, label: string, isRate: boolean): Line => {
-    const values = data?.series?.find((series) => series.name === name)?.values ?? [];
-    const perTime = (value: number, at: number) => value / Math.max(1, (times[at] ?? 0) - (times[at - 1] ?? times[at] ?? 0));
-    return { label, values: isRate ? values.map(perTime) : values };
-  };
+function linesOf(overview: Overview, name: string, hasTotal = false): Line[] {
+  const members = overview.members.map((member, color) => ({ label: nameOf(member.state), values: valuesOf(member, name), latest: latestOf(member, name), color }));
+  const total = { label: 'all members', values: valuesOf(overview, name), latest: latestOf(overview, name) };
+  return hasTotal && members.length > 1 ? [total, ...members] : members;
+}
+
+export function Load({ query }: { query: URLSearchParams }) {
+  const [range, seconds] = Object.entries(RANGES).find(([name]) => name === query.get('range')) ?? ['15m', 900];
+  const [chosen, setChosen] = useState(CHARTS.map(({ curves }) => Object.values(curves)[0] ?? ''));
+  const { data, error } = useRead(
+    async (signal) => ({ curves: chosen, overview: await readOverview({ curves: [...chosen, 'writes', 'reads'], range_seconds: seconds, points: POINTS }, signal) }),
+    [],
+    { interval: seconds > 3600 ? 30_000 : 5000, version: `${seconds} ${chosen.join()}` },
+  );
   return (
     <>
       <div class="title">
         <h1>Load</h1>
-        {times.length > 1 && <p>of this member since {new Date((times[0] ?? 0) * 1000).toLocaleString()}</p>}
+        <Choice label="Time range" options={Object.keys(RANGES).map((name) => [name, name])} chosen={range} onChoose={(name) => replace('load', { range: name })} />
       </div>
       {error && <Problem error={error} />}
-      {data && times.length < 2 && <Nothing>The member has just started. The first plots come in some seconds.</Nothing>}
-      {times.length > 1 && (
-        <div class="plots">
-          {PLOTS.map(({ title, unit, lines, isRate = false }) => (
-            <Plot
-              key={title}
-              title={title}
-              unit={unit}
-              times={times}
-              lines={Object.entries(lines).map(([name, label]) => line(name, label, isRate))}
-            />
-          ))}
-        </div>
+      {data && (
+        <>
+          <LoadGaps members={data.overview.members} />
+          <div class="plots">
+            {CHARTS.map(({ title, unit, curves, hasTotal }, at) => (
+              <Plot key={title} title={title} unit={unit} times={(data.overview.times ?? []).map(number)} lines={linesOf(data.overview, data.curves[at] ?? '', hasTotal)}>
+                {Object.keys(curves).length > 1 && (
+                  <Choice label={title} options={Object.entries(curves)} chosen={data.curves[at]} onChoose={(name) => setChosen(chosen.with(at, name))} />
+                )}
+              </Plot>
+            ))}
+          </div>
+        </>
       )}
     </>
+  );
+}
+
+interface ChoiceProps {
+  label: string;
+  /** The label and the value of each. */
+  options: [string, string][];
+  chosen: string | undefined;
+  onChoose: (value: string) => void;
+}
+
+function Choice({ label, options, chosen, onChoose }: ChoiceProps) {
+  return (
+    <div class="bar choice" role="group" aria-label={label}>
+      {options.map(([text, value]) => (
+        <button key={value} type="button" aria-pressed={value === chosen} onClick={() => onChoose(value)}>
+          {text}
+        </button>
+      ))}
+    </div>
   );
 }

@@ -8,13 +8,14 @@ import { Cluster } from './cluster/cluster';
 type Content = ComponentType<{ query: URLSearchParams }>;
 
 export const PAGES = {
-  cluster: { title: 'Cluster', load: async () => Cluster },
+  cluster: { title: 'Overview', load: async () => Cluster },
+  load: { title: 'Load', load: async () => (await import('./load')).Load },
+  clients: { title: 'Clients', load: async () => (await import('./clients')).Clients },
   keys: { title: 'Keys', load: async () => (await import('./keys/keys')).Keys },
   watch: { title: 'Watch', load: async () => (await import('./watch')).Watch },
   space: { title: 'Space', load: async () => (await import('./space')).Space },
   leases: { title: 'Leases', load: async () => (await import('./leases')).Leases },
   access: { title: 'Access', load: async () => (await import('./access/access')).Access },
-  load: { title: 'Load', load: async () => (await import('./load')).Load },
 } satisfies Record<string, { title: string; load: () => Promise<Content> }>;
 
 export type PageName = keyof typeof PAGES;
@@ -26,7 +27,7 @@ export function Page({ name, query }: { name: PageName; query: URLSearchParams }
   // A browser does not ask again for a module that it has failed to load.
   return (
     <div class="notice bad" role="alert">
-      <p>This page cannot be shown. The member may be down, or may have been upgraded since the console was opened.</p>
+      <p>This page cannot be shown. The console's server may be down, or may have been upgraded since the console was opened.</p>
       <button type="button" onClick={() => location.reload()}>
         Reload
       </button>

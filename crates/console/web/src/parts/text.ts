@@ -37,7 +37,7 @@ export function short(value: number): string {
   ];
   const [step, letter] = steps.find(([from]) => Math.abs(value) >= from) ?? [1, ''];
   const scaled = value / step;
-  return `${Math.abs(scaled) >= 100 || Number.isInteger(scaled) ? Math.round(scaled) : scaled.toPrecision(2)}${letter}`;
+  return `${Math.abs(scaled) >= 99.5 || Number.isInteger(scaled) ? Math.round(scaled) : scaled.toPrecision(2)}${letter}`;
 }
 
 export function duration(seconds: number): string {
@@ -54,4 +54,11 @@ export function duration(seconds: number): string {
 export function timestamp(milliseconds: number): string {
   const offset = new Date(milliseconds).getTimezoneOffset() * 60_000;
   return new Date(milliseconds - offset).toISOString().slice(0, 19).replace('T', ' ');
+}
+
+export const perSecond = (value: number) => `${short(value)}/s`;
+
+/** A value in its unit, or a dash if it is unknown. */
+export function known(value: number | undefined, unit: (value: number) => string): string {
+  return value !== undefined && Number.isFinite(value) ? unit(value) : '–';
 }

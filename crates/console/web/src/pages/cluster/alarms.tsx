@@ -2,6 +2,7 @@
 
 import { useState } from 'preact/hooks';
 import { call } from '../../api/client';
+import { useNeedsLeader } from '../../api/leader';
 import type { Alarm } from '../../api/messages';
 import { useAdministration } from '../../api/rights';
 import { Question } from '../../parts/dialog';
@@ -13,6 +14,7 @@ export async function disarm(alarms: Alarm[]): Promise<void> {
 /** `name` is that of the member which the alarm is about. */
 export function Corrupt({ alarm, name, onChange }: { alarm: Alarm; name: string; onChange: () => void }) {
   const { isOffered, reason } = useAdministration();
+  const needsLeader = useNeedsLeader();
   const [isAsked, setAsked] = useState(false);
   return (
     <div class="notice bad" role="alert">
@@ -20,7 +22,7 @@ export function Corrupt({ alarm, name, onChange }: { alarm: Alarm; name: string;
       <p>Replace the member, then disarm the alarm. {reason}</p>
       <div class="bar">
         {isOffered && (
-          <button type="button" onClick={() => setAsked(true)}>
+          <button type="button" {...needsLeader} onClick={() => setAsked(true)}>
             Disarm
           </button>
         )}

@@ -3,8 +3,8 @@
 import { useState } from 'preact/hooks';
 import { call } from '../../api/client';
 import type { MemberState } from '../../api/messages';
+import { nameOf } from '../../api/overview';
 import { Question } from '../../parts/dialog';
-import { nameOf } from './health';
 
 export type Change = { kind: 'lead' | 'promote' | 'remove'; of: MemberState } | { kind: 'add' };
 

@@ -1,45 +1,64 @@
-// The members, how they are, and what to do if they are not well.
+// The Overview page: the state of the cluster and its members, and what to do about problems.
 
 import { useState } from 'preact/hooks';
-import { call } from '../../api/client';
+import { call, Refused } from '../../api/client';
 import { useRead } from '../../api/hooks';
-import { alarmsOf, hex, type Kinds, type Members, type Migration, type Redundancy } from '../../api/messages';
+import { useNeedsLeader } from '../../api/leader';
+import { alarmsOf, hex, type Kinds, type Migration, type Redundancy, type Reply } from '../../api/messages';
+import { nameOf, readOverview } from '../../api/overview';
 import { useAdministration } from '../../api/rights';
+import { LoadGaps } from '../../parts/load-gaps';
 import { Problem } from '../../parts/notes';
+import { isEtcdctl } from '../../settings';
 import { Corrupt } from './alarms';
 import { type Change, ChangeDialog } from './changes';
-import { healthOf, nameOf } from './health';
+import { Doctor } from './doctor';
+import { CURVES, Figures, RecentLoad } from './figures';
+import { healthOf } from './health';
 import { MemberTable, RoundTrips } from './members';
 import { Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
 import { Consoles, Verdict } from './verdict';
 
-/** The member answers all of this also while it has no leader. */
+/** The answer to a call that etcd lacks is empty. */
+async function ifKnown<T extends Reply>(path: string, signal: AbortSignal): Promise<Partial<T>> {
+  try {
+    return await call<T>(path, {}, signal);
+  } catch (error) {
+    if (error instanceof Refused && error.code === 12) return {};
+    throw error;
+  }
+}
+
+/** Members answer all of this also while they have no leader. */
 async function readCluster(signal: AbortSignal) {
-  const [{ header, members = [] }, kinds, redundancy, migration] = await Promise.all([
-    call<Members>('inspection/members', {}, signal),
-    call<Kinds>('inspection/kinds', {}, signal),
-    call<Redundancy>('inspection/redundancy', {}, signal),
-    call<Migration>('inspection/migration', {}, signal),
+  const [overview, kinds, redundancy, migration] = await Promise.all([
+    readOverview({ curves: CURVES, range_seconds: 600, points: 60 }, signal),
+    ifKnown<Kinds>('inspection/kinds', signal),
+    ifKnown<Redundancy>('inspection/redundancy', signal),
+    ifKnown<Migration>('inspection/migration', signal),
   ]);
-  members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', { numeric: true }));
-  const own = members.find(({ member }) => member.ID === header?.member_id);
-  if (!own) throw new Error('This member is not part of the cluster.');
-  return { members, own, kinds, redundancy, migration, revision: header?.revision ?? '0' };
+  const members = overview.members.map(({ state }) => state);
+  const own = members.find(({ member }) => member.ID === overview.header?.member_id);
+  if (!own) throw new Error('The member that answers is not part of the cluster.');
+  const releases = new Map(overview.members.map(({ state, release }) => [state.member.ID, release]));
+  const health = healthOf(members, kinds.arbiters, redundancy);
+  return { overview, members, own, releases, kinds, health, alarms: alarmsOf(own.status), migration, revision: overview.header?.revision ?? '0' };
 }
 
 export function Cluster() {
   const { data, error, refresh } = useRead(readCluster, [], { interval: 2000 });
   const { isOffered, reason } = useAdministration();
   const [change, setChange] = useState<Change>();
-  const mayChange = isOffered && !error && data?.own.status?.leader !== undefined;
-  const others = data?.members.filter((state) => state !== data.own) ?? [];
+  const needsLeader = useNeedsLeader();
+  const mayChange = isOffered && !error && data !== undefined;
+  const others = isEtcdctl ? [] : (data?.members.filter((state) => state !== data.own) ?? []);
   return (
     <>
       <div class="title">
-        <h1>Cluster</h1>
+        <h1>Overview</h1>
         {mayChange && (
-          <button type="button" onClick={() => setChange({ kind: 'add' })}>
+          <button type="button" {...needsLeader} onClick={() => setChange({ kind: 'add' })}>
             Add a member
           </button>
         )}
@@ -54,10 +73,16 @@ export function Cluster() {
         <>
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}
           <State {...data} onChange={refresh} />
+          <Figures {...data} arbiters={data.kinds.arbiters ?? []} />
+          <LoadGaps members={data.overview.members.filter(({ release }) => release)} />
           <MemberTable {...data} onChange={mayChange ? setChange : undefined} />
           {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
+          <RecentLoad overview={data.overview} />
+          <div class="columns">
+            <Doctor state={JSON.stringify([data.health.spare, data.members.map(({ status }) => status && [!status.leader, status.errors?.length]), [...data.releases]])} />
+            {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
+          </div>
           <Rollback {...data.migration} />
-          {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
         </>
       )}
       {change && (
@@ -74,10 +99,9 @@ export function Cluster() {
 }
 
 /** The verdict and the alarms, the most urgent first. */
-function State({ members, own, kinds, redundancy, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
+function State({ members, own, health, alarms, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
   const hasLeader = own.status?.leader !== undefined;
-  const alarms = alarmsOf(own.status);
-  const verdict = <Verdict health={healthOf(members, kinds.arbiters, redundancy)} hasLeader={hasLeader} />;
+  const verdict = <Verdict health={health} hasLeader={hasLeader} />;
   const isVerdictFirst = !hasLeader || alarms.length === 0;
   return (
     <>

@@ -1,7 +1,6 @@
 // What the answers of the members mean for the cluster.
 
-import { visible } from '../../api/invisible';
-import { hex, type MemberState, type Redundancy } from '../../api/messages';
+import type { MemberState, Redundancy } from '../../api/messages';
 
 export interface Health {
   voters: number;
@@ -19,8 +18,6 @@ export interface Health {
   /** How many more voters may fail, whichever they are, before writes stop. Negative without a majority. */
   spare: number;
 }
-
-export const nameOf = ({ member }: MemberState) => visible(member.name || hex(member.ID));
 
 /** A member of etcd has no status for its peers, but saying so is an answer. */
 export const answers = ({ status, error = '' }: MemberState) => status !== undefined || error.startsWith('a member of etcd');
@@ -52,7 +49,7 @@ export function healthOf(members: MemberState[], arbiters: string[] = [], { vote
 
 /** Whether writes go on and what would stop them, in one sentence. */
 export function verdictOf({ voters, missing, unfit, lacksSecondCopy, spare }: Health, hasLeader: boolean): { level: 'good' | 'warn' | 'bad'; text: string } {
-  if (spare < 0) return { level: 'bad', text: hasLeader ? 'This member reaches no majority' : 'No majority: writes have stopped' };
+  if (spare < 0) return { level: 'bad', text: hasLeader ? 'No majority can be reached from here' : 'No majority: writes have stopped' };
   if (!hasLeader) return { level: 'bad', text: 'No leader: writes wait for an election' };
   if (lacksSecondCopy) return { level: 'warn', text: 'Only one copy of the data is left' };
   if (spare === 0) return { level: 'warn', text: voters === 1 ? 'Losing the only voting member stops writes' : 'One more loss stops writes' };

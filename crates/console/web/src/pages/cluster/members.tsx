@@ -1,17 +1,22 @@
 // The tables of members and of the times between them.
 
 import { visible } from '../../api/invisible';
+import { useNeedsLeader } from '../../api/leader';
 import { hex, isAlarmText, type Kinds, type MemberState, number } from '../../api/messages';
+import { nameOf } from '../../api/overview';
 import { Table } from '../../parts/table';
 import { count, duration, size } from '../../parts/text';
+import { isEtcdctl } from '../../settings';
 import type { Change } from './changes';
-import { answers, nameOf } from './health';
+import { answers } from './health';
 import { Quota } from './quota';
 
 interface Props {
   members: MemberState[];
   own: MemberState;
   kinds: Kinds;
+  /** By member ID. */
+  releases: Map<string, string | undefined>;
   /** Undefined if no changes are offered. */
   onChange: ((change: Change) => void) | undefined;
 }
@@ -26,12 +31,12 @@ export function MemberTable(props: Props) {
         <>
           <th>Member</th>
           <th>Role</th>
-          <th>Version</th>
+          <th>Release</th>
           <th class="number">Term</th>
           <th class="number">Applied</th>
-          <th class="number">Behind</th>
+          <th class="number">Lag</th>
           <th class="number">Database and quota</th>
-          <th class="number">Free in the file</th>
+          <th class="number">Reclaimable</th>
         </>
       }
     >
@@ -42,7 +47,7 @@ export function MemberTable(props: Props) {
   );
 }
 
-function MemberRow({ state, members, own, kinds, onChange }: Props & { state: MemberState }) {
+function MemberRow({ state, members, own, kinds, releases, onChange }: Props & { state: MemberState }) {
   const { member, status, error } = state;
   const committed = Math.max(...members.map((other) => number(other.status?.raftIndex)));
   const applied = number(status?.raftAppliedIndex);
@@ -51,6 +56,7 @@ function MemberRow({ state, members, own, kinds, onChange }: Props & { state: Me
   const role = kind ?? (isLeader ? 'leader' : member.isLearner ? 'learner' : 'follower');
   // Alarms are the same at all members, and are explained above the table.
   const errors = error ? [error] : (status?.errors ?? []).filter((text) => !isAlarmText(text));
+  const needsLeader = useNeedsLeader();
   const cell = (label: string, content: preact.ComponentChildren) => (
     <td data-label={label} class="number">
       {status && content}
@@ -60,39 +66,39 @@ function MemberRow({ state, members, own, kinds, onChange }: Props & { state: Me
     <tr>
       <th scope="row">
         <span class={`dot ${!answers(state) ? 'bad' : status?.errors?.length ? 'warn' : 'good'}`} />
-        {nameOf(state)} {state === own && <span class="tag dim">this one</span>}
+        {nameOf(state)} {state === own && !isEtcdctl && <span class="tag dim">this one</span>}
         <small>
           {hex(member.ID)} {visible((member.clientURLs ?? []).join(' '))}
         </small>
         {errors.map((text) => (
-          <small key={text} class="bad">
+          <small key={text} class={answers(state) && error ? undefined : 'bad'}>
             {visible(text)}
           </small>
         ))}
       </th>
       <td data-label="Role">{answers(state) ? role : <span class="bad">no answer{(kind || member.isLearner) && ` (${role})`}</span>}</td>
-      <td data-label="Version">{status?.version}</td>
-      {cell('Term', count(number(status?.raftTerm)))}
+      <td data-label="Release">{visible(releases.get(member.ID) ?? '')}</td>
+      {cell('Term', status?.raftTerm ? count(number(status.raftTerm)) : '–')}
       {cell('Applied', count(applied))}
-      {cell('Behind', count(committed - Math.min(committed, applied)))}
+      {cell('Lag', count(committed - Math.min(committed, applied)))}
       <td data-label="Database" class="number wide">
         {status && <Quota status={status} />}
       </td>
-      {cell('Free in the file', size(Math.max(0, number(status?.dbSize) - number(status?.dbSizeInUse))))}
+      {cell('Reclaimable', size(Math.max(0, number(status?.dbSize) - number(status?.dbSizeInUse))))}
       {onChange && (
         <td class="buttons">
           {role === 'learner' && (
-            <button type="button" onClick={() => onChange({ kind: 'promote', of: state })}>
+            <button type="button" {...needsLeader} onClick={() => onChange({ kind: 'promote', of: state })}>
               Promote
             </button>
           )}
           {role === 'follower' && answers(state) && (
-            <button type="button" onClick={() => onChange({ kind: 'lead', of: state })}>
+            <button type="button" {...needsLeader} onClick={() => onChange({ kind: 'lead', of: state })}>
               Make leader
             </button>
           )}
           {members.some((other) => other !== state && !other.member.isLearner) && (
-            <button type="button" class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
+            <button type="button" {...needsLeader} class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
               Remove
             </button>
           )}
@@ -110,8 +116,8 @@ export function RoundTrips({ members }: { members: MemberState[] }) {
   ));
   return (
     <section>
-      <h2>Time to another member and back</h2>
-      <Table label="Round trips" kind="matrix" head={[<th key="from">From</th>, ...head]}>
+      <h2>Round-trip time</h2>
+      <Table label="Round-trip time" kind="matrix" head={[<th key="from">From</th>, ...head]}>
         {members.map((from) => (
           <tr key={from.member.ID}>
             <th scope="row">{nameOf(from)}</th>

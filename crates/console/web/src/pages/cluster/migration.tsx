@@ -4,6 +4,7 @@ import { visible } from '../../api/invisible';
 import { hex, type Migration, number, type ShadowReport } from '../../api/messages';
 import { Table } from '../../parts/table';
 import { size } from '../../parts/text';
+import { isEtcdctl } from '../../settings';
 
 export function Rollback({ rollback }: Migration) {
   return (
@@ -32,7 +33,7 @@ export function Shadow({ differences, verified_revision, summary, members = [] }
   return (
     <section>
       <div class={`notice ${differences ? 'bad' : verified_revision ? 'good' : 'warn'}`}>
-        <h2>This member is a shadow</h2>
+        <h2>{isEtcdctl ? `${visible(members[0]?.name ?? 'One member')} is a shadow` : 'This member is a shadow'}</h2>
         <p>{summary.split('`').map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>
       </div>
       <Table label="Shadow comparison" kind="cards" head={head}>

@@ -1,21 +1,22 @@
 // How full the databases are, and the steps that make room.
 
 import { useState } from 'preact/hooks';
-import { call } from '../../api/client';
+import { call, callMember } from '../../api/client';
 import { type Alarm, type MemberState, number, type Status } from '../../api/messages';
+import { nameOf } from '../../api/overview';
 import { useAdministration } from '../../api/rights';
 import { linkTo } from '../../location';
 import { Question } from '../../parts/dialog';
 import { listed, size } from '../../parts/text';
+import { isEtcdctl } from '../../settings';
 import { disarm } from './alarms';
-import { nameOf } from './health';
 import { Consoles } from './verdict';
 
 /** The part of the quota from which on the member warns in its log, too. */
-const NEARLY_FULL = 0.8;
+export const NEARLY_FULL = 0.8;
 
 /** The part of the quota that the database file takes; 0 without a quota. */
-function fullness(status: Status | undefined): number {
+export function fullness(status: Status | undefined): number {
   const quota = number(status?.dbSizeQuota);
   return quota > 0 ? number(status?.dbSize) / quota : 0;
 }
@@ -29,14 +30,18 @@ export function Quota({ status }: { status: Status }) {
   return (
     <>
       {usage(status)}
-      {fullness(status) > 0 && <meter aria-hidden="true" value={fullness(status)} low={NEARLY_FULL} high={0.95} optimum={0} />}
+      {fullness(status) > 0 && <Meter status={status} />}
     </>
   );
 }
 
+export function Meter({ status }: { status: Status }) {
+  return <meter aria-hidden="true" value={fullness(status)} low={NEARLY_FULL} high={0.95} optimum={0} />;
+}
+
 interface Props {
   members: MemberState[];
-  /** The member that serves this page. */
+  /** The member that has answered. */
   own: MemberState;
   revision: string;
   /** The NOSPACE alarms. */
@@ -50,6 +55,8 @@ interface Step {
   text: string;
   run: () => Promise<unknown>;
   done: string;
+  /** Whether it works without a leader. */
+  isLocal?: boolean;
 }
 
 /** Shown while NOSPACE is raised or a database is nearly full. */
@@ -60,11 +67,11 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
   const isRaised = alarms.length > 0;
   const full = members.filter(({ member, status }) => fullness(status) >= NEARLY_FULL || alarms.some(({ memberID }) => memberID === member.ID));
   if (!isRaised && full.length === 0) return null;
-  const others = members.filter((state) => state !== own && state.status);
-  const button = (step: Step, needsLeader = true) =>
-    isOffered &&
-    (!needsLeader || own.status?.leader) && (
-      <button type="button" onClick={() => setAsked(step)}>
+  const reachable = isEtcdctl ? members.filter(({ member, status }) => status && member.clientURLs) : [own];
+  const others = isEtcdctl ? [] : members.filter((state) => state !== own && state.status);
+  const button = (step: Step) =>
+    isOffered && (
+      <button key={step.action} type="button" disabled={!step.isLocal && !own.status?.leader} onClick={() => setAsked(step)}>
         {step.action}
       </button>
     );
@@ -86,7 +93,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
             {button({
               action: 'Compact',
               title: `Compact up to revision ${revision}?`,
-              text: 'Older versions of all keys are dropped on all members, and deleted keys cannot be put back any more. Watchers that lag behind must start again.',
+              text: 'Older versions of all keys are dropped on all members, and deleted keys cannot be restored any more. Watchers that lag behind must start again.',
               run: () => compact(revision),
               done: `Compacted up to revision ${revision}.`,
             })}
@@ -102,22 +109,22 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
             </>
           )}
           <div class="bar">
-            {button(
-              {
-                action: `Defragment ${nameOf(own)}`,
-                title: `Defragment ${nameOf(own)}?`,
-                text: `This rewrites its database file, and needs about ${size(number(own.status?.dbSizeInUse))} of free disk meanwhile.`,
-                run: () => call('maintenance/defragment'),
-                done: `Defragmented ${nameOf(own)}.`,
-              },
-              false,
+            {reachable.map((state) =>
+              button({
+                action: `Defragment ${nameOf(state)}`,
+                title: `Defragment ${nameOf(state)}?`,
+                text: `This rewrites its database file, and needs about ${size(number(state.status?.dbSizeInUse))} of free disk meanwhile. An etcd member serves no requests until it is done.`,
+                run: () => callMember(state.member.ID, 'maintenance/defragment'),
+                done: `Defragmented ${nameOf(state)}.`,
+                isLocal: true,
+              }),
             )}
             <code>etcdctl defrag --cluster</code>
           </div>
         </li>
         {isRaised && (
           <li>
-            Allow puts again. By default the members do the last two steps by themselves once there has been room for 30 seconds.
+            Allow puts again. By default retcd members do the last two steps by themselves once there has been room for 30 seconds.
             <div class="bar">
               {button({
                 action: 'Disarm',

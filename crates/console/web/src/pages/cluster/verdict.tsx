@@ -1,8 +1,10 @@
-// The first thing on the Cluster page: whether writes go on, who is missing, and what to do.
+// The first thing on the Overview page: whether writes go on, who is missing, and what to do.
 
 import type { MemberState } from '../../api/messages';
+import { nameOf } from '../../api/overview';
 import { listed } from '../../parts/text';
-import { type Health, nameOf, verdictOf } from './health';
+import { isEtcdctl } from '../../settings';
+import { type Health, verdictOf } from './health';
 
 export function Verdict({ health, hasLeader }: { health: Health; hasLeader: boolean }) {
   const { voters, majority, answering, missing, unfit, spare } = health;
@@ -28,7 +30,7 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
         <>
           <p>
             {hasLeader ? 'Unless the leader reaches more members, writes' : 'Writes'}, linearizable reads, lease renewals, logins and changes of
-            members fail until a majority is back. This console shows this member's copy of the data, which may be old.
+            members fail until a majority is back. This console shows one member's copy of the data, which may be old.
           </p>
           <ol>
             <li>
@@ -36,7 +38,13 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
               The cluster then goes on by itself and loses nothing.
             </li>
             <li>
-              If only this member is cut off, the others may still work. Look at their consoles: <Consoles members={missing} />.
+              {isEtcdctl ? (
+                <>If only the network from here is cut, {names} may still work. Check from another host.</>
+              ) : (
+                <>
+                  If only this member is cut off, the others may still work. Look at their consoles: <Consoles members={missing} />.
+                </>
+              )}
             </li>
             <li>
               Only if they are gone for good: stop the remaining members and make a new cluster from their data. Writes that only the missing

@@ -1,0 +1,112 @@
+// The cluster's main figures as tiles, and its recent load as charts.
+
+import type { ComponentChildren } from 'preact';
+import { visible } from '../../api/invisible';
+import { type Alarm, number } from '../../api/messages';
+import { latestOf, type MemberOverview, nameOf, type Overview, valuesOf } from '../../api/overview';
+import { linkTo } from '../../location';
+import { Plot } from '../../parts/plot';
+import { count, duration, known, listed, perSecond, size, timestamp } from '../../parts/text';
+import type { Health } from './health';
+import { fullness, Meter, NEARLY_FULL } from './quota';
+
+/** The curves that this file shows. */
+export const CURVES = ['keys', 'writes', 'reads', 'write_p50_seconds', 'write_p99_seconds', 'read_p50_seconds', 'read_p99_seconds'];
+
+type Level = 'good' | 'warn' | 'bad' | 'dim';
+
+interface Figure {
+  value: string;
+  detail: ComponentChildren;
+  level?: Level | undefined;
+}
+
+function Tile({ name, page, value, detail, level }: Figure & { name: string; page?: string }) {
+  return (
+    <div role="group" aria-label={name}>
+      <h2>{page ? <a href={linkTo(page)}>{name}</a> : name}</h2>
+      <b class={level}>{value}</b>
+      <small>{detail}</small>
+    </div>
+  );
+}
+
+interface Props {
+  overview: Overview;
+  health: Health;
+  alarms: Alarm[];
+  /** The IDs of members that hold no keys. */
+  arbiters: string[];
+}
+
+export function Figures({ overview, health, alarms, arbiters }: Props) {
+  const withKeys = overview.members.filter(({ state }) => !arbiters.includes(state.member.ID));
+  const requests = (kind: string): Figure => ({
+    value: known(latestOf(overview, `${kind}s`), perSecond),
+    detail: ['p50', 'p99'].map((name) => <div key={name}>{`${name} ${known(latestOf(overview, `${kind}_${name}_seconds`), duration)}`}</div>),
+  });
+  const { answering, voters, spare } = health;
+  const raised = [...new Set(alarms.map(({ alarm }) => alarm))];
+  return (
+    <div class="tiles">
+      <Tile name="Redundancy" value={`${answering} of ${voters}`} level={spare < 0 ? 'bad' : spare === 0 ? 'warn' : undefined} detail={`voters up; ${spare < 0 ? 'no quorum' : `${spare || 'none'} may fail`}`} />
+      <Tile name="Writes" page="load" {...requests('write')} />
+      <Tile name="Reads" page="load" {...requests('read')} />
+      <Tile name="Keys" page="keys" value={known(latestOf(overview, 'keys'), count)} detail={`revision ${count(number(overview.header?.revision))}`} />
+      <Tile name="Database" page="space" {...databaseOf(withKeys)} />
+      <Tile name="Backup" {...backupOf(withKeys)} />
+      <Tile name="Encryption at rest" {...encryptionOf(overview.members)} />
+      <Tile name="Alarms" value={raised.join(', ') || 'None'} level={raised.length > 0 ? 'bad' : undefined} detail={raised.length > 0 && 'writes are refused'} />
+    </div>
+  );
+}
+
+/** The fullest database, since it is the first to raise the alarm. */
+function databaseOf(members: MemberOverview[]): Figure {
+  const statuses = members.flatMap(({ state }) => state.status ?? []);
+  const [status] = statuses.sort((a, b) => fullness(b) - fullness(a) || number(b.dbSize) - number(a.dbSize));
+  if (!status) return { value: '–', detail: '' };
+  const part = fullness(status);
+  return {
+    value: size(number(status.dbSize)),
+    level: part >= NEARLY_FULL ? 'warn' : undefined,
+    detail: part > 0 ? [`${Math.floor(100 * part)}\u00a0% of ${size(number(status.dbSizeQuota))} quota`, <Meter key="meter" status={status} />] : 'no quota',
+  };
+}
+
+export function backupOf(members: MemberOverview[]): Figure {
+  const states = members.flatMap(({ backup, state }) => (backup ? [{ ...backup, name: nameOf(state) }] : []));
+  const silent = members.filter(({ release }) => !release).map(({ state }) => nameOf(state));
+  if (states.length === 0) return { value: 'Off', level: 'dim', detail: silent.length > 0 ? `unknown for ${listed(silent)}` : 'no continuous backup' };
+  const failing = states.filter(({ problem }) => problem);
+  if (failing.length > 0) return { value: 'Failing', level: 'bad', detail: `see the error of ${listed(failing.map(({ name }) => name))}` };
+  const writer = states.find(({ is_writing }) => is_writing);
+  if (!writer) return { value: 'Waiting', level: 'warn', detail: 'no member writes it now' };
+  const copy = writer.copy_time_ms ? `; last copy ${timestamp(number(writer.copy_time_ms))}` : '';
+  return { value: 'On', level: 'good', detail: `lag ${duration(writer.lag_seconds ?? 0)}${copy}` };
+}
+
+export function encryptionOf(members: MemberOverview[]): Figure {
+  const names = (some: MemberOverview[]) => listed(some.map(({ state }) => nameOf(state)));
+  const keys = [...new Set(members.flatMap(({ encryption }) => encryption?.key_id ?? []))];
+  const plain = members.filter(({ encryption, release }) => (encryption ? !encryption.key_id : release?.startsWith('etcd')));
+  const unknown = members.filter((member) => !member.encryption && !plain.includes(member));
+  const rest = unknown.length > 0 && `unknown for ${names(unknown)}`;
+  if (keys.length === 0) return { value: plain.length > 0 ? 'Off' : '–', level: 'dim', detail: rest || 'files are not encrypted' };
+  if (plain.length > 0) return { value: 'Partial', level: 'warn', detail: `off at ${names(plain)}` };
+  if (members.some(({ encryption }) => encryption?.is_changing)) return { value: 'Changing', level: 'warn', detail: 'some files have an earlier key or none' };
+  return { value: 'On', level: 'good', detail: rest || `key ${visible(keys.join(', '))}` };
+}
+
+export function RecentLoad({ overview }: { overview: Overview }) {
+  const times = (overview.times ?? []).map(number);
+  const lines = (labels: Record<string, string>) =>
+    Object.entries(labels).map(([label, name], color) => ({ label, color, values: valuesOf(overview, name), latest: latestOf(overview, name) }));
+  return (
+    <div class="plots">
+      <Plot title="Requests" unit={perSecond} times={times} lines={lines({ writes: 'writes', reads: 'reads' })} />
+      <Plot title="Write latency" unit={duration} times={times} lines={lines({ p50: 'write_p50_seconds', p99: 'write_p99_seconds' })} />
+      <Plot title="Read latency" unit={duration} times={times} lines={lines({ p50: 'read_p50_seconds', p99: 'read_p99_seconds' })} />
+    </div>
+  );
+}

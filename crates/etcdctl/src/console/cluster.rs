@@ -1,0 +1,266 @@
+//! The members of the cluster, with a link to each, and the overview of all of them.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest, OverviewResponse};
+use retcd_client::Error;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::link::{Link, POLL_INTERVAL, Seen};
+use crate::connector::Connector;
+use crate::diagnosis::{cause, is_same, known_list};
+use crate::overview;
+
+pub(crate) struct Cluster {
+    connector: Connector,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The given endpoints, then the client URLs of other members, each with the task that polls it.
+    links: Vec<(Arc<Link>, AbortOnDropHandle<()>)>,
+    /// Endpoints that answer for another cluster are not used.
+    id: u64,
+    members: Vec<Member>,
+}
+
+impl Cluster {
+    /// Returns as soon as one endpoint answers. Must run in a tokio runtime.
+    ///
+    /// # Errors
+    /// None answers. A refusal is preferred to a failed connection, since it says more.
+    pub(crate) async fn connect(connector: &Connector) -> Result<Arc<Self>, Error> {
+        let cluster = Arc::new(Cluster { connector: connector.clone(), state: Mutex::default() });
+        let mut polls = tokio::task::JoinSet::new();
+        for endpoint in &connector.config.endpoints {
+            let link = cluster.add_link(&mut cluster.state.lock(), endpoint)?;
+            polls.spawn(async move { link.poll().await });
+        }
+        let mut errors = Vec::new();
+        while let Some(Ok(polled)) = polls.join_next().await {
+            match polled {
+                Ok(status) => {
+                    cluster.state.lock().id = status.header.unwrap_or_default().cluster_id;
+                    cluster.read_members().await;
+                    return Ok(cluster);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors
+            .into_iter()
+            .max_by_key(|error| error.rpc().is_some())
+            .unwrap_or(Error::NoEndpoints))
+    }
+
+    /// Follows changes of the membership until it is dropped.
+    pub(crate) async fn follow(&self) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.read_members().await;
+        }
+    }
+
+    fn add_link(&self, state: &mut State, endpoint: &String) -> Result<Arc<Link>, Error> {
+        let link = Arc::new(Link::new(&self.connector, endpoint)?);
+        state
+            .links
+            .push((link.clone(), AbortOnDropHandle::new(tokio::spawn(link.clone().follow()))));
+        Ok(link)
+    }
+
+    async fn read_members(&self) {
+        let Some((link, _)) =
+            self.ranked(false).into_iter().find(|(_, seen)| seen.current().is_some())
+        else {
+            return;
+        };
+        if let Some(list) = known_list(&link.quick_client()).await {
+            self.set_members(list);
+        }
+    }
+
+    fn set_members(&self, list: MemberListResponse) {
+        let mut state = self.state.lock();
+        if list.header.is_none_or(|header| header.cluster_id != state.id) {
+            return;
+        }
+        let urls = || list.members.iter().flat_map(|member| &member.client_ur_ls);
+        let given = &self.connector.config.endpoints;
+        state.links.retain(|(link, _)| given.iter().chain(urls()).any(|url| *url == link.endpoint));
+        for url in urls().filter(|url| self.connector.may_call(url)) {
+            if !state.links.iter().any(|(link, _)| is_same(url, &link.endpoint)) {
+                // A member with a malformed URL is shown as its peers see it.
+                let _ = self.add_link(&mut state, url);
+            }
+        }
+        state.members = list.members;
+    }
+
+    /// The links to this cluster, the best one for a call first. The order changes only with the members' state, so that a read
+    /// follows a write to the same member. With `needs_retcd`, a retcd learner is better than an etcd voter.
+    pub(super) fn ranked(&self, needs_retcd: bool) -> Vec<(Arc<Link>, Seen)> {
+        let state = self.state.lock();
+        let mut links: Vec<_> =
+            state.links.iter().map(|(link, _)| (link.clone(), link.seen.lock().clone())).collect();
+        links.retain(|(_, seen)| {
+            seen.status
+                .as_ref()
+                .is_none_or(|it| it.header.unwrap_or_default().cluster_id == state.id)
+        });
+        links.sort_by_key(|(_, seen)| {
+            let rank = seen.current().map(|status| {
+                let member =
+                    state.members.iter().find(|member| Some(member.id) == seen.member_id());
+                // An arbiter has no client URLs.
+                let has_keys = member.is_some_and(|member| !member.client_ur_ls.is_empty());
+                let is_fit = !needs_retcd || seen.is_retcd();
+                (has_keys, status.leader != 0, is_fit, !status.is_learner, seen.is_retcd())
+            });
+            std::cmp::Reverse(rank)
+        });
+        links
+    }
+
+    /// The settings of the global flags, with every known endpoint.
+    pub(super) fn connector(&self) -> Connector {
+        let mut connector = self.connector.clone();
+        connector.config.endpoints =
+            self.state.lock().links.iter().map(|(link, _)| link.endpoint.clone()).collect();
+        connector
+    }
+
+    pub(super) fn command_timeout(&self) -> std::time::Duration {
+        self.connector.command_timeout
+    }
+
+    /// The status of the best member that answers.
+    pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
+        for (link, _) in self.ranked(false).into_iter().filter(|(_, seen)| seen.error.is_none()) {
+            if let Ok(status) = link.poll().await {
+                return Ok(status);
+            }
+        }
+        Err(self.silence())
+    }
+
+    /// Why no member answers.
+    pub(super) fn silence(&self) -> Error {
+        let errors = self.ranked(false).into_iter().filter_map(|(_, seen)| seen.error);
+        errors.min_by_key(|error| error.rpc().is_none()).unwrap_or_else(|| {
+            Error::ConnectionLost(
+                "the endpoints now belong to another cluster; start etcdctl console again"
+                    .to_owned(),
+            )
+        })
+    }
+
+    /// Asks every member directly. One that is not reached from here, such as an arbiter, is described by a peer.
+    pub(super) async fn overview(
+        &self,
+        mut request: OverviewRequest,
+    ) -> Result<OverviewResponse, Error> {
+        let forwarded = overview::for_one_member(request.clone());
+        request.time_ms = forwarded.time_ms;
+        let links = self.ranked(false);
+        let answering = links.iter().filter(|(_, seen)| seen.error.is_none());
+        let ((), answers) = tokio::join!(
+            self.read_members(),
+            join_all(answering.map(|(link, _)| link.overview(&forwarded)))
+        );
+        let (mut direct, mut refusal) = (Vec::new(), None);
+        let (cluster_id, listed) = {
+            let state = self.state.lock();
+            (state.id, state.members.clone())
+        };
+        for answer in answers {
+            match answer {
+                Ok(overview) => direct.extend(
+                    header_of(&overview)
+                        .filter(|it| it.cluster_id == cluster_id)
+                        .map(|it| (it, overview)),
+                ),
+                Err(error) => {
+                    refusal = refusal
+                        .or(Some(error).filter(|_| request.clients).filter(|it| it.rpc().is_some()))
+                }
+            }
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
+        let Some(header) = direct.first().map(|(header, _)| *header) else {
+            return Err(self.silence());
+        };
+        let of = |id: u64| {
+            direct
+                .iter()
+                .find(|(header, _)| header.member_id == id)
+                .map(|(_, overview)| overview.clone())
+        };
+        let is_complete = listed.iter().all(|member| of(member.id).is_some());
+        let relayed = if is_complete { Vec::new() } else { self.relay(&forwarded).await };
+        let members = listed.into_iter().map(|member| {
+            let by_peer = || {
+                relayed
+                    .iter()
+                    .find(|it| id_of(it) == Some(member.id) && !it.release.is_empty())
+                    .cloned()
+            };
+            let mut overview =
+                of(member.id).or_else(by_peer).unwrap_or_else(|| self.absent(&member));
+            overview.state.get_or_insert_default().member = Some(member);
+            overview
+        });
+        let mut response = retcd_load::combine(&request, members.collect());
+        response.header = Some(header);
+        Ok(response)
+    }
+
+    /// All members as a retcd member sees them.
+    async fn relay(&self, request: &OverviewRequest) -> Vec<MemberOverview> {
+        let reporting =
+            self.ranked(true).into_iter().find(|(_, seen)| seen.reports && seen.error.is_none());
+        let Some((link, _)) = reporting else { return Vec::new() };
+        let mut request = request.clone();
+        request.local = false;
+        let inspection = link.client.with_timeout(self.connector.command_timeout).inspection();
+        inspection.overview(request).await.unwrap_or_default().members
+    }
+
+    /// A member that has not answered. If it never has, but etcd members are connected to it, only its client URL is out of reach.
+    fn absent(&self, member: &Member) -> MemberOverview {
+        let links = self.ranked(false);
+        let own = links.iter().find(|(link, seen)| {
+            seen.member_id() == Some(member.id)
+                || member.client_ur_ls.iter().any(|url| is_same(url, &link.endpoint))
+        });
+        let mut error = match own {
+            Some((link, Seen { error: Some(error), .. })) => cause::at(&link.endpoint, error),
+            Some((link, _)) => format!("another member answers at {}", link.endpoint),
+            None if member.name.is_empty() => "it has not started yet".to_owned(),
+            None => "it has no client URL that etcdctl can use".to_owned(),
+        };
+        let is_connected = links
+            .iter()
+            .any(|(_, seen)| seen.error.is_none() && seen.active_peers.contains(&member.id));
+        if is_connected && own.is_none_or(|(_, seen)| seen.status.is_none()) {
+            error = format!("{} that only its peers reach: {error}", retcd_load::ETCD_MEMBER);
+        }
+        let mut overview = MemberOverview::default();
+        overview.state = Some(MemberState { error, ..MemberState::default() });
+        overview
+    }
+}
+
+fn header_of(overview: &MemberOverview) -> Option<ResponseHeader> {
+    overview.state.as_ref()?.status.as_ref()?.header
+}
+
+fn id_of(overview: &MemberOverview) -> Option<u64> {
+    Some(overview.state.as_ref()?.member.as_ref()?.id)
+}

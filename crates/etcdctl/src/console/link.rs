@@ -1,0 +1,197 @@
+//! One endpoint: its client, and what the member there has said last.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use retcd_api::etcdserverpb::StatusResponse;
+use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_client::{Client, Consistency, Error};
+
+use crate::connector::Connector;
+use crate::diagnosis::time_limit;
+use crate::http;
+use crate::metrics::{Metrics, Sample};
+use crate::overview::{self, Scraped};
+
+/// Every second poll of an etcd member also scrapes its metrics.
+pub(super) const POLL_INTERVAL: Duration = retcd_load::INTERVAL.checked_div(2).expect("2 is not 0");
+
+pub(super) struct Link {
+    pub(super) endpoint: String,
+    /// It has no time limit, and does not wait for its member to start.
+    pub(super) client: Client,
+    connector: Connector,
+    pub(super) seen: Mutex<Seen>,
+    scraped: Mutex<Scraped>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Seen {
+    /// The last status, also after a failure.
+    pub(super) status: Option<StatusResponse>,
+    /// Why the last call has failed.
+    pub(super) error: Option<Error>,
+    pub(super) release: String,
+    /// Whether the member reports its own overview.
+    pub(super) reports: bool,
+    /// The members to which an etcd member has connections.
+    pub(super) active_peers: Vec<u64>,
+    /// Stands in for what the status of an etcd member lacks.
+    from_metrics: Option<StatusResponse>,
+}
+
+impl Seen {
+    /// The last status, unless a call has failed since.
+    pub(super) fn current(&self) -> Option<&StatusResponse> {
+        self.status.as_ref().filter(|_| self.error.is_none())
+    }
+
+    pub(super) fn member_id(&self) -> Option<u64> {
+        Some(self.status.as_ref()?.header?.member_id)
+    }
+
+    pub(super) fn is_retcd(&self) -> bool {
+        self.release.starts_with("retcd")
+    }
+}
+
+impl Link {
+    pub(super) fn new(connector: &Connector, endpoint: &String) -> Result<Self, Error> {
+        Ok(Link {
+            endpoint: endpoint.clone(),
+            client: connector
+                .client_of(std::slice::from_ref(endpoint))?
+                .with_reach_timeout(Duration::ZERO),
+            connector: connector.clone(),
+            seen: Mutex::default(),
+            scraped: Mutex::default(),
+        })
+    }
+
+    /// The client for calls that a member answers at once.
+    pub(super) fn quick_client(&self) -> Client {
+        self.client.with_timeout(time_limit(&self.connector))
+    }
+
+    /// Polls until it is dropped, so that no page waits for a member that hangs, and so that etcd members have a history.
+    pub(super) async fn follow(self: Arc<Self>) {
+        for is_scraped in [true, false].into_iter().cycle() {
+            if self.poll().await.is_err() {
+                self.scraped.lock().record(Err("the member does not answer"));
+            } else if is_scraped && !self.seen.lock().reports {
+                self.scrape().await;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn poll(&self) -> Result<StatusResponse, Error> {
+        let overview = self.overview(&overview::request(&["keys"])).await?;
+        Ok(overview.state.and_then(|state| state.status).unwrap_or_default())
+    }
+
+    /// Asks the member, and notes its state. Its status has a header.
+    pub(super) async fn overview(
+        &self,
+        request: &OverviewRequest,
+    ) -> Result<MemberOverview, Error> {
+        let client = self.quick_client();
+        let asked = match overview::reported(&client, request).await {
+            Ok(Some(overview)) => Ok((overview, true)),
+            Ok(None) => self.assemble(&client, request).await.map(|overview| (overview, false)),
+            // The member works, but this user may not see its clients.
+            Err(error) if request.clients && error.rpc().is_some() => return Err(error),
+            Err(error) => Err(error),
+        };
+        let mut seen = self.seen.lock();
+        seen.error = asked.as_ref().err().cloned();
+        let (overview, reports) = asked?;
+        seen.status = overview.state.as_ref().and_then(|state| state.status.clone());
+        (seen.release, seen.reports) = (overview.release.clone(), reports);
+        Ok(overview)
+    }
+
+    async fn assemble(
+        &self,
+        client: &Client,
+        request: &OverviewRequest,
+    ) -> Result<MemberOverview, Error> {
+        let mut status = match client.status().await {
+            // etcd 3.6 gives its status only to root.
+            Err(error) if error.message().ends_with("permission denied") => {
+                let header = client.members(Consistency::Serializable).await?.header;
+                if self.seen.lock().from_metrics.is_none() {
+                    self.scrape().await;
+                }
+                StatusResponse { header, ..self.seen.lock().from_metrics.clone().ok_or(error)? }
+            }
+            status => status?,
+        };
+        if status.db_size_quota == 0 {
+            status.db_size_quota =
+                self.seen.lock().from_metrics.as_ref().map_or(0, |it| it.db_size_quota);
+        }
+        let known = Some(self.seen.lock().clone()).filter(|seen| {
+            !seen.reports && seen.current().is_some_and(|it| it.version == status.version)
+        });
+        let mut overview = MemberOverview::default();
+        overview.release = match known
+            .map(|seen| seen.release)
+            .filter(|release| !release.is_empty())
+        {
+            Some(release) => release,
+            None => overview::unreported_release(client, &status.version).await.unwrap_or_default(),
+        };
+        overview.state = Some(MemberState { status: Some(status), ..MemberState::default() });
+        self.scraped.lock().report(request, &mut overview);
+        Ok(overview)
+    }
+
+    async fn scrape(&self) {
+        let page =
+            http::get(&self.connector, &self.endpoint, "/metrics", time_limit(&self.connector))
+                .await;
+        let metrics = page.map(|page| Metrics::parse(&page.body));
+        self.scraped.lock().record(metrics.as_ref().map_err(String::as_str));
+        let Ok(metrics) = metrics else { return };
+        let mut seen = self.seen.lock();
+        seen.active_peers =
+            metrics.active("etcd_network_active_peers", "Remote").filter_map(parse_id).collect();
+        seen.from_metrics = status_of(&metrics);
+    }
+}
+
+/// What the metrics say of a status. A follower's do not name the leader, which is then `u64::MAX`.
+fn status_of(metrics: &Metrics) -> Option<StatusResponse> {
+    let number = |name| metrics.integer(name).unwrap_or(0);
+    let id = parse_id(metrics.active("etcd_server_id", "server_id").next()?)?;
+    let alarms = metrics.named("etcd_debugging_server_alarms").filter(|alarm| alarm.value > 0.0);
+    let alarm_text = |alarm: &Sample| {
+        Some(format!(
+            "memberID:{} alarm:{}",
+            parse_id(alarm.label("server_id")?)?,
+            alarm.label("alarm_type")?
+        ))
+    };
+    Some(StatusResponse {
+        version: metrics.active("etcd_server_version", "server_version").next()?.to_owned(),
+        leader: match (number("etcd_server_is_leader"), number("etcd_server_has_leader")) {
+            (1, _) => id,
+            (_, 1) => u64::MAX,
+            _ => 0,
+        },
+        is_learner: number("etcd_server_is_learner") == 1,
+        raft_index: number("etcd_server_proposals_committed_total").unsigned_abs(),
+        raft_applied_index: number("etcd_server_proposals_applied_total").unsigned_abs(),
+        db_size: number("etcd_mvcc_db_total_size_in_bytes"),
+        db_size_in_use: number("etcd_mvcc_db_total_size_in_use_in_bytes"),
+        db_size_quota: number("etcd_server_quota_backend_bytes"),
+        errors: alarms.filter_map(alarm_text).collect(),
+        ..StatusResponse::default()
+    })
+}
+
+fn parse_id(hex: &str) -> Option<u64> {
+    u64::from_str_radix(hex, 16).ok()
+}

@@ -1,0 +1,181 @@
+//! The server behind `etcdctl console`: the console's pages on loopback, and their calls as etcdctl's user.
+//!
+//! ```text
+//!   browser ──► access.rs ──► calls.rs ──► cluster.rs ──► link.rs ──► members
+//!               Host, Origin, allowed      chooses a      one endpoint
+//!               token         methods      member
+//!                                └──► etcd_keys.rs   the Keys page from etcd's API
+//! ```
+//!
+//! Members are called over gRPC, so a certificate's common name is a user, and no member needs a console or a JSON gateway.
+
+mod access;
+mod calls;
+mod cluster;
+mod etcd_keys;
+mod link;
+
+use std::io::Write;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, HeaderValue, LOCATION};
+use http::{Method, Request, Response, StatusCode};
+use retcd_api::error::Code;
+use retcd_console::Mode;
+use retcd_http_server::grpc::Body;
+use retcd_http_server::{http_response, http1};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use self::access::Access;
+use self::calls::Calls;
+pub(crate) use self::cluster::Cluster;
+use crate::doctor;
+
+/// Tabs that ask at about the same time share one examination.
+const DOCTOR_AGE_MAX: Duration = Duration::from_secs(2);
+/// Members and the client have lower limits, and report them.
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) struct Console {
+    port: u16,
+    access: Access,
+    settings: retcd_console::Settings,
+    calls: Calls,
+    /// The user as whom the members are called, if it is known.
+    user: Option<String>,
+    examination: Mutex<Option<(Instant, Value)>>,
+}
+
+impl Console {
+    pub(crate) fn new(
+        port: u16,
+        cluster: Arc<Cluster>,
+        user: Option<String>,
+        may_edit: bool,
+    ) -> Self {
+        let mode = if may_edit { Mode::Edit } else { Mode::Read };
+        Console {
+            port,
+            access: Access::new(),
+            settings: retcd_console::Settings {
+                mode,
+                cluster: String::new(),
+                member: String::new(),
+                color: None,
+                is_etcdctl: true,
+            },
+            calls: Calls { cluster, may_edit },
+            user,
+            examination: Mutex::default(),
+        }
+    }
+
+    /// The URL that admits the next browser.
+    pub(crate) fn url(&self) -> String {
+        format!("http://127.0.0.1:{}/console/#token={}", self.port, self.access.token())
+    }
+
+    /// Serves until it is dropped. Must run in a `LocalSet`.
+    pub(crate) async fn serve(self, listener: TcpListener) {
+        let (console, mut connections) = (Rc::new(self), JoinSet::new());
+        loop {
+            let Ok((stream, _)) = listener.accept().await else {
+                // Descriptors are short.
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            };
+            let _ = stream.set_nodelay(true);
+            while connections.try_join_next().is_some() {}
+            let console = console.clone();
+            connections.spawn_local(async move {
+                let answer = |request| Box::pin(console.answer(request));
+                http1::serve(stream, Bytes::new(), answer, &CancellationToken::new()).await;
+            });
+        }
+    }
+
+    async fn answer<B>(&self, request: Request<B>) -> Response<Body>
+    where
+        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
+    {
+        if let Err(reason) = access::check_origin(request.headers()) {
+            return refusal(StatusCode::FORBIDDEN, Code::PermissionDenied, reason);
+        }
+        if request.method() != Method::POST
+            && let Some(page) = self.page(&request)
+        {
+            return page.map(Body::Plain);
+        }
+        let (path, is_post) = (request.uri().path(), request.method() == Method::POST);
+        let mut response = if is_post && path == "/console/session" {
+            self.open_session(&request)
+        } else if !self.access.admits(request.headers()) {
+            no_session()
+        } else if is_post && path == "/console/doctor" {
+            json_response(StatusCode::OK, &self.examine().await)
+        } else {
+            let limits = retcd_gateway::Limits { message_bytes_max: MESSAGE_BYTES_MAX };
+            retcd_gateway::handle(request, &self.calls, limits).await.map(Body::from)
+        };
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        http_response::forbid_sniffing(response.headers_mut());
+        response
+    }
+
+    /// The files of the console. They are public: they say nothing about the cluster.
+    fn page<B>(&self, request: &Request<B>) -> Option<Response<Bytes>> {
+        if request.uri().path() != "/" {
+            return retcd_console::answer(request, &self.settings);
+        }
+        let mut redirect = http_response::error(StatusCode::FOUND, "/console/");
+        redirect.headers_mut().insert(LOCATION, HeaderValue::from_static("/console/"));
+        Some(redirect)
+    }
+
+    fn open_session<B>(&self, request: &Request<B>) -> Response<Body> {
+        let Some(session) = self.access.redeem(request.headers()) else { return no_session() };
+        // The console keeps serving if nobody reads its output any more.
+        let _ = writeln!(
+            std::io::stderr(),
+            "A browser has opened the console. This URL admits one more:"
+        );
+        let _ = writeln!(std::io::stdout(), "{}", self.url());
+        json_response(StatusCode::OK, &json!({"session": session, "user": self.user}))
+    }
+
+    /// The findings of `etcdctl doctor --no-hashes`.
+    async fn examine(&self) -> Value {
+        let mut last = self.examination.lock().await;
+        if let Some((_, report)) = last.as_ref().filter(|(time, _)| time.elapsed() < DOCTOR_AGE_MAX)
+        {
+            return report.clone();
+        }
+        let facts = Box::pin(doctor::collect(&self.calls.cluster.connector(), None)).await;
+        last.insert((Instant::now(), doctor::json(&facts, &doctor::examine(&facts)))).1.clone()
+    }
+}
+
+fn no_session() -> Response<Body> {
+    refusal(
+        StatusCode::UNAUTHORIZED,
+        Code::Unauthenticated,
+        "open the newest URL that etcdctl console has printed; each works once",
+    )
+}
+
+/// An error in the form of the JSON gateway.
+fn refusal(status: StatusCode, code: Code, message: &str) -> Response<Body> {
+    json_response(status, &json!({"code": code as i32, "message": message}))
+}
+
+fn json_response(status: StatusCode, value: &Value) -> Response<Body> {
+    http_response::respond(status, "application/json", value.to_string()).map(Body::Plain)
+}

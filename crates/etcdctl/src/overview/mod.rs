@@ -1,0 +1,67 @@
+//! The overview of one member, whichever program it runs.
+//!
+//! A retcd member reports its own. For etcd and for older releases it is made here, from the status and a history of the metrics.
+
+mod scraped;
+
+use std::time::SystemTime;
+
+use retcd_api::etcdserverpb::StatusResponse;
+use retcd_api::retcdpb::{HistoryRequest, MemberOverview, OverviewRequest};
+use retcd_client::{Client, Code, Error};
+
+pub(crate) use self::scraped::Scraped;
+
+/// A request for the latest values of these curves at one member.
+pub(crate) fn request(curves: &[&str]) -> OverviewRequest {
+    let mut request = OverviewRequest::default();
+    request.curves = curves.iter().map(|name| (*name).to_owned()).collect();
+    for_one_member(request)
+}
+
+/// The request that each member is to get, so that their overviews can be combined.
+pub(crate) fn for_one_member(mut request: OverviewRequest) -> OverviewRequest {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    request.time_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+    (request.local, request.distributions) = (true, true);
+    request
+}
+
+/// The overview that the member at a client's endpoint reports. `None` if it does not know the request.
+pub(crate) async fn reported(
+    client: &Client,
+    request: &OverviewRequest,
+) -> Result<Option<MemberOverview>, Error> {
+    match client.inspection().overview(request.clone()).await {
+        Ok(response) => Ok(response.members.into_iter().next().map(|mut overview| {
+            let status = overview.state.as_mut().and_then(|state| state.status.as_mut());
+            status.into_iter().for_each(|status| status.header = response.header);
+            overview
+        })),
+        Err(error) if is_unimplemented(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The program and version of the member at a client's endpoint, such as "etcd 3.6.5". `None` if the member does not answer.
+pub(crate) async fn release(client: &Client, status: &StatusResponse) -> Option<String> {
+    match reported(client, &request(&["keys"])).await.ok()? {
+        Some(overview) => Some(overview.release),
+        None => unreported_release(client, &status.version).await,
+    }
+}
+
+/// As [`release`], for a member that reports no overview. Every release has the version of an etcd in its status.
+pub(crate) async fn unreported_release(client: &Client, version: &str) -> Option<String> {
+    let request =
+        HistoryRequest { key: "\0".into(), limit: 1, keys_only: true, ..Default::default() };
+    match client.inspection().history(request).await {
+        Err(error) if is_unimplemented(&error) => Some(format!("etcd {version}")),
+        Ok(_) | Err(Error::Rpc(_)) => Some(retcd_load::OLDER_RETCD.to_owned()),
+        Err(_) => None,
+    }
+}
+
+pub(crate) fn is_unimplemented(error: &Error) -> bool {
+    error.rpc().is_some_and(|error| error.code() == Code::Unimplemented)
+}
