@@ -12,7 +12,7 @@ import { ValueView } from '../../parts/value-view';
 interface Props {
   name: Base64;
   secrets: Secrets;
-  onPutBack: ((version: KeyValue) => void) | undefined;
+  onRestore: ((version: KeyValue) => void) | undefined;
 }
 
 /** The deletion and the version before it. Two calls, because a large value does not share an answer. */
@@ -25,7 +25,7 @@ async function readDeletion(key: Base64, signal: AbortSignal) {
   return { revision, stamp, last };
 }
 
-export function DeletedKey({ name, secrets, onPutBack }: Props) {
+export function DeletedKey({ name, secrets, onRestore }: Props) {
   const { data, error } = useRead((signal) => readDeletion(name, signal), [name]);
   if (error) return <Problem error={error} />;
   if (!data) return null;
@@ -46,8 +46,8 @@ export function DeletedKey({ name, secrets, onPutBack }: Props) {
         <>
           <div class="title">
             <h2>Its last value, of revision {last.mod_revision}</h2>
-            {onPutBack && (
-              <button type="button" class="primary" onClick={() => onPutBack(last)}>
+            {onRestore && (
+              <button type="button" class="primary" onClick={() => onRestore(last)}>
                 Put this one back
               </button>
             )}

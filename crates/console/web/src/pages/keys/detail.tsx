@@ -18,7 +18,7 @@ import { envelopeOf, isSecret } from '../../values/recognize';
 import { DeletedKey } from './deleted';
 import { Editor } from './editor';
 import { KeyHistory } from './history';
-import { PutBack } from './put-back';
+import { Restore } from './restore';
 import { deleteUnchanged } from './writes';
 
 interface Props {
@@ -41,13 +41,13 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
   const [isWhole, setWhole] = useState(false);
   const [edited, setEdited] = useState<KeyValue>();
   const [deleted, setDeleted] = useState<KeyValue>();
-  const [restored, setRestored] = useState<{ version: KeyValue; present: KeyValue }>();
+  const [restored, setRestored] = useState<{ version: KeyValue; current: KeyValue }>();
   const kv = data?.kvs?.[0];
   const value = kv?.value ?? '';
   const length = [...keyText(name)].length;
   const isText = storedText(value) !== undefined && !envelopeOf(value);
   const hasHiddenSecret = !secrets.areShown && isSecret(name, value);
-  const putBack = mayWrite ? (version: KeyValue) => setRestored({ version, present: kv ?? { key: name } }) : undefined;
+  const restore = mayWrite ? (version: KeyValue) => setRestored({ version, current: kv ?? { key: name } }) : undefined;
   return (
     <>
       <div class="title">
@@ -104,8 +104,8 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
           }}
         />
       )}
-      {data && tab === 'History' && <KeyHistory name={name} revision={kv?.mod_revision} secrets={secrets} onPutBack={putBack} />}
-      {data && tab === 'Value' && !edited && (kv ? <ValueView kv={kv} secrets={secrets} /> : <DeletedKey name={name} secrets={secrets} onPutBack={putBack} />)}
+      {data && tab === 'History' && <KeyHistory name={name} revision={kv?.mod_revision} secrets={secrets} onRestore={restore} />}
+      {data && tab === 'Value' && !edited && (kv ? <ValueView kv={kv} secrets={secrets} /> : <DeletedKey name={name} secrets={secrets} onRestore={restore} />)}
       {deleted && (
         <Question
           title="Delete this key?"
@@ -122,7 +122,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
         </Question>
       )}
       {restored && (
-        <PutBack
+        <Restore
           {...restored}
           secrets={secrets}
           onDone={onChange}

@@ -14,10 +14,10 @@ import { size } from '../../parts/text';
 
 interface Props {
   name: Base64;
-  /** The present revision of the key; undefined if it does not exist. */
+  /** The current revision of the key; undefined if it does not exist. */
   revision: string | undefined;
   secrets: Secrets;
-  onPutBack: ((version: KeyValue) => void) | undefined;
+  onRestore: ((version: KeyValue) => void) | undefined;
 }
 
 /** The newest versions. A page has 100, or fewer if they are large; at least two are read, so that there is something to compare. */
@@ -32,7 +32,7 @@ async function readVersions(key: Base64, pages: number, signal: AbortSignal) {
   }
 }
 
-export function KeyHistory({ name, revision, secrets, onPutBack }: Props) {
+export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
   const [pages, setPages] = useState(1);
   const { data, error } = useRead((signal) => readVersions(name, pages, signal), [name], { version: `${revision} ${pages}` });
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
@@ -49,7 +49,7 @@ export function KeyHistory({ name, revision, secrets, onPutBack }: Props) {
       <Table
         label="Versions"
         kind="versions"
-        hasButtons={onPutBack !== undefined}
+        hasButtons={onRestore !== undefined}
         head={
           <>
             <th>From</th>
@@ -82,10 +82,10 @@ export function KeyHistory({ name, revision, secrets, onPutBack }: Props) {
                 <Who stamp={stamps.get(mod)} />
               </td>
               <td class="number">{type !== 'DELETE' && size(atob(kv.value ?? '').length)}</td>
-              {onPutBack && (
+              {onRestore && (
                 <td class="buttons">
                   {type !== 'DELETE' && mod !== revision && (
-                    <button type="button" onClick={() => onPutBack(kv)}>
+                    <button type="button" onClick={() => onRestore(kv)}>
                       Put this one back
                     </button>
                   )}

@@ -10,26 +10,26 @@ import { CHANGED, putUnchanged } from './writes';
 interface Props {
   version: KeyValue;
   /** The key as it was when the question was asked. The version is written only if it still is. */
-  present: KeyValue;
+  current: KeyValue;
   secrets: Secrets;
   onDone: () => void;
   onClose: () => void;
 }
 
-export function PutBack({ version, present, secrets, onDone, onClose }: Props) {
+export function Restore({ version, current, secrets, onDone, onClose }: Props) {
   return (
     <Question
       title={`Put the value of revision ${version.mod_revision} back?`}
       action="Put back"
       onConfirm={async () => {
-        if (await putUnchanged(present, version.value ?? '')) throw new Error(CHANGED);
+        if (await putUnchanged(current, version.value ?? '')) throw new Error(CHANGED);
         onDone();
       }}
       onClose={onClose}
     >
-      <KeyName name={present.key} />
-      <Differences name={present.key} before={present.value} after={version.value} secrets={secrets} />
-      {present.lease ? <p>The key keeps its present lease.</p> : version.lease && <p>This version had a lease. It comes back without one, and will not expire.</p>}
+      <KeyName name={current.key} />
+      <Differences name={current.key} before={current.value} after={version.value} secrets={secrets} />
+      {current.lease ? <p>The key keeps its current lease.</p> : version.lease && <p>This version had a lease. It comes back without one, and will not expire.</p>}
     </Question>
   );
 }
