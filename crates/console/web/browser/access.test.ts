@@ -13,15 +13,15 @@ test('permissions are tried before authentication is switched on', async ({ open
   await cluster.call('operations/set-limit', { limit: { prefix: base64('builds/'), allowed: { keys: 4 } } });
   await cluster.put('builds/1', 'value');
   const page = await open(cluster, 'access');
-  await visible(page, 'Authentication is off');
-  await visible(page, 'Without a role, guest\\u{202e} could read and write nothing.');
+  await visible(page, 'Authentication is disabled');
+  await visible(page, 'Without a role, guest\\u{202e} will have no access.');
   await page.getByLabel('Key').fill('shared/x');
-  await visible(page, 'Would be allowed: the role app may read all that begins with shared/');
+  await visible(page, 'Would be allowed: the role app may read the prefix shared/');
   await page.getByLabel('Action').selectOption('writes');
-  await visible(page, 'Would be refused: the role app may only read all that begins with shared/');
+  await visible(page, 'Would be denied: the role app may only read the prefix shared/');
   await page.getByLabel('Range').selectOption('prefix');
   await page.getByLabel('Key').fill('app');
-  await visible(page, 'Would be refused: no role of billing (app) may write all of these keys');
+  await visible(page, 'Would be denied: no role of billing (app) may write all of these keys');
   await row(page, /prefix builds\/.*1 of 4 keys/).waitFor();
   await audit(page, 'access');
 });
@@ -41,6 +41,7 @@ describe('with authentication', () => {
       if (path) requests.set(path + request.postData(), { path, body: request.postDataJSON() as object });
     });
     await button(page, 'Log in').waitFor();
+    await visible(page, 'Log in with an etcd user.');
     await audit(page, 'login');
     await logIn(page, 'billing');
     await visible(page, 'Only users with the role root may change the cluster.');
@@ -50,9 +51,9 @@ describe('with authentication', () => {
     await visible(value(page), 'red');
     await button(page, 'Edit').waitFor();
     await item(page, 'color').waitFor();
-    expect(await page.getByRole('button', { name: /^Delete all below/ }).count()).toBe(1);
+    expect(await page.getByRole('button', { name: /^Delete prefix/ }).count()).toBe(1);
     await page.getByRole('searchbox').fill('color');
-    const found = page.getByRole('list', { name: 'Found keys' }).getByRole('link');
+    const found = page.getByRole('list', { name: 'Search results' }).getByRole('link');
     await expect.poll(() => found.allInnerTexts()).toEqual(['app/color', 'shared/color']);
     await page.getByRole('searchbox').fill('RED/co');
     await expect.poll(() => found.allInnerTexts()).toEqual(['shared/color']);
@@ -60,8 +61,8 @@ describe('with authentication', () => {
     await visible(page, 'Your roles do not allow changing this key.');
     expect(await button(page, 'Edit').count()).toBe(0);
     await visit(page, 'keys?key=vault/color');
-    await visible(page, 'You have no permission for this.');
-    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Leases: 'Nobody holds a lock', Access: 'read all that begins with shared/', Load: /of this member since|just started/ };
+    await visible(page, 'Permission denied.');
+    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Leases: 'There are no locks', Access: 'read the prefix shared/', Load: /of this member since|just started/ };
     for (const [name, text] of Object.entries(pages)) {
       await go(page, name);
       await visible(page, text);
@@ -95,9 +96,9 @@ describe('with authentication', () => {
     const page = await open(cluster, 'access', { width: 390 });
     await logIn(page, 'root');
     await page.getByLabel('Key').fill('vault/color');
-    await visible(page, 'Refused: no role of billing (app) may read this key');
+    await visible(page, 'Denied: no role of billing (app) may read this key');
     await page.getByLabel('Key').fill('app/x');
-    await visible(page, 'Allowed: the role app may read and write all that begins with app/');
+    await visible(page, 'Allowed: the role app may read and write the prefix app/');
   });
 
   test('a lock is held by a user', async ({ open }) => {

@@ -35,10 +35,10 @@ test('a key is created, changed without losing the change of another client, and
   await page.getByRole('textbox', { name: 'Value' }).fill('mine');
   await cluster.put('app/new', 'theirs');
   await button(page, 'Save').click();
-  await visible(page, 'This key has changed in the meantime.');
+  await visible(page, 'This key has changed since you opened it.');
   await visible(page, '- theirs');
   await audit(page, 'keys-conflict');
-  await button(page, 'Go on with mine').click();
+  await button(page, 'Keep my version').click();
   await button(page, 'Save').click();
   await visible(value(page), 'mine');
 
@@ -54,7 +54,7 @@ test('/ finds any part of a name, from any page', async ({ open }) => {
   await page.keyboard.press('/');
   await page.locator('input[type=search]:focus').waitFor();
   await page.keyboard.type('VICE-12');
-  const found = page.getByRole('list', { name: 'Found keys' }).getByRole('link');
+  const found = page.getByRole('list', { name: 'Search results' }).getByRole('link');
   await expect.poll(() => found.allInnerTexts()).toEqual(['config/service-12/replicas']);
   await page.keyboard.press('Enter');
   await visible(value(page), '12');
@@ -69,7 +69,7 @@ test('/ finds any part of a name, from any page', async ({ open }) => {
   await page.getByRole('heading', { name: 'many/0001' }).waitFor();
 });
 
-test('a deleted key is found, tells who deleted it, and is put back unless it has been written again', async ({ open }) => {
+test('a deleted key is found, tells who deleted it, and is restored unless it has been written again', async ({ open }) => {
   await cluster.putAll([['team/gone/key', 'one'], ['team/gone/stays', 'x']]);
   await cluster.put('team/gone/key', 'two');
   await cluster.delete('team/gone/key');
@@ -84,12 +84,12 @@ test('a deleted key is found, tells who deleted it, and is put back unless it ha
   await visible(value(page), 'two');
   await audit(page, 'keys-deleted');
 
-  await button(page, 'Put this one back').click();
+  await button(page, 'Restore').click();
   await visible(differences(page), '+ two');
-  await audit(page, 'dialog-put-back');
+  await audit(page, 'dialog-restore');
   await cluster.put('team/gone/key', 'theirs');
-  await button(dialog(page), 'Put back').click();
-  await visible(dialog(page), 'The key has changed in the meantime.');
+  await button(dialog(page), 'Restore').click();
+  await visible(dialog(page), 'The key has changed since you opened it.');
   expect(await cluster.get('team/gone/key')).toBe('theirs');
   await button(dialog(page), 'Cancel').click();
   await visible(value(page), 'theirs');
@@ -98,8 +98,8 @@ test('a deleted key is found, tells who deleted it, and is put back unless it ha
   await page.reload();
   await page.getByRole('tab', { name: 'History' }).click();
   await row(page, /deleted.*address 127\.0\.0\.1/).first().waitFor();
-  await button(page, 'Put this one back').last().click();
-  await confirm(page, 'Put back');
+  await button(page, 'Restore').last().click();
+  await confirm(page, 'Restore');
   expect(await cluster.get('team/gone/key')).toBe('one');
 });
 
@@ -107,9 +107,9 @@ test('a prefix is deleted only after it was typed, and only as it was seen', asy
   await cluster.putAll(numbered('old/', 20));
   const page = await open(cluster, 'keys');
   // Nothing is under the mouse.
-  await button(page, 'Delete all below old/').waitFor();
+  await button(page, 'Delete prefix old/').waitFor();
   await audit(page, 'keys');
-  await button(page, 'Delete all below old/').click();
+  await button(page, 'Delete prefix old/').click();
   await visible(dialog(page), 'Delete 20 keys?');
   const typed = dialog(page).getByLabel('Type the prefix');
   for (const wrong of ['', 'old']) {
@@ -121,7 +121,7 @@ test('a prefix is deleted only after it was typed, and only as it was seen', asy
   await audit(page, 'dialog-delete-prefix');
   await cluster.put('old/late', 'x');
   await button(dialog(page), 'Delete all').click();
-  await visible(dialog(page), 'Some of these keys have changed meanwhile.');
+  await visible(dialog(page), 'Some of these keys have changed since the preview.');
   await button(dialog(page), 'Cancel').click();
 
   await item(page, /^old\//).getByText('old/').click();
@@ -140,7 +140,7 @@ test('JSON that no longer parses is questioned before it is saved', async ({ ope
   await button(page, 'Edit').click();
   await page.getByRole('textbox', { name: 'Value' }).fill('{"a": 2,}');
   await button(page, 'Save').click();
-  await visible(dialog(page), 'Save what is no longer JSON?');
+  await visible(dialog(page), 'Save invalid JSON?');
   await audit(page, 'dialog-broken-json');
   await button(dialog(page), 'Cancel').click();
   expect(await cluster.get('edit/json')).toBe('{"a": 1}');
@@ -202,7 +202,7 @@ test('a link opens the tree at its key, also far down among many', async ({ open
 
   const narrow = await open(cluster, 'keys?key=/registry/pods/default/web-9', { width: 390 });
   await value(narrow).waitFor();
-  await button(narrow, 'Back to the keys').click();
+  await button(narrow, 'Back to keys').click();
   await expect.poll(() => isInSight(item(narrow, /^web-9/))).toBe(true);
 });
 
@@ -236,16 +236,16 @@ test('a key has the same sizes on all pages, in the units of the commands, and e
   await cluster.put('sized/key', 'x'.repeat(2040));
   await cluster.put('sized/small', 'x'.repeat(108));
   const page = await open(cluster, 'keys?key=sized/key');
-  await visible(page, /^Size of the value\s*2\.0 kB$/);
+  await visible(page, /^Value size\s*2\.0 kB$/);
   await item(page, /^small/).click();
-  await visible(page, /^Size of the value\s*108 B$/);
+  await visible(page, /^Value size\s*108 B$/);
   const stored = (await item(page, /^small/).locator('.count').innerText()).trim();
-  await visible(page, new RegExp(`^Stored, with the key\\s*${stored}$`));
-  await visible(page, 'size stored with the key');
+  await visible(page, new RegExp(`^Stored size\\s*${stored}$`));
+  await visible(page, 'Keys / size');
   await go(page, 'Space');
   await row(page, 'sized/').getByRole('link').click();
   await visible(row(page, 'sized/small'), stored);
-  await visible(page, 'stored with their keys');
+  await visible(page, 'Live data');
 
   await row(page, 'sized/small').getByRole('link').click();
   await item(page, `small ${stored}`).waitFor();

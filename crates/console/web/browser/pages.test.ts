@@ -13,7 +13,7 @@ test('changes are watched, filtered and held, and decoded only when they are ope
   const page = await open(cluster, 'watch?prefix=live/', { hasClock: true });
   const decodes: string[] = [];
   page.on('request', (request) => request.url().endsWith('/decode') && decodes.push(request.url()));
-  await visible(page, 'Nothing has changed');
+  await visible(page, 'Waiting for events');
   await cluster.put('live/a', 'first');
   await cluster.put('live/pod', pod('web'));
   await cluster.put('live/pod', pod('web', 'nginx:1.30'));
@@ -24,12 +24,12 @@ test('changes are watched, filtered and held, and decoded only when they are ope
   await audit(page, 'watch');
 
   await button(page, 'Pause').click();
-  await button(page, 'Go on').waitFor();
+  await button(page, 'Resume').waitFor();
   await page.clock.runFor(1000);
   await cluster.put('live/b', 'while paused');
   await page.clock.runFor(1000);
   expect(await page.getByText('live/b').count()).toBe(0);
-  await button(page, 'Go on').click();
+  await button(page, 'Resume').click();
   await visible(page, 'live/b');
   await page.getByLabel('Key or value contains').fill('paused');
   await page.getByText('live/a').waitFor({ state: 'detached' });
@@ -91,7 +91,7 @@ test('Page Down scrolls right after a page was opened', async ({ open }) => {
 
 test.for([1280, 390])('no focus ring is cut off at %i pixels', async (width, { open }) => {
   const page = await open(cluster, '', { width });
-  const places = { cluster: 'Add a member', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Nothing has', space: 'config/', leases: 'Revoke', access: 'no limits' };
+  const places = { cluster: 'Add a member', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Waiting for events', space: 'config/', leases: 'Revoke', access: 'no limits' };
   for (const [place, text] of Object.entries(places)) {
     await visit(page, place);
     await visible(page, text);

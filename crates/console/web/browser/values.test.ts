@@ -75,7 +75,7 @@ test('compressed values are read, encrypted ones say by what, and damaged ones a
 
   // What a value holds decides whether it is a secret.
   await visit(page, 'keys?key=manifest');
-  await visible(page, 'Hidden, because');
+  await visible(page, 'Hidden because');
   await visit(page, 'keys?key=/registry/pods/default/token-cleaner');
   await visible(value(page), 'name: token-cleaner');
 });
@@ -93,17 +93,17 @@ test.for([
   ['a password', 'vault/db-password', (password: string) => password],
 ] as const)('%s is hidden everywhere until it is asked for', async ([, key, valueOf], { open }) => {
   const page = await open(cluster, `watch?prefix=${key}`);
-  const concealed = page.getByText(/\(hidden\)|Hidden, because/);
-  await visible(page, 'Nothing has changed');
+  const concealed = page.getByText(/\(hidden\)|Hidden because/);
+  await visible(page, 'Waiting for events');
   await cluster.put(key, valueOf('hunter2-old'));
   await cluster.put(key, valueOf('hunter2-new'));
   await page.getByRole('listitem').nth(1).waitFor();
   await page.getByRole('listitem').first().getByRole('button').click();
-  await button(page, 'Show the secret').waitFor();
+  await button(page, 'Show secret').waitFor();
   await expectNoSecret(page);
 
   await visit(page, `keys?key=${key}`);
-  const forms = page.getByRole('group', { name: 'Form' }).getByRole('button');
+  const forms = page.getByRole('group', { name: 'Format' }).getByRole('button');
   await forms.first().waitFor();
   if (key !== 'vault/json') await audit(page, `keys-secret-${key.slice(6)}`);
   for (const form of await forms.all()) {
@@ -112,19 +112,19 @@ test.for([
     await expectNoSecret(page);
   }
   await page.getByRole('tab', { name: 'History' }).click();
-  await button(page, 'Put this one back').waitFor();
-  await button(page, 'Show the secret').waitFor();
-  await button(page, 'Put this one back').click();
-  await button(dialog(page), 'Show the secret').waitFor();
+  await button(page, 'Restore').waitFor();
+  await button(page, 'Show secret').waitFor();
+  await button(page, 'Restore').click();
+  await button(dialog(page), 'Show secret').waitFor();
   await expectNoSecret(page);
   await button(dialog(page), 'Cancel').click();
 
-  await button(page, 'Show the secret').click();
+  await button(page, 'Show secret').click();
   await visible(differences(page), new RegExp(`hunter2-new|${base64('hunter2-new')}`));
   await visit(page, 'keys?key=app/motd');
   await visible(value(page), 'Welcome');
   await visit(page, `keys?key=${key}`);
-  await button(page, 'Show the secret').waitFor();
+  await button(page, 'Show secret').waitFor();
   await expectNoSecret(page);
 });
 
@@ -134,7 +134,7 @@ test.for(['127.0.0.1', PLAIN_HOST])('Copy on http://%s copies what is stored, an
   const page = await open(cluster, 'keys?key=copied', { host });
   expect(await page.evaluate(() => isSecureContext)).toBe(host !== PLAIN_HOST);
   await button(page, 'Copy').click();
-  await visible(page, `Copied the value as it is stored, ${Buffer.byteLength(stored)} B.`);
+  await visible(page, `Copied the stored value, ${Buffer.byteLength(stored)} B.`);
   await page.evaluate(() => addEventListener('paste', (event) => (document.body.dataset['pasted'] = event.clipboardData?.getData('text/plain'))));
   await page.getByRole('searchbox').press('Control+V');
   await expect.poll(() => page.locator('body').getAttribute('data-pasted')).toBe(stored);

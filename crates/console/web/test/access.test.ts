@@ -23,8 +23,8 @@ const all: Users = {
 };
 
 test('a refusal is explained by the rules of the members', () => {
-  expect(explain(all, 'billing', 'READ', key('app/x'))).toEqual([true, 'the role reader may read all that begins with app/']);
-  expect(explain(all, 'billing', 'WRITE', key('app/x'))).toEqual([false, 'the role reader may only read all that begins with app/']);
+  expect(explain(all, 'billing', 'READ', key('app/x'))).toEqual([true, 'the role reader may read the prefix app/']);
+  expect(explain(all, 'billing', 'WRITE', key('app/x'))).toEqual([false, 'the role reader may only read the prefix app/']);
   expect(explain(all, 'billing', 'WRITE', key('one'))[0]).toBe(true);
   expect(explain(all, 'billing', 'WRITE', key('one/more'))[0]).toBe(false);
   expect(explain(all, 'guest', 'READ', key('one'))).toEqual([false, 'guest has no role']);
@@ -35,6 +35,6 @@ test('a range needs permission for all of it, which several roles may give', () 
   expect(explain(all, 'billing', 'READ', prefix('app/'))[0]).toBe(true);
   expect(explain(all, 'billing', 'READ', prefix('app'))).toEqual([false, 'no role of billing (reader, writer) may read all of these keys']);
   expect(explain(all, 'billing', 'WRITE', prefix('one'))[0]).toBe(false);
-  expect(explain(all, 'shards', 'READ', prefix('job/'))).toEqual([true, 'the role low may read from a up to job/5, and the role high may read all from job/5 on']);
+  expect(explain(all, 'shards', 'READ', prefix('job/'))).toEqual([true, 'the role low may read the range [a, job/5), and the role high may read all keys from job/5']);
   expect(explain(all, 'shards', 'READ', prefix(''))[0]).toBe(false);
 });

@@ -62,9 +62,9 @@ function LeaseList() {
           hasButtons={mayWrite()}
           head={
             <>
-              <th>Lease</th>
-              <th class="number">Ends in</th>
-              <th class="number">Granted for</th>
+              <th>Lease ID</th>
+              <th class="number">Remaining TTL</th>
+              <th class="number">Granted TTL</th>
               <th>Keys</th>
             </>
           }
@@ -72,8 +72,8 @@ function LeaseList() {
           {data.leases.map((lease) => (
             <tr key={lease.ID}>
               <th scope="row">{hex(lease.ID)}</th>
-              <td data-label="Ends in" class="number">{lease.error ? '' : number(lease.TTL) < 0 ? 'ended' : duration(number(lease.TTL))}</td>
-              <td data-label="Granted for" class="number">{lease.grantedTTL && duration(number(lease.grantedTTL))}</td>
+              <td data-label="Remaining TTL" class="number">{lease.error ? '' : number(lease.TTL) < 0 ? 'expired' : duration(number(lease.TTL))}</td>
+              <td data-label="Granted TTL" class="number">{lease.grantedTTL && duration(number(lease.grantedTTL))}</td>
               <td data-label="Keys" class="wide">
                 {lease.error && <span class="dim">{lease.error.message}</span>}
                 {lease.keys?.slice(0, 3).map((key) => (

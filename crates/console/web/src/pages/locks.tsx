@@ -37,23 +37,23 @@ export function Locks({ prefix }: { prefix: string }) {
         <div class="bar">
           <input
             type="search"
-            aria-label="Names that begin with"
-            placeholder="Begins with…"
+            aria-label="Name prefix"
+            placeholder="Filter by prefix…"
             value={prefix}
             onInput={(event) => replace('leases', { prefix: event.currentTarget.value })}
           />
         </div>
       </div>
       {error && <Problem error={error} />}
-      {data && locks.length === 0 && <Nothing>Nobody holds a lock or leads.</Nothing>}
+      {data && locks.length === 0 && <Nothing>There are no locks or elections.</Nothing>}
       {locks.length > 0 && (
-        <Table label="Locks and elections" kind="cards" head={['Name', 'Held by', 'Since', 'Waiting'].map((title) => <th key={title}>{title}</th>)}>
+        <Table label="Locks and elections" kind="cards" head={['Name', 'Holder', 'Since', 'Waiters'].map((title) => <th key={title}>{title}</th>)}>
           {locks.map((lock) => (
             <LockRow key={lock.name} lock={lock} />
           ))}
         </Table>
       )}
-      {data?.some((reply) => reply.more) && <p class="dim">There are more. Type the beginning of a name to find them.</p>}
+      {data?.some((reply) => reply.more) && <p class="dim">More locks exist. Filter by prefix to find them.</p>}
     </section>
   );
 }
@@ -69,7 +69,7 @@ function LockRow({ lock: { name, claims = [], holder, since } }: { lock: Lock })
       <th scope="row">
         <KeyName name={name} />
       </th>
-      <td data-label="Held by" class="wide">
+      <td data-label="Holder" class="wide">
         {value && (
           <span class="key">
             <Text text={value} />,{' '}
@@ -81,14 +81,14 @@ function LockRow({ lock: { name, claims = [], holder, since } }: { lock: Lock })
         </small>
       </td>
       <td data-label="Since" class="wide">
-        {!since && 'asked at '}
+        {!since && 'requested at '}
         <When stamp={since ?? holder} />
         <small>
           {since?.time_ms && `for ${duration(seconds)}, `}revision {since?.revision ?? owner.create_revision}
         </small>
       </td>
-      <td data-label="Waiting" class="wide">
-        {waiting.length === 0 ? 'nobody' : count(waiting.length)}
+      <td data-label="Waiters" class="wide">
+        {waiting.length === 0 ? 'none' : count(waiting.length)}
         {waiting.length > 0 && (
           <small>
             {waiting.length === 1 ? 'lease' : 'leases'} {waiting.slice(0, WAITERS_SHOWN).map((claim) => hex(claim.lease)).join(', ')}

@@ -21,7 +21,7 @@ export function Login({ trouble, onDone }: { trouble: Error | undefined; onDone:
   return (
     <form class="login" onSubmit={submit}>
       <h1>Log in</h1>
-      <p>Authentication is on in this cluster. You will see and change what this etcd user may.</p>
+      <p>Log in with an etcd user.</p>
       <label>
         User
         <input name="name" autocomplete="username" autofocus required />
@@ -33,8 +33,8 @@ export function Login({ trouble, onDone }: { trouble: Error | undefined; onDone:
       {problem && <Problem error={problem} what="Logging in" />}
       {problem instanceof Refused && problem.needsLeader && (
         <p>
-          If this lasts, most members are down or this one is cut off from them. Try the console of another member, and start those that are
-          down. A tab in which you are logged in already shows who is missing.
+          If this persists, the cluster has lost its quorum or this member is partitioned from it. Try the console of another member, and
+          start the members that are down. A tab in which you are still logged in shows which ones.
         </p>
       )}
       <button type="submit" class="primary">

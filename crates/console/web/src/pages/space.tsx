@@ -64,15 +64,15 @@ export function Space({ query }: { query: URLSearchParams }) {
       <div class="title">
         <h1>Space</h1>
         <Path prefix={prefix} />
-        {prefix !== '' && <a href={linkTo('keys', { prefix })}>Open on the Keys page</a>}
+        {prefix !== '' && <a href={linkTo('keys', { prefix })}>Browse keys</a>}
       </div>
       {error && <Problem error={error} />}
       {error && <ReadablePrefixes page="space" error={error} />}
       {data && (
         <dl class="facts">
           <Fact name="Keys">{count(number(total.keys))}</Fact>
-          <Fact name="Present versions, stored with their keys">{size(number(total.bytes))}</Fact>
-          <Fact name="History, until compaction">
+          <Fact name="Live data">{size(number(total.bytes))}</Fact>
+          <Fact name="History (until compaction)">
             {size(number(total.old_bytes))} in {things(number(total.old_versions), 'version')}
           </Fact>
         </dl>
@@ -86,11 +86,11 @@ export function Space({ query }: { query: URLSearchParams }) {
             label="Prefixes"
             head={
               <>
-                <th>Begins with</th>
+                <th>Prefix</th>
                 <th class="number">Keys</th>
                 <th class="number" aria-sort={order === 'size' ? 'descending' : undefined}>
                   <button type="button" class="quiet" onClick={() => setOrder('size')}>
-                    Present
+                    Live data
                   </button>
                 </th>
                 <th class="number">History</th>
@@ -116,7 +116,7 @@ export function Space({ query }: { query: URLSearchParams }) {
               </tr>
             ))}
           </Table>
-          {data && data.names > parts.length && <p class="dim">and {count(data.names - parts.length)} smaller ones</p>}
+          {data && data.names > parts.length && <p class="dim">and {count(data.names - parts.length)} more</p>}
         </>
       )}
     </>

@@ -48,7 +48,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
         try {
           const request = { ...prefixRange(keyOf(prefix)), prev_kv: true, start_revision: revision.toString() };
           await watch(request, stop.signal, (reply) => {
-            if (reply.canceled) throw new Refused(reply.cancel_reason ?? 'The member has ended the watch.', 1);
+            if (reply.canceled) throw new Refused(reply.cancel_reason ?? 'The member canceled the watch.', 1);
             setError(undefined);
             setWatching(true);
             // A new watch goes on behind what was seen.
@@ -91,8 +91,8 @@ export function Watch({ query }: { query: URLSearchParams }) {
         <div class="bar">
           <input
             type="search"
-            aria-label="Keys that begin with"
-            placeholder="Keys that begin with…"
+            aria-label="Key prefix"
+            placeholder="Key prefix…"
             value={typed}
             onInput={(event) => setTyped(event.currentTarget.value)}
             onChange={(event) => go('watch', { prefix: event.currentTarget.value })}
@@ -103,13 +103,13 @@ export function Watch({ query }: { query: URLSearchParams }) {
             value={filter}
             onInput={(event) => setFilter(event.currentTarget.value)}
           />
-          <select aria-label="Kind" value={kind} onChange={(event) => setKind(event.currentTarget.value)}>
-            <option value="">puts and deletes</option>
-            <option>puts</option>
-            <option>deletes</option>
+          <select aria-label="Event type" value={kind} onChange={(event) => setKind(event.currentTarget.value)}>
+            <option value="">All events</option>
+            <option value="puts">Puts</option>
+            <option value="deletes">Deletes</option>
           </select>
           <button type="button" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
-            {isPaused ? 'Go on' : 'Pause'}
+            {isPaused ? 'Resume' : 'Pause'}
           </button>
           <button
             type="button"
@@ -124,7 +124,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
       </div>
       {error && <Problem error={error} />}
       {error && <ReadablePrefixes page="watch" error={error} />}
-      {isWatching && wanted.length === 0 && <Nothing>{shown.length > 0 ? 'No change fits.' : 'Nothing has changed since this page was opened.'}</Nothing>}
+      {isWatching && wanted.length === 0 && <Nothing>{shown.length > 0 ? 'No events match the filter.' : 'Waiting for events…'}</Nothing>}
       <ol class="events" aria-live="off">
         {wanted.map((one) => (
           <Change key={one.id} seen={one} />

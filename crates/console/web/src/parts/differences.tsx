@@ -27,7 +27,7 @@ export function linesOf(before: string, after: string): Line[] {
     const head = at === 0 ? [] : lines.slice(0, CONTEXT);
     const tail = at === parts.length - 1 ? [] : lines.slice(-CONTEXT);
     const left = lines.length - head.length - tail.length;
-    const gap: Line = { sign: '…', text: `${left} equal lines` };
+    const gap: Line = { sign: '…', text: `${left} unchanged lines` };
     return [...head.map((text): Line => ({ sign, text })), gap, ...tail.map((text): Line => ({ sign, text }))];
   });
 }
@@ -48,7 +48,7 @@ function Lines({ lines }: { lines: Line[] }) {
 
 export function TextDifferences({ before, after }: { before: string; after: string }) {
   const lines = useMemo(() => linesOf(before, after), [before, after]);
-  return before === after ? <p class="dim">Both are the same.</p> : <Lines lines={lines} />;
+  return before === after ? <p class="dim">No differences.</p> : <Lines lines={lines} />;
 }
 
 interface Props {

@@ -14,7 +14,7 @@ interface Props {
 export function Problem({ error, what = 'This' }: Props) {
   let text = error.message;
   if (error instanceof Refused) {
-    if (error.isForbidden) text = 'You have no permission for this.';
+    if (error.isForbidden) text = 'Permission denied.';
     if (error.needsLeader) text = `${what} needs a leader, and this member has none.`;
     if (error.needsSpace) text = 'The database or its disk is full. The Cluster page says what to do.';
   }

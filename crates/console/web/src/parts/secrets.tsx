@@ -15,7 +15,7 @@ export function useSecrets(): Secrets {
 export function SecretsButton({ secrets: { areShown, show } }: { secrets: Secrets }) {
   return (
     <button type="button" onClick={() => show(!areShown)}>
-      {areShown ? 'Hide the secret' : 'Show the secret'}
+      {areShown ? 'Hide secret' : 'Show secret'}
     </button>
   );
 }
@@ -24,7 +24,7 @@ export function SecretsButton({ secrets: { areShown, show } }: { secrets: Secret
 export function Hidden({ secrets }: { secrets: Secrets }) {
   return (
     <div class="concealed bar">
-      <span class="dim">Hidden, because this looks like a secret.</span>
+      <span class="dim">Hidden because this looks like a secret.</span>
       <SecretsButton secrets={secrets} />
     </div>
   );

@@ -15,7 +15,7 @@ export function When({ stamp }: { stamp: Stamp | undefined }) {
 
 export function Who({ stamp }: { stamp: Stamp | undefined }) {
   if (stamp?.kind === undefined) return <span class="dim">unknown</span>;
-  if (stamp.kind === 'LEASE_EXPIRY') return <>the expiry of its lease</>;
+  if (stamp.kind === 'LEASE_EXPIRY') return <>lease expiry</>;
   return (
     <>
       <span class="dim">{stamp.kind.toLowerCase()}</span> <bdi>{visible(stamp.name ?? '')}</bdi>

@@ -36,7 +36,7 @@ export function ValueView({ kv, secrets }: { kv: KeyValue; secrets: Secrets }) {
         </p>
       )}
       <div class="bar">
-        <div class="bar" role="group" aria-label="Form">
+        <div class="bar" role="group" aria-label="Format">
           {forms.map(({ name }) => (
             <button key={name} type="button" aria-pressed={name === form.name} onClick={() => setWanted(name)}>
               {name}
@@ -79,24 +79,24 @@ interface ExportProps {
 
 function Exports({ name, value, shown, onDone }: ExportProps) {
   const text = useMemo(() => storedText(value), [value]);
-  const stored = `the value as it is stored, ${size(atob(value).length)}`;
+  const stored = `the stored value, ${size(atob(value).length)}`;
   const copyAs = async (content: string, what: string) =>
     onDone((await copy(content)) ? `Copied ${what}.` : 'The browser does not allow copying. Download the value instead.');
   return (
     <div class="bar end">
       {shown && (
-        <button type="button" onClick={() => void copyAs(shown.text(), `the ${shown.name} that is shown, which is not what is stored`)}>
+        <button type="button" onClick={() => void copyAs(shown.text(), `as ${shown.name}, which differs from the stored value`)}>
           Copy as {shown.name}
         </button>
       )}
       {text && (
-        <button type="button" title="The value as it is stored" onClick={() => void copyAs(text, stored)}>
+        <button type="button" title="The stored value" onClick={() => void copyAs(text, stored)}>
           Copy
         </button>
       )}
       <button
         type="button"
-        title={text === undefined ? 'The value as it is stored. The clipboard cannot carry these bytes.' : 'The value as it is stored'}
+        title={text === undefined ? 'The stored value. The clipboard cannot carry these bytes.' : 'The stored value'}
         onClick={() => {
           download(toBytes(value), keyText(name).replace(/[^\w.-]+/g, '_').slice(-100).replace(/^[_.]+/, '') || 'value');
           onDone(`Downloaded ${stored}.`);

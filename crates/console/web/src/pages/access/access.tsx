@@ -37,14 +37,14 @@ export function Access() {
       <div class="title">
         <h1>Access</h1>
         {data && (
-          <p>{data.isEnabled ? 'Authentication is on.' : 'Authentication is off: everybody who reaches a member may do everything.'}</p>
+          <p>{data.isEnabled ? 'Authentication is enabled.' : 'Authentication is disabled: any client that reaches a member has full access.'}</p>
         )}
       </div>
       {error && <Problem error={error} what="Reading users and roles" />}
       {data && data.users.length === 0 && (
         <Nothing>
-          There are no users. <code>etcdctl user add root</code> makes the first one. Once there are users and roles, you can try their
-          permissions here before you switch authentication on.
+          There are no users. <code>etcdctl user add root</code> creates the first one. Once there are users and roles, you can check their
+          permissions here before you enable authentication.
         </Nothing>
       )}
       {data && data.users.length > 0 && (
@@ -77,7 +77,7 @@ export function Access() {
               head={
                 <>
                   <th>Role</th>
-                  <th>May</th>
+                  <th>Permissions</th>
                 </>
               }
             >
@@ -85,8 +85,8 @@ export function Access() {
                 <tr key={name}>
                   <th scope="row">{visible(name)}</th>
                   <td>
-                    {name === 'root' && 'do everything'}
-                    {name !== 'root' && permissions.length === 0 && <span class="dim">do nothing</span>}
+                    {name === 'root' && 'full access'}
+                    {name !== 'root' && permissions.length === 0 && <span class="dim">none</span>}
                     {permissions.map((permission, at) => (
                       <div key={at} class="anywhere">
                         {described(permission)}
@@ -104,23 +104,23 @@ export function Access() {
   );
 }
 
-/** What switching authentication on would do. */
+/** What enabling authentication would do. */
 function BeforeEnabling({ users }: Users) {
   const hasRoot = users.some(({ name, roles }) => name === 'root' && roles.includes('root'));
   const roleless = users.filter(({ roles }) => roles.length === 0).map(({ name }) => visible(name));
   return (
     <section>
-      <h2>Before you switch it on</h2>
+      <h2>Before you enable authentication</h2>
       <ul class="points">
         {!hasRoot && (
           <li>
-            It needs the user root with the role root: <code>etcdctl user add root</code>, <code>etcdctl user grant-role root root</code>.
+            Authentication needs the user root with the role root: <code>etcdctl user add root</code>, <code>etcdctl user grant-role root root</code>.
           </li>
         )}
-        {roleless.length > 0 && <li>Without a role, {listed(roleless)} could read and write nothing.</li>}
-        <li>Clients that have neither a password nor a certificate with a user's name will be refused.</li>
+        {roleless.length > 0 && <li>Without a role, {listed(roleless)} will have no access.</li>}
+        <li>Clients that have neither a password nor a certificate with a user's name will be rejected.</li>
         <li>
-          <code>etcdctl auth enable</code> switches it on.
+          <code>etcdctl auth enable</code> enables it.
         </li>
       </ul>
     </section>

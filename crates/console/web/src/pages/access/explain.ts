@@ -15,14 +15,14 @@ export function described(permission: Granted): string {
   const action = { READ: 'read', WRITE: 'write', READWRITE: 'read and write' }[permType];
   const from = keyText(key);
   if (range_end === '') return `${action} the key ${from}`;
-  if (prefixOf(permission) !== undefined) return prefixOf(permission) === '' ? `${action} all keys` : `${action} all that begins with ${from}`;
-  return range_end === 'AA==' ? `${action} all from ${from} on` : `${action} from ${from} up to ${keyText(range_end)}`;
+  if (prefixOf(permission) !== undefined) return prefixOf(permission) === '' ? `${action} all keys` : `${action} the prefix ${from}`;
+  return range_end === 'AA==' ? `${action} all keys from ${from}` : `${action} the range [${from}, ${keyText(range_end)})`;
 }
 
 /** Whether a request is allowed while authentication is on, and why. */
 export function explain({ users, roles }: Users, user: string, action: Action, range: KeyRange): [boolean, string] {
   const own = users.find(({ name }) => name === user)?.roles ?? [];
-  if (own.includes('root')) return [true, 'the role root may do everything'];
+  if (own.includes('root')) return [true, 'the role root has full access'];
   if (own.length === 0) return [false, `${visible(user)} has no role`];
   const granted = roles.filter(({ name }) => own.includes(name)).flatMap(({ permissions }) => permissions);
   const found = covering(granted.filter((permission) => allows(permission, action)), range);

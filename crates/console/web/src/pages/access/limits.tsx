@@ -10,9 +10,9 @@ import { Table } from '../../parts/table';
 import { count, size } from '../../parts/text';
 
 const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
-  ['writes', 'writes a second', count],
-  ['reads', 'reads a second', count],
-  ['throughput', 'a second', size],
+  ['writes', 'writes/s', count],
+  ['reads', 'reads/s', count],
+  ['throughput', 'per second', size],
   ['watches', 'watches', count],
   ['keys', 'keys', count],
   ['bytes', 'stored', size],
@@ -26,17 +26,17 @@ export function Limits() {
       {error && <Problem error={error} />}
       {data && !data.limits && (
         <Nothing>
-          There are no limits. <code>etcdctl limit set</code> makes one.
+          There are no limits. <code>etcdctl limit set</code> creates one.
         </Nothing>
       )}
       {data?.limits && (
         <Table
-          label="Use of limits"
+          label="Limit usage"
           head={
             <>
-              <th>For</th>
-              <th>Used, as this member sees it</th>
-              <th class="number">Refused</th>
+              <th>Applies to</th>
+              <th>Usage on this member</th>
+              <th class="number">Rejected</th>
             </>
           }
         >

@@ -12,10 +12,10 @@ export function Trial({ data }: { data: Users }) {
   const [isPrefix, setPrefix] = useState(false);
   const [key, setKey] = useState('');
   const [isAllowed, reason] = explain(data, name, action, isPrefix ? prefixRange(keyOf(key)) : { key: keyOf(key) });
-  const outcome = data.isEnabled ? (isAllowed ? 'Allowed' : 'Refused') : `Would be ${isAllowed ? 'allowed' : 'refused'}`;
+  const outcome = data.isEnabled ? (isAllowed ? 'Allowed' : 'Denied') : `Would be ${isAllowed ? 'allowed' : 'denied'}`;
   return (
     <section>
-      <h2>{data.isEnabled ? 'Who may do what?' : 'Who may do what once authentication is on?'}</h2>
+      <h2>Check a permission</h2>
       <div class="bar">
         <select aria-label="User" value={name} onChange={(event) => setName(event.currentTarget.value)}>
           {data.users.map((other) => (
@@ -30,7 +30,7 @@ export function Trial({ data }: { data: Users }) {
         </select>
         <select aria-label="Range" value={isPrefix ? 'prefix' : 'key'} onChange={(event) => setPrefix(event.currentTarget.value === 'prefix')}>
           <option value="key">the key</option>
-          <option value="prefix">all that begins with</option>
+          <option value="prefix">the prefix</option>
         </select>
         <input class="key" aria-label="Key" placeholder={isPrefix ? 'prefix' : 'key'} value={key} onInput={(event) => setKey(event.currentTarget.value)} />
       </div>

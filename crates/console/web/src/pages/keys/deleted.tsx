@@ -30,7 +30,7 @@ export function DeletedKey({ name, secrets, onRestore }: Props) {
   if (error) return <Problem error={error} />;
   if (!data) return null;
   const { revision, stamp, last } = data;
-  if (!revision) return <Nothing>This key does not exist. If it was deleted, that is compacted.</Nothing>;
+  if (!revision) return <Nothing>This key does not exist. If it was deleted, its history has been compacted.</Nothing>;
   return (
     <>
       <p class="notice warn">
@@ -40,15 +40,15 @@ export function DeletedKey({ name, secrets, onRestore }: Props) {
             , on <When stamp={stamp} />, by <Who stamp={stamp} />
           </>
         )}
-        . {last ? 'Its history stays until the next compaction.' : 'Its values are compacted.'}
+        . {last ? 'Its history is kept until the next compaction.' : 'Its values have been compacted.'}
       </p>
       {last && (
         <>
           <div class="title">
-            <h2>Its last value, of revision {last.mod_revision}</h2>
+            <h2>Last value (revision {last.mod_revision})</h2>
             {onRestore && (
               <button type="button" class="primary" onClick={() => onRestore(last)}>
-                Put this one back
+                Restore
               </button>
             )}
           </div>

@@ -51,7 +51,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
   return (
     <>
       <div class="title">
-        <button type="button" class="back" onClick={onBack} aria-label="Back to the keys">
+        <button type="button" class="back" onClick={onBack} aria-label="Back to keys">
           ‹
         </button>
         <h1>
@@ -79,7 +79,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
       </div>
       {length > NAME_MAX && (
         <button type="button" class="link" onClick={() => setWhole(!isWhole)}>
-          {isWhole ? 'Shorten the name' : `Show all ${count(length)} characters of the name`}
+          {isWhole ? 'Shorten the key' : `Show all ${count(length)} characters of the key`}
         </button>
       )}
       {error && <Problem error={error} />}
@@ -118,7 +118,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
           }}
         >
           <KeyName name={name} />
-          <p>It can be put back until the next compaction.</p>
+          <p>You can restore it until the next compaction.</p>
         </Question>
       )}
       {restored && (
@@ -143,8 +143,8 @@ function Facts({ kv, onListed }: { kv: KeyValue } & Pick<Props, 'onListed'>) {
   useEffect(() => child && onListed(child), [child]);
   return (
     <dl class="facts">
-      <Fact name="Size of the value">{size(atob(kv.value ?? '').length)}</Fact>
-      {child && <Fact name="Stored, with the key">{size(number(child.bytes))}</Fact>}
+      <Fact name="Value size">{size(atob(kv.value ?? '').length)}</Fact>
+      {child && <Fact name="Stored size">{size(number(child.bytes))}</Fact>}
       <Fact name="Version">{count(number(kv.version))}</Fact>
       <Fact name="Create revision">{kv.create_revision}</Fact>
       <Fact name="Mod revision">{kv.mod_revision}</Fact>
@@ -158,7 +158,7 @@ function Lease({ id }: { id: string }) {
   return (
     <Fact name="Lease">
       {hex(id)}
-      {data && !error && `, ends in ${duration(Math.max(0, number(data.TTL)))}`}
+      {data && !error && `, expires in ${duration(Math.max(0, number(data.TTL)))}`}
     </Fact>
   );
 }

@@ -1,4 +1,4 @@
-// A new key, and the deletion of all keys below a prefix.
+// A new key, and the deletion of all keys under a prefix.
 
 import { useState } from 'preact/hooks';
 import { type Base64, fromText, keyOf, prefixRange } from '../../api/bytes';
@@ -21,7 +21,7 @@ export function NewKey({ beginning, onDone, onClose }: { beginning: string; onDo
       isReady={name !== ''}
       onConfirm={async () => {
         const key = keyOf(name);
-        if (await putUnchanged({ key }, fromText(value))) throw new Error('This key exists already.');
+        if (await putUnchanged({ key }, fromText(value))) throw new Error('This key already exists.');
         onDone(key);
       }}
       onClose={onClose}
@@ -58,17 +58,17 @@ export function DeletePrefix({ prefix, onDone, onClose }: { prefix: Base64; onDo
           compare: [{ ...range, target: 'MOD', result: 'LESS', mod_revision: next }],
           success: [{ request_delete_range: range }],
         });
-        if (!reply.succeeded) throw new Error('Some of these keys have changed meanwhile. Look at them again.');
+        if (!reply.succeeded) throw new Error('Some of these keys have changed since the preview. Cancel and review them again.');
         onDone();
       }}
       onClose={onClose}
     >
       <p>
-        All keys that begin with <KeyName name={prefix} max={Infinity} />
+        All keys with the prefix <KeyName name={prefix} max={Infinity} />
       </p>
       {error && <Problem error={error} what="Deleting" />}
       {total > 0 && (
-        <ul class="preview" aria-label="The first keys" tabIndex={0}>
+        <ul class="preview" aria-label="Preview of the keys" tabIndex={0}>
           {data?.kvs?.map(({ key }) => (
             <li key={key}>
               <KeyName name={key} />

@@ -59,12 +59,12 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
             The value has invisible characters, which this field does not show: <Text text={invisible.join(' ')} />
           </p>
         )}
-        {original.includes('\r') && !hasCrLf && <p class="notice warn">The lines of this value end in different ways. A change ends them all with a line feed.</p>}
+        {original.includes('\r') && !hasCrLf && <p class="notice warn">This value has mixed line endings. Editing it converts them to LF.</p>}
         {error && <Problem error={error} />}
         {theirs && (
           <div class="notice bad" role="alert">
             <p>
-              <strong>This key has {theirs.mod_revision ? 'changed' : 'been deleted'} in the meantime.</strong> From theirs to yours:
+              <strong>This key has {theirs.mod_revision ? 'changed' : 'been deleted'} since you opened it.</strong> Your version differs as follows:
             </p>
             <TextDifferences before={textOfKey(theirs)} after={text} />
             <div class="bar">
@@ -77,7 +77,7 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
                     setTheirs(undefined);
                   }}
                 >
-                  {at === 0 ? 'Go on with mine' : 'Take theirs'}
+                  {at === 0 ? 'Keep my version' : 'Use the stored version'}
                 </button>
               ))}
             </div>
@@ -93,8 +93,8 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
         </div>
       </form>
       {broken !== undefined && (
-        <Question title="Save what is no longer JSON?" action="Save anyway" isDangerous onConfirm={save} onClose={() => setBroken(undefined)}>
-          <p>The value was JSON, and programs that read it may fail now.</p>
+        <Question title="Save invalid JSON?" action="Save anyway" isDangerous onConfirm={save} onClose={() => setBroken(undefined)}>
+          <p>The value was valid JSON. Programs that read it may fail after this change.</p>
           <pre>
             <Text text={broken} />
           </pre>

@@ -38,7 +38,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
   if (!data) return error ? <Problem error={error} /> : null;
   const { versions, stamps, hasMore, compacted } = data;
-  if (versions.length === 0) return <Nothing>No version of this key is stored.</Nothing>;
+  if (versions.length === 0) return <Nothing>This key has no history.</Nothing>;
   const at = (mod: string | undefined) => versions.findIndex((event) => event.kv.mod_revision === mod);
   const to = Math.max(0, at(chosen.to));
   const from = at(chosen.from) < 0 ? to + 1 : at(chosen.from);
@@ -55,10 +55,10 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
             <th>From</th>
             <th>To</th>
             <th class="number">Revision</th>
-            <th>What</th>
-            <th>When</th>
-            <th>By</th>
-            <th class="number">Value</th>
+            <th>Event</th>
+            <th>Time</th>
+            <th>Client</th>
+            <th class="number">Size</th>
           </>
         }
       >
@@ -74,7 +74,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
               {choice('from', position === from)}
               {choice('to', position === to)}
               <td class="number">{mod}</td>
-              <td>{type === 'DELETE' ? 'deleted' : number(kv.version) === 1 ? 'created' : 'changed'}</td>
+              <td>{type === 'DELETE' ? 'deleted' : number(kv.version) === 1 ? 'created' : 'updated'}</td>
               <td>
                 <When stamp={stamps.get(mod)} />
               </td>
@@ -86,7 +86,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
                 <td class="buttons">
                   {type !== 'DELETE' && mod !== revision && (
                     <button type="button" onClick={() => onRestore(kv)}>
-                      Put this one back
+                      Restore
                     </button>
                   )}
                 </td>
@@ -100,7 +100,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
           Show older versions
         </button>
       )}
-      {!hasMore && compacted && <p class="dim">What was replaced before revision {compacted} is compacted.</p>}
+      {!hasMore && compacted && <p class="dim">History before revision {compacted} has been compacted.</p>}
       <h2>{before ? `From revision ${before.mod_revision} to ${after?.mod_revision}` : `Revision ${after?.mod_revision}`}</h2>
       <Differences name={name} before={before?.value} after={after?.value} secrets={secrets} />
     </div>

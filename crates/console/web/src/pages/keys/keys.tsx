@@ -43,8 +43,8 @@ export function Keys({ query }: { query: URLSearchParams }) {
         <div class="bar">
           <input
             type="search"
-            aria-label="Any part of a name"
-            placeholder="Any part of a name…  ( / )"
+            aria-label="Search keys"
+            placeholder="Search keys…  ( / )"
             autocapitalize="off"
             spellcheck={false}
             value={find}
@@ -69,7 +69,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
           </label>
           <label class="check end">
             Separator
-            <select title="What ends the parts of a key" value={separator} onChange={(event) => go('keys', { ...settings, separator: event.currentTarget.value })}>
+            <select title="The character that separates the levels of the tree" value={separator} onChange={(event) => go('keys', { ...settings, separator: event.currentTarget.value })}>
               {SEPARATORS.map((text) => (
                 <option key={text}>{text}</option>
               ))}
@@ -79,7 +79,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
         {prefix !== '' && (
           <div class="bar">
             <p>
-              Only keys that begin with <KeyName name={keyOf(prefix)} />. <a href={linkTo('keys', { ...settings, prefix: '' })}>Show all</a>
+              Only keys with the prefix <KeyName name={keyOf(prefix)} />. <a href={linkTo('keys', { ...settings, prefix: '' })}>Show all</a>
             </p>
           </div>
         )}
@@ -93,7 +93,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
         {key === undefined ? (
           <>
             <h1 class="unseen">Keys</h1>
-            <Nothing>Choose a key. The arrow keys move in the tree, and / searches for any part of a name, also among deleted keys.</Nothing>
+            <Nothing>Select a key. Use the arrow keys to move in the tree, and press / to search for any part of a key.</Nothing>
           </>
         ) : (
           <KeyDetail name={key} onBack={() => go('keys', { ...settings, key: '' })} onChange={changed} onListed={setListed} />

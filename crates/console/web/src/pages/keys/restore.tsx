@@ -1,4 +1,4 @@
-// The question before an old version of a key is written again.
+// The dialog that restores an old version of a key.
 
 import type { KeyValue } from '../../api/messages';
 import { Question } from '../../parts/dialog';
@@ -19,8 +19,8 @@ interface Props {
 export function Restore({ version, current, secrets, onDone, onClose }: Props) {
   return (
     <Question
-      title={`Put the value of revision ${version.mod_revision} back?`}
-      action="Put back"
+      title={`Restore the value of revision ${version.mod_revision}?`}
+      action="Restore"
       onConfirm={async () => {
         if (await putUnchanged(current, version.value ?? '')) throw new Error(CHANGED);
         onDone();
@@ -29,7 +29,7 @@ export function Restore({ version, current, secrets, onDone, onClose }: Props) {
     >
       <KeyName name={current.key} />
       <Differences name={current.key} before={current.value} after={version.value} secrets={secrets} />
-      {current.lease ? <p>The key keeps its current lease.</p> : version.lease && <p>This version had a lease. It comes back without one, and will not expire.</p>}
+      {current.lease ? <p>The key keeps its current lease.</p> : version.lease && <p>This version had a lease. It is restored without one, and will not expire.</p>}
     </Question>
   );
 }

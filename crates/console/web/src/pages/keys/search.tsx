@@ -43,6 +43,7 @@ export function KeySearch({ round, chosen, linkOf, prefix, text, onlyDeleted }: 
     },
     [wanted, round],
   );
+  const noMatch = onlyDeleted ? 'No deleted keys match. Compaction removes them from the history.' : 'No keys match.';
   const move = (event: KeyboardEvent) => {
     const item = (event.target as Element).closest('li');
     const next = { ArrowDown: item?.nextElementSibling, ArrowUp: item?.previousElementSibling }[event.key];
@@ -53,7 +54,7 @@ export function KeySearch({ round, chosen, linkOf, prefix, text, onlyDeleted }: 
   return (
     <div class="found">
       {error && <Problem error={error} />}
-      <ul aria-label="Found keys" onKeyDown={move}>
+      <ul aria-label="Search results" onKeyDown={move}>
         {found.map(({ key, deleted }) => (
           <li key={key}>
             <a href={linkOf(key)} aria-current={key === chosen ? 'true' : undefined}>
@@ -63,7 +64,7 @@ export function KeySearch({ round, chosen, linkOf, prefix, text, onlyDeleted }: 
         ))}
       </ul>
       <p class="dim" role="status">
-        {!data ? !error && 'Searching…' : found.length === 0 ? 'No key is found. Deleted keys are found until the next compaction.' : `${data.hasMore ? 'The first ' : ''}${things(found.length, 'key')}`}
+        {!data ? !error && 'Searching…' : found.length === 0 ? noMatch : `${data.hasMore ? 'The first ' : ''}${things(found.length, 'key')}`}
       </p>
       {data?.hasMore && (
         <button type="button" onClick={() => setWanted(2 * wanted)}>

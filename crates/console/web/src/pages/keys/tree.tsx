@@ -134,7 +134,7 @@ function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree
       {error && <Problem error={error} />}
       <div class="legend-of-tree">
         <span>Name</span>
-        <span>Keys, or size stored with the key</span>
+        <span>Keys / size</span>
       </div>
       <div
         ref={box}
@@ -174,7 +174,7 @@ function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree
                     type="button"
                     class="quiet"
                     tabIndex={-1}
-                    aria-label={`Delete all below ${row.label}`}
+                    aria-label={`Delete prefix ${row.label}`}
                     aria-keyshortcuts="Delete"
                     onClick={(event) => {
                       event.stopPropagation();

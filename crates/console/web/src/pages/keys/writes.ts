@@ -4,7 +4,7 @@ import type { Base64 } from '../../api/bytes';
 import { call } from '../../api/client';
 import type { KeyValue, Txn } from '../../api/messages';
 
-export const CHANGED = 'The key has changed in the meantime. Cancel, look at it, and try again.';
+export const CHANGED = 'The key has changed since you opened it. Cancel, review it and try again.';
 
 /** A key as it was seen. One that did not exist has no revision. */
 export type Seen = Pick<KeyValue, 'key' | 'mod_revision' | 'lease'>;
