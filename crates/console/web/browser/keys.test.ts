@@ -80,7 +80,7 @@ test('a deleted key is found, tells who deleted it, and is restored unless it ha
   await page.getByLabel('Only deleted keys').check();
   await visible(page, /^1 key$/);
   await page.getByRole('link', { name: /key deleted/ }).click();
-  await visible(page, /This key was deleted at revision \d+, on .*\d{4}.*, by address 127\.0\.0\.1/);
+  await visible(page, /This key was deleted at revision \d+, on \d{4}-\d\d-\d\d \d\d:\d\d:\d\d, by address 127\.0\.0\.1/);
   await visible(value(page), 'two');
   await audit(page, 'keys-deleted');
 

@@ -19,6 +19,7 @@ test('changes are watched, filtered and held, and decoded only when they are ope
   await cluster.put('live/pod', pod('web', 'nginx:1.30'));
   await page.getByRole('listitem').nth(2).waitFor();
   expect(decodes).toEqual([]);
+  expect(await page.locator('time').first().innerText()).toMatch(/^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d$/);
   await page.getByRole('button', { name: /live\/pod/ }).first().click();
   await visible(differences(page), /image: .* → /);
   await audit(page, 'watch');

@@ -10,6 +10,7 @@ import { KeyName, Text } from '../parts/name';
 import { Nothing, Problem } from '../parts/notes';
 import { ReadablePrefixes } from '../parts/readable-prefixes';
 import { useSecrets } from '../parts/secrets';
+import { Time } from '../parts/stamp';
 import { summary } from '../values/recognize';
 
 interface Seen {
@@ -143,7 +144,7 @@ function Change({ seen: { at, event } }: { seen: Seen }) {
   return (
     <li>
       <button type="button" class="quiet" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
-        <time dateTime={at.toISOString()}>{at.toTimeString().slice(0, 8)}</time>
+        <Time date={at} />
         <span class={isDelete ? 'tag bad' : 'tag good'}>{isDelete ? 'delete' : 'put'}</span>
         <KeyName name={event.kv.key} />
         <span class="dim">

@@ -2,15 +2,16 @@
 
 import { visible } from '../api/invisible';
 import { number, type Stamp } from '../api/messages';
+import { timestamp } from './text';
 
 export function When({ stamp }: { stamp: Stamp | undefined }) {
   const time = new Date(number(stamp?.time_ms));
   if (!(time.getTime() > 0)) return <span class="dim">unknown</span>;
-  return (
-    <time dateTime={time.toISOString()} title={time.toISOString()}>
-      {time.toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' })}
-    </time>
-  );
+  return <Time date={time} />;
+}
+
+export function Time({ date }: { date: Date }) {
+  return <time dateTime={date.toISOString()}>{timestamp(date.getTime())}</time>;
 }
 
 export function Who({ stamp }: { stamp: Stamp | undefined }) {
