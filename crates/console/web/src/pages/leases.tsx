@@ -4,6 +4,7 @@ import { useState } from 'preact/hooks';
 import { keyText } from '../api/bytes';
 import { call } from '../api/client';
 import { useRead } from '../api/hooks';
+import { useNeedsLeader } from '../api/leader';
 import { hex, number, type Reply, type TimeToLive } from '../api/messages';
 import { useMayWrite } from '../api/rights';
 import { linkTo } from '../location';
@@ -33,6 +34,7 @@ export function Leases({ query }: { query: URLSearchParams }) {
 function LeaseList() {
   const [shown, setShown] = useState(PAGE);
   const mayWrite = useMayWrite();
+  const leaderGuard = useNeedsLeader();
   const [revoked, setRevoked] = useState<TimeToLive>();
   const { data, error, refresh } = useRead(
     async (signal) => {
@@ -86,7 +88,7 @@ function LeaseList() {
               {mayWrite() && (
                 <td class="buttons">
                   {!lease.error && (lease.keys ?? []).every((key) => mayWrite({ key })) && (
-                    <button type="button" class="danger" onClick={() => setRevoked(lease)}>
+                    <button type="button" class="danger" {...leaderGuard} onClick={() => setRevoked(lease)}>
                       Revoke
                     </button>
                   )}

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useNeedsLeader } from '../api/leader';
 import { Problem } from './notes';
 
 interface Props {
@@ -10,16 +11,21 @@ interface Props {
   action: string;
   isDangerous?: boolean;
   isReady?: boolean;
+  /** False for an action that a member performs on its own, such as defragmenting. */
+  needsLeader?: boolean;
   onConfirm: () => Promise<unknown>;
   onClose: () => void;
   children?: ComponentChildren;
 }
 
-export function Question({ title, action, isDangerous, isReady = true, onConfirm, onClose, children }: Props) {
+export function Question({ title, action, isDangerous, isReady = true, needsLeader = true, onConfirm, onClose, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   const heading = useId();
   const [error, setError] = useState<Error>();
   const [isBusy, setBusy] = useState(false);
+  const leaderGuard = useNeedsLeader();
+  const lacksLeader = needsLeader && leaderGuard.disabled === true;
+  const isDisabled = isBusy || !isReady || lacksLeader;
   useLayoutEffect(() => {
     const opener = document.activeElement;
     dialog.current?.showModal();
@@ -28,7 +34,7 @@ export function Question({ title, action, isDangerous, isReady = true, onConfirm
   }, []);
   const confirm = async (event: Event) => {
     event.preventDefault();
-    if (isBusy || !isReady) return;
+    if (isDisabled) return;
     setBusy(true);
     setError(undefined);
     try {
@@ -45,11 +51,16 @@ export function Question({ title, action, isDangerous, isReady = true, onConfirm
         <h2 id={heading}>{title}</h2>
         {children}
         {error && <Problem error={error} />}
+        {lacksLeader && (
+          <p class="notice warn" role="status">
+            {leaderGuard.title}
+          </p>
+        )}
         <div class="actions">
           <button type="button" onClick={onClose}>
             Cancel
           </button>
-          <button type="submit" class={isDangerous ? 'danger' : 'primary'} disabled={isBusy || !isReady}>
+          <button type="submit" class={isDangerous ? 'danger' : 'primary'} disabled={isDisabled}>
             {action}
           </button>
         </div>

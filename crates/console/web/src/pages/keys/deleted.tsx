@@ -3,6 +3,7 @@
 import type { Base64 } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
+import { useNeedsLeader } from '../../api/leader';
 import type { History, KeyValue } from '../../api/messages';
 import { Nothing, Problem } from '../../parts/notes';
 import type { Secrets } from '../../parts/secrets';
@@ -27,6 +28,7 @@ async function readDeletion(key: Base64, signal: AbortSignal) {
 
 export function DeletedKey({ name, secrets, onRestore }: Props) {
   const { data, error } = useRead((signal) => readDeletion(name, signal), [name]);
+  const leaderGuard = useNeedsLeader();
   if (error) return <Problem error={error} />;
   if (!data) return null;
   const { revision, stamp, last } = data;
@@ -47,7 +49,7 @@ export function DeletedKey({ name, secrets, onRestore }: Props) {
           <div class="title">
             <h2>Last value (revision {last.mod_revision})</h2>
             {onRestore && (
-              <button type="button" class="primary" onClick={() => onRestore(last)}>
+              <button type="button" class="primary" {...leaderGuard} onClick={() => onRestore(last)}>
                 Restore
               </button>
             )}

@@ -4,6 +4,7 @@ import { useContext, useEffect, useState } from 'preact/hooks';
 import { type Base64, keyText } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
+import { useNeedsLeader } from '../../api/leader';
 import { type Child, type Children, hex, type KeyValue, number, type Range, type TimeToLive } from '../../api/messages';
 import { RightsContext, useMayWrite } from '../../api/rights';
 import { Question } from '../../parts/dialog';
@@ -36,6 +37,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
   const { data, error, refresh } = useRead((signal) => call<Range>('kv/range', { key: name, serializable: true }, signal), [name], { interval: INTERVAL_MS });
   const rights = useContext(RightsContext);
   const mayWrite = useMayWrite()({ key: name });
+  const leaderGuard = useNeedsLeader();
   const secrets = useSecrets();
   const [tab, setTab] = useState<'Value' | 'History'>('Value');
   const [isWhole, setWhole] = useState(false);
@@ -62,6 +64,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
             {isText && (
               <button
                 type="button"
+                {...leaderGuard}
                 onClick={() => {
                   if (hasHiddenSecret) secrets.show(true);
                   setTab('Value');
@@ -71,7 +74,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
                 {hasHiddenSecret ? 'Show and edit' : 'Edit'}
               </button>
             )}
-            <button type="button" class="danger" onClick={() => setDeleted(kv)}>
+            <button type="button" class="danger" {...leaderGuard} onClick={() => setDeleted(kv)}>
               Delete
             </button>
           </div>

@@ -3,6 +3,7 @@
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { fromText } from '../../api/bytes';
 import { splitAtInvisible } from '../../api/invisible';
+import { useNeedsLeader } from '../../api/leader';
 import type { KeyValue } from '../../api/messages';
 import { Question } from '../../parts/dialog';
 import { TextDifferences } from '../../parts/differences';
@@ -21,6 +22,7 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
   const [theirs, setTheirs] = useState<KeyValue>();
   const [broken, setBroken] = useState<string>();
   const [error, setError] = useState<Error>();
+  const leaderGuard = useNeedsLeader();
   const field = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => field.current?.focus(), []);
   // A text field turns every end of a line into a line feed.
@@ -33,7 +35,7 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
   };
   const submit = (event: Event) => {
     event.preventDefault();
-    if (theirs) return;
+    if (theirs || leaderGuard.disabled) return;
     setError(undefined);
     const wasJson = /^\s*[[{"]/.test(original) && jsonError(original) === undefined;
     const complaint = wasJson ? jsonError(text) : undefined;
@@ -87,7 +89,7 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
           <button type="button" onClick={onClose}>
             Cancel
           </button>
-          <button type="submit" class="primary" disabled={theirs !== undefined} title="Ctrl+Enter">
+          <button type="submit" class="primary" disabled={theirs !== undefined} title="Ctrl+Enter" {...leaderGuard}>
             Save
           </button>
         </div>

@@ -4,6 +4,7 @@ import { useState } from 'preact/hooks';
 import type { Base64 } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
+import { useNeedsLeader } from '../../api/leader';
 import { type Event, type History, type KeyValue, number, type Stamp } from '../../api/messages';
 import { Differences } from '../../parts/differences';
 import { Nothing, Problem } from '../../parts/notes';
@@ -36,6 +37,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
   const [pages, setPages] = useState(1);
   const { data, error } = useRead((signal) => readVersions(name, pages, signal), [name], { version: `${revision} ${pages}` });
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
+  const leaderGuard = useNeedsLeader();
   if (!data) return error ? <Problem error={error} /> : null;
   const { versions, stamps, hasMore, compacted } = data;
   if (versions.length === 0) return <Nothing>This key has no history.</Nothing>;
@@ -85,7 +87,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
               {onRestore && (
                 <td class="buttons">
                   {type !== 'DELETE' && mod !== revision && (
-                    <button type="button" onClick={() => onRestore(kv)}>
+                    <button type="button" {...leaderGuard} onClick={() => onRestore(kv)}>
                       Restore
                     </button>
                   )}

@@ -2,6 +2,7 @@
 
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Base64, keyOf, keyText } from '../../api/bytes';
+import { useNeedsLeader } from '../../api/leader';
 import type { Child } from '../../api/messages';
 import { useMayWrite } from '../../api/rights';
 import { go, linkTo, replace } from '../../location';
@@ -22,6 +23,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
   const separator = SEPARATORS.find((text) => text === settings['separator']) ?? '/';
   const key = chosen === '' ? undefined : keyOf(chosen);
   const mayWrite = useMayWrite();
+  const leaderGuard = useNeedsLeader();
   const [round, setRound] = useState(0);
   const [isNew, setNew] = useState(false);
   const [doomed, setDoomed] = useState<Base64>();
@@ -57,7 +59,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
             }}
           />
           {mayWrite() && (
-            <button type="button" onClick={() => setNew(true)}>
+            <button type="button" {...leaderGuard} onClick={() => setNew(true)}>
               New
             </button>
           )}

@@ -3,6 +3,7 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { type Base64, prefixRange } from '../../api/bytes';
 import { useRead } from '../../api/hooks';
+import { useNeedsLeader } from '../../api/leader';
 import { type Child, number } from '../../api/messages';
 import { useMayWrite } from '../../api/rights';
 import { Escapes } from '../../parts/name';
@@ -37,6 +38,7 @@ export function KeyTree(props: Props) {
 
 function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree }) {
   const mayWrite = useMayWrite();
+  const leaderGuard = useNeedsLeader();
   const [round, setRound] = useState(0);
   const [error, setError] = useState<Error>();
   const [focus, setFocus] = useState(0);
@@ -119,7 +121,7 @@ function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree
       ArrowLeft: () => (folder?.isOpen ? act(row) : row.depth > 0 && row.parent && moveTo(rows.indexOf(row.parent))),
       Enter: () => act(row),
       ' ': () => act(row),
-      Delete: () => mayDelete(row) && onDelete(row.child.name),
+      Delete: () => mayDelete(row) && !leaderGuard.disabled && onDelete(row.child.name),
     };
     const step = steps[event.key];
     if (!step) return;
@@ -176,6 +178,7 @@ function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree
                     tabIndex={-1}
                     aria-label={`Delete prefix ${row.label}`}
                     aria-keyshortcuts="Delete"
+                    {...leaderGuard}
                     onClick={(event) => {
                       event.stopPropagation();
                       box.current?.focus();
