@@ -1,11 +1,12 @@
 // The pages Watch, Space, Leases and Load, and what all pages have in common.
 
+import type { Locator } from 'playwright-core';
 import { expect } from 'vitest';
 import { audit, clippedFocusRings } from './audit';
 import { test } from './browser';
 import { Cluster } from './cluster';
 import { fill, pod } from './data';
-import { button, confirm, dialog, differences, go, row, value, visible, visit } from './steps';
+import { button, confirm, dialog, differences, go, item, row, value, visible, visit } from './steps';
 
 const cluster = Cluster.shared(1, ['--console=edit', '--console-name=staging', '--console-color=yellow'], fill);
 
@@ -110,4 +111,38 @@ test('the first page loads only its own files, and another that cannot be loaded
   await visible(page, 'This page cannot be shown.');
   await button(page, 'Reload').click();
   await row(page, '/registry/').waitFor();
+});
+
+test('destructive actions in rows appear on hover, on focus and on touch screens, and move nothing', async ({ open }) => {
+  // A window with a clock is not reused, so the touch screen ends with this test.
+  const page = await open(cluster, 'keys', { hasClock: true });
+  const opacity = (control: Locator): Promise<string> => control.evaluate((element) => getComputedStyle(element).opacity);
+  const expectShownOnHover = async (line: Locator, control: Locator): Promise<void> => {
+    expect(await opacity(control)).toBe('0');
+    const boxes = [await line.boundingBox(), await control.boundingBox()];
+    await line.hover();
+    expect(await opacity(control)).toBe('1');
+    expect([await line.boundingBox(), await control.boundingBox()]).toEqual(boxes);
+    await page.mouse.move(0, 0);
+    expect(await opacity(control)).toBe('0');
+  };
+  const remove = button(page, 'Delete prefix app/');
+  await expectShownOnHover(item(page, /^app\//), remove);
+  await page.getByRole('searchbox').press('ArrowDown');
+  await page.keyboard.press('ArrowDown');
+  await expect.poll(() => opacity(remove)).toBe('1');
+  expect(await opacity(button(page, 'Delete prefix config/'))).toBe('0');
+
+  await go(page, 'Leases');
+  await row(page, 'locks/backup').locator('time').waitFor();
+  const lease = row(page, /^3ea/);
+  await expectShownOnHover(lease, button(lease, 'Revoke'));
+  await lease.getByRole('link').last().press('Tab');
+  expect(await opacity(page.locator('button.danger:focus'))).toBe('1');
+
+  const session = await page.context().newCDPSession(page);
+  await session.send('Emulation.setTouchEmulationEnabled', { enabled: true });
+  await expect.poll(() => opacity(button(row(page, /^3eb/), 'Revoke'))).toBe('1');
+  await visit(page, 'keys');
+  expect(await opacity(remove)).toBe('1');
 });
