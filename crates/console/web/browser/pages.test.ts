@@ -146,3 +146,18 @@ test('destructive actions in rows appear on hover, on focus and on touch screens
   await visit(page, 'keys');
   expect(await opacity(remove)).toBe('1');
 });
+
+test('a lease ID stays on one line beside long keys', async ({ open }) => {
+  const id = '694d9b7a1c3e5f07';
+  const ID = BigInt(`0x${id}`).toString();
+  await cluster.call('lease/grant', { ID, TTL: '3600' });
+  for (const name of ['a', 'b', 'c']) await cluster.put(`/registry/events/kube-system/kube-controller-manager-control-plane-${name}.18a4c2f09b7d3e61`, 'x', ID);
+  const page = await open(cluster, 'leases');
+  const lines = await page.getByRole('rowheader', { name: id }).evaluate((cell) => {
+    const range = document.createRange();
+    range.selectNodeContents(cell);
+    return range.getClientRects().length;
+  });
+  expect(lines).toBe(1);
+  await audit(page, 'leases-long-keys');
+});

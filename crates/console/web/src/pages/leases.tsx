@@ -73,7 +73,7 @@ function LeaseList() {
         >
           {data.leases.map((lease) => (
             <tr key={lease.ID}>
-              <th scope="row">{hex(lease.ID)}</th>
+              <th scope="row" class="lease-id">{hex(lease.ID)}</th>
               <td data-label="Remaining TTL" class="number">{lease.error ? '' : number(lease.TTL) < 0 ? 'expired' : duration(number(lease.TTL))}</td>
               <td data-label="Granted TTL" class="number">{lease.grantedTTL && duration(number(lease.grantedTTL))}</td>
               <td data-label="Keys" class="wide">
