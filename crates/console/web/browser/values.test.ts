@@ -26,6 +26,26 @@ test('a value is read in its forms, and text of users stays text', async ({ open
   await visible(page, '<script>alert(1)</script>');
 });
 
+test('YAML has syntax colors, keeps its text and marks invisible characters', async ({ open }) => {
+  const text = '# Settings\nname: <b>web\u202e</b>\r\nreplicas: 3\npaused: false\nscript: |\n  echo: 1\n';
+  await cluster.put('app/yaml', text);
+  const page = await open(cluster, 'keys?key=app/yaml');
+  expect(await value(page).textContent()).toBe(text.replace('\u202e', 'U+202E'));
+  expect(await value(page).locator('.string .escape').innerText()).toBe('U+202E');
+  const colorOf = (token: string): Promise<string> => value(page).getByText(token, { exact: true }).evaluate((span) => getComputedStyle(span).color);
+  expect(new Set(await Promise.all(['replicas', '3', 'false', 'echo: 1'].map(colorOf))).size).toBe(4);
+  await audit(page, 'keys-yaml');
+});
+
+test.for(['value', '\u200b'.repeat(20)])('a megabyte of YAML is shown whole, with a bounded number of elements (%#)', async (scalar, { open }) => {
+  const line = `key: ${scalar}\n`;
+  const text = line.repeat(1_000_000 / Buffer.byteLength(line));
+  await cluster.put('large/yaml', text);
+  const page = await open(cluster, 'keys?key=large/yaml');
+  expect((await value(page).textContent()) === text.replaceAll('\u200b', 'U+200B')).toBe(true);
+  expect(await value(page).evaluate((pre) => pre.querySelectorAll('*').length)).toBeLessThanOrEqual(11_000);
+});
+
 test('versions of JSON are compared by field or by line', async ({ open }) => {
   const page = await open(cluster, 'keys?key=app/limits');
   await page.getByRole('tab', { name: 'History' }).click();
@@ -41,6 +61,7 @@ test('objects of Kubernetes read as with kubectl, and differ by field', async ({
   const page = await open(cluster, 'keys?key=/registry/pods/default/web-1');
   await visible(page, 'Pod default/web-1');
   await visible(value(page), /kind: Pod.*resourceVersion: "\d+".*containers:\s+- image: nginx:1\.30/s);
+  await visible(value(page).locator('.string'), 'nginx:1.30');
   await audit(page, 'keys-pod');
   await page.getByRole('tab', { name: 'History' }).click();
   await visible(differences(page), /~ spec\.containers.*image: "?nginx:1\.29"? → "?nginx:1\.30/);

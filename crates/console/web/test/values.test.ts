@@ -24,6 +24,7 @@ test('YAML quotes what could be read as something else', () => {
 test('a value is shown in the form that tells the most', () => {
   const forms = (value: Uint8Array) => plainForms(value).map(({ name }) => name);
   expect(forms(bytes('{"a":1}'))).toEqual(['JSON', 'YAML', 'Text', 'Hex']);
+  expect(forms(bytes('a: 1\nb: 2\n'))).toEqual(['YAML', 'Text', 'Hex']);
   expect(forms(bytes('17'))).toEqual(['Text', 'Hex']);
   expect(forms(bytes(''))).toEqual(['Text', 'Hex']);
   expect(forms(Uint8Array.of(0xff))).toEqual(['Hex']);

@@ -2,6 +2,7 @@
 
 import { useState } from 'preact/hooks';
 import { isContainer, type Json, scalarText } from '../values/json';
+import { kindOf } from '../values/yaml';
 import { Text } from './name';
 
 /** Levels that are open at first: all of a small document, and these of a large one. */
@@ -30,7 +31,7 @@ function Branch({ json, openLevels, name }: { json: Json; openLevels: number; na
     return (
       <div>
         {label}
-        <span class={json.kind}>
+        <span class={json.kind === 'string' ? 'string' : kindOf(json.text)}>
           <Text text={scalarText(json)} />
         </span>
       </div>

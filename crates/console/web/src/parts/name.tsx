@@ -23,7 +23,7 @@ export function Escapes({ text }: { text: string }) {
 }
 
 /** More marks than these would make the page slow; further ones are plain text. */
-const MARKS_MAX = 1000;
+export const MARKS_MAX = 1000;
 
 /** Any text, with a mark such as `U+202E` in the place of each invisible character. */
 export function Text({ text }: { text: string }) {

@@ -12,6 +12,7 @@ import { Text } from './name';
 import { Problem } from './notes';
 import { Hidden, type Secrets, SecretsButton } from './secrets';
 import { size } from './text';
+import { YamlText } from './yaml-text';
 
 export function ValueView({ kv, secrets }: { kv: KeyValue; secrets: Secrets }) {
   const [wanted, setWanted] = useState<Form['name']>();
@@ -60,10 +61,13 @@ export function ValueView({ kv, secrets }: { kv: KeyValue; secrets: Secrets }) {
 
 function Content({ form }: { form: Form }) {
   const text = useMemo(form.text, [form]);
-  const content = useMemo(() => (form.json ? <JsonTree json={form.json} bytes={text.length} /> : <Text text={text} />), [form]);
+  const content = useMemo(() => {
+    if (form.json) return <JsonTree json={form.json} bytes={text.length} />;
+    return form.name === 'YAML' ? <YamlText text={text} /> : <Text text={text} />;
+  }, [form]);
   if (form.json) return content;
   return (
-    <pre class={form.name === 'Hex' ? 'hex' : undefined} tabIndex={0} role="region" aria-label="Value">
+    <pre class={form.name.toLowerCase()} tabIndex={0} role="region" aria-label="Value">
       {text === '' ? <span class="dim">(empty)</span> : content}
     </pre>
   );

@@ -2,6 +2,7 @@
 
 import { textOf } from '../api/bytes';
 import { isContainer, type Json, parseJson, prettyJson, yamlOf } from './json';
+import { isYaml } from './yaml';
 
 export interface Form {
   name: 'Text' | 'JSON' | 'YAML' | 'Hex' | 'Summary';
@@ -24,7 +25,8 @@ export function plainForms(value: Uint8Array): [Form, ...Form[]] {
   if (text === undefined || text.includes('\0')) return [hexForm(value)];
   const stored: [Form, Form] = [{ name: 'Text', text: () => text, isStored: true }, hexForm(value)];
   const json = parseJson(text);
-  return json && isContainer(json) ? [jsonForm(json), { name: 'YAML', text: () => yamlOf(json) }, ...stored] : stored;
+  if (json && isContainer(json)) return [jsonForm(json), { name: 'YAML', text: () => yamlOf(json) }, ...stored];
+  return isYaml(text) ? [{ ...stored[0], name: 'YAML' }, ...stored] : stored;
 }
 
 const DUMP_MAX = 64 * 1024;
