@@ -6,7 +6,7 @@ import { audit } from './audit';
 import { test } from './browser';
 import { Cluster } from './cluster';
 import { fill } from './data';
-import { button, confirm, dialog, item, row, visible, visit } from './steps';
+import { button, confirm, dialog, item, row, value, visible, visit } from './steps';
 
 const cluster = Cluster.shared(1, ['--console=edit'], fill);
 
@@ -64,4 +64,30 @@ test('without a leader every control that changes something is disabled', async 
   await button(page, 'Restore').click();
   await confirm(page, 'Restore');
   expect(await cluster.get('app/gone')).toBe('x');
+});
+
+test('views that etcd cannot serve show a note instead of an error, and the rest works', async ({ open }) => {
+  const page = await open(cluster, 'watch');
+  await intercept(page, 'inspection/*', async (route) => {
+    const name = route.request().url().split('/').at(-1) ?? '';
+    const body = route.request().postDataJSON() as { only_deleted?: boolean };
+    if (['usage', 'locks', 'limits'].includes(name) || body.only_deleted) return route.fulfill({ status: 501, json: { code: 12, message: 'unknown service' } });
+    return route.fulfill({ json: { ...(await cluster.call(`inspection/${name}`, body)), stamps: undefined } });
+  });
+  const places = { space: 'Space', leases: '3ea', access: 'There are no users.', 'keys?deleted=only': 'Select a key.' };
+  for (const [place, text] of Object.entries(places)) {
+    await visit(page, place);
+    await visible(page.getByRole('main'), text);
+    await visible(page, 'This view needs a retcd member.');
+    expect(await page.getByRole('alert').count(), place).toBe(0);
+    await audit(page, `etcd-${place.split('?')[0]}`);
+  }
+  await page.getByLabel('Only deleted keys').click();
+  await item(page, /^config\//).waitFor();
+  await page.getByRole('searchbox').fill('limits');
+  await page.getByRole('link', { name: 'app/limits' }).click();
+  await visible(value(page), 'clients:');
+  await page.getByRole('tab', { name: 'History' }).click();
+  await row(page, 'created').waitFor();
+  expect(await page.getByText('unknown').count()).toBe(0);
 });

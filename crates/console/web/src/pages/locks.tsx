@@ -7,7 +7,7 @@ import { hex, type Lock, type Locks as Listed, number } from '../api/messages';
 import { readableBelow } from '../api/rights';
 import { linkTo, replace } from '../location';
 import { KeyName, Text } from '../parts/name';
-import { Nothing, Problem } from '../parts/notes';
+import { isUnsupported, Nothing, Problem } from '../parts/notes';
 import { When, Who } from '../parts/stamp';
 import { Table } from '../parts/table';
 import { count, duration } from '../parts/text';
@@ -34,7 +34,7 @@ export function Locks({ prefix }: { prefix: string }) {
     <section>
       <div class="title">
         <h2>Locks and elections</h2>
-        <div class="bar">
+        <div class="bar" hidden={isUnsupported(error)}>
           <input
             type="search"
             aria-label="Name prefix"

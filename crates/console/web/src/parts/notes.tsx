@@ -10,8 +10,20 @@ interface Props {
   what?: string;
 }
 
+/** Whether the member lacks the call, as etcd lacks those that retcd adds. 12 is gRPC's UNIMPLEMENTED. */
+export function isUnsupported(error: Error | undefined): boolean {
+  return error instanceof Refused && error.code === 12;
+}
+
 /** An error: the usual ones with their reason, others in the member's words. */
 export function Problem({ error, what = 'This' }: Props) {
+  if (isUnsupported(error)) {
+    return (
+      <p class="nothing" role="status">
+        This view needs a retcd member.
+      </p>
+    );
+  }
   let text = error.message;
   if (error instanceof Refused) {
     if (error.isForbidden) text = 'Permission denied.';

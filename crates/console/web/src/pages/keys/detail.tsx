@@ -147,7 +147,7 @@ function Facts({ kv, onListed }: { kv: KeyValue } & Pick<Props, 'onListed'>) {
   return (
     <dl class="facts">
       <Fact name="Value size">{size(atob(kv.value ?? '').length)}</Fact>
-      {child && <Fact name="Stored size">{size(number(child.bytes))}</Fact>}
+      {child?.bytes && <Fact name="Stored size">{size(number(child.bytes))}</Fact>}
       <Fact name="Version">{count(number(kv.version))}</Fact>
       <Fact name="Create revision">{kv.create_revision}</Fact>
       <Fact name="Mod revision">{kv.mod_revision}</Fact>

@@ -41,6 +41,8 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
   if (!data) return error ? <Problem error={error} /> : null;
   const { versions, stamps, hasMore, compacted } = data;
   if (versions.length === 0) return <Nothing>This key has no history.</Nothing>;
+  // etcd does not record when and by whom a revision was written.
+  const hasStamps = stamps.size > 0;
   const at = (mod: string | undefined) => versions.findIndex((event) => event.kv.mod_revision === mod);
   const to = Math.max(0, at(chosen.to));
   const from = at(chosen.from) < 0 ? to + 1 : at(chosen.from);
@@ -58,8 +60,8 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
             <th>To</th>
             <th class="number">Revision</th>
             <th>Event</th>
-            <th>Time</th>
-            <th>Client</th>
+            {hasStamps && <th>Time</th>}
+            {hasStamps && <th>Client</th>}
             <th class="number">Size</th>
           </>
         }
@@ -77,12 +79,16 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
               {choice('to', position === to)}
               <td class="number">{mod}</td>
               <td>{type === 'DELETE' ? 'deleted' : number(kv.version) === 1 ? 'created' : 'updated'}</td>
-              <td>
-                <When stamp={stamps.get(mod)} />
-              </td>
-              <td>
-                <Who stamp={stamps.get(mod)} />
-              </td>
+              {hasStamps && (
+                <>
+                  <td>
+                    <When stamp={stamps.get(mod)} />
+                  </td>
+                  <td>
+                    <Who stamp={stamps.get(mod)} />
+                  </td>
+                </>
+              )}
               <td class="number">{type !== 'DELETE' && size(atob(kv.value ?? '').length)}</td>
               {onRestore && (
                 <td class="buttons">
