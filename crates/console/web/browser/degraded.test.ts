@@ -4,7 +4,7 @@ import type { Page, Route } from 'playwright-core';
 import { expect, onTestFinished } from 'vitest';
 import { audit } from './audit';
 import { test } from './browser';
-import { Cluster } from './cluster';
+import { base64, Cluster } from './cluster';
 import { fill } from './data';
 import { button, confirm, dialog, item, row, value, visible, visit } from './steps';
 
@@ -90,4 +90,50 @@ test('views that etcd cannot serve show a note instead of an error, and the rest
   await page.getByRole('tab', { name: 'History' }).click();
   await row(page, 'created').waitFor();
   expect(await page.getByText('unknown').count()).toBe(0);
+});
+
+/** Answers the page's watches with these streams, each of which then ends, and later ones with the member. Returns their start revisions. */
+async function breakWatches(page: Page, streams: object[][]): Promise<number[]> {
+  const starts: number[] = [];
+  await intercept(page, 'watch', (route) => {
+    const lines = streams[starts.length];
+    starts.push(Number((route.request().postDataJSON() as { create_request: { start_revision: string } }).create_request.start_revision));
+    return lines ? route.fulfill({ body: lines.map((line) => `${JSON.stringify(line)}\n`).join('') }) : route.continue();
+  });
+  return starts;
+}
+
+const currentRevision = async (): Promise<number> => Number((await cluster.call<{ header: { revision: string } }>('maintenance/status')).header.revision);
+const created = (revision: number): object => ({ result: { header: { revision: String(revision) }, created: true } });
+const watchedKeys = (page: Page): Promise<string[]> => page.locator('.events .key').allInnerTexts();
+
+test('a watch resumes after its last event, however often its stream breaks', async ({ open }) => {
+  const first = await currentRevision();
+  for (const name of ['a', 'b', 'c']) await cluster.put(`resumed/${name}`, 'x');
+  const page = await open(cluster, 'access');
+  const event = { kv: { key: base64('resumed/a'), mod_revision: String(first + 1) } };
+  const starts = await breakWatches(page, [
+    [created(first)],
+    // These two break while they catch up, when their headers are ahead of their events.
+    [created(first + 3), { error: { code: 14, message: 'connection reset' } }],
+    [created(first + 3), { result: { header: { revision: String(first + 3) }, events: [event] } }],
+  ]);
+  await visit(page, 'watch?prefix=resumed/');
+  await visible(page, 'resumed/c');
+  await cluster.put('resumed/d', 'x');
+  await expect.poll(() => watchedKeys(page)).toEqual(['resumed/d', 'resumed/c', 'resumed/b', 'resumed/a']);
+  expect(starts).toEqual([0, first + 1, first + 1, first + 2]);
+  expect(await page.getByRole('alert').count()).toBe(0);
+});
+
+test('a watch that a compaction has overtaken says so, and continues', async ({ open }) => {
+  const first = await currentRevision();
+  for (const name of ['a', 'b', 'c']) await cluster.put(`overtaken/${name}`, 'x');
+  await cluster.call('kv/compaction', { revision: first + 2 });
+  const page = await open(cluster, 'access');
+  await breakWatches(page, [[created(first)]]);
+  await visit(page, 'watch?prefix=overtaken/');
+  await visible(page, `Events before revision ${first + 2} may be missing`);
+  await expect.poll(() => watchedKeys(page)).toEqual(['overtaken/c', 'overtaken/b']);
+  expect(await page.getByRole('alert').count()).toBe(0);
 });

@@ -3,7 +3,7 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { keyOf, keyText, prefixRange } from '../api/bytes';
 import { Refused, watch } from '../api/client';
-import type { Event } from '../api/messages';
+import type { Event, WatchReply } from '../api/messages';
 import { go, linkTo } from '../location';
 import { Differences } from '../parts/differences';
 import { KeyName, Text } from '../parts/name';
@@ -24,6 +24,15 @@ const KEPT = 1000;
 /** The page is drawn this often while events come. */
 const REDRAW_MS = 200;
 
+/**
+ * The revision at which the next watch starts if the stream breaks after this reply. While a watch catches up, the header is ahead of the
+ * events, so it only counts for the first watch, which starts "now" (0).
+ */
+function resumeRevision(start: bigint, { header, events }: WatchReply): bigint {
+  const last = events?.at(-1)?.kv.mod_revision ?? (start === 0n ? header?.revision : undefined);
+  return last === undefined ? start : BigInt(last) + 1n;
+}
+
 export function Watch({ query }: { query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
   // The watch begins again only when the typing is done.
@@ -35,6 +44,8 @@ export function Watch({ query }: { query: URLSearchParams }) {
   const [shown, setShown] = useState<Seen[]>([]);
   const [error, setError] = useState<Error>();
   const [isWatching, setWatching] = useState(false);
+  /** The compaction that removed events before they were received. */
+  const [gap, setGap] = useState<string>();
   const seen = useRef<Seen[]>([]);
   const nextId = useRef(0);
 
@@ -44,16 +55,23 @@ export function Watch({ query }: { query: URLSearchParams }) {
     seen.current = [];
     setShown([]);
     setWatching(false);
+    setGap(undefined);
     const follow = async () => {
       while (!stop.signal.aborted) {
+        let wasCreated = false;
         try {
           const request = { ...prefixRange(keyOf(prefix)), prev_kv: true, start_revision: revision.toString() };
           await watch(request, stop.signal, (reply) => {
+            if (reply.canceled && reply.compact_revision) {
+              revision = BigInt(reply.compact_revision);
+              setGap(reply.compact_revision);
+              throw new Refused('The watched revision has been compacted.', 14);
+            }
             if (reply.canceled) throw new Refused(reply.cancel_reason ?? 'The member canceled the watch.', 1);
             setError(undefined);
             setWatching(true);
-            // A new watch goes on behind what was seen.
-            revision = BigInt(reply.header?.revision ?? 0) + 1n;
+            wasCreated = true;
+            revision = resumeRevision(revision, reply);
             const events = (reply.events ?? []).map((event) => {
               nextId.current += 1;
               return { id: nextId.current, at: new Date(), event };
@@ -62,8 +80,9 @@ export function Watch({ query }: { query: URLSearchParams }) {
           });
         } catch (failure) {
           if (stop.signal.aborted) return;
-          setError(failure as Error);
-          if (/compacted/.test((failure as Error).message)) revision = 0n;
+          // A stream that breaks is resumed silently. If that fails too, the error is shown.
+          const isTransient = wasCreated && (!(failure instanceof Refused) || failure.isUnavailable);
+          if (!isTransient) setError(failure as Error);
         }
         await new Promise((resolve) => setTimeout(resolve, 1000));
       }
@@ -116,6 +135,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
             type="button"
             onClick={() => {
               seen.current = [];
+              setGap(undefined);
               setShown([]);
             }}
           >
@@ -125,6 +145,11 @@ export function Watch({ query }: { query: URLSearchParams }) {
       </div>
       {error && <Problem error={error} />}
       {error && <ReadablePrefixes page="watch" error={error} />}
+      {gap && (
+        <p class="notice warn" role="status">
+          Events before revision {gap} may be missing: they were compacted before the watch received them.
+        </p>
+      )}
       {isWatching && wanted.length === 0 && <Nothing>{shown.length > 0 ? 'No events match the filter.' : 'Waiting for events…'}</Nothing>}
       <ol class="events" aria-live="off">
         {wanted.map((one) => (
