@@ -53,6 +53,28 @@ test('the space that prefixes take is shown level by level, with their writes', 
   await row(page, '/registry/pods/default/web-39').waitFor();
 });
 
+test('the map has a color per prefix and a second level, which is read less often', async ({ open }) => {
+  const sizes = { 'pods/default': 60, 'pods/kube-system': 25, 'pods/shop': 12, 'events/default': 30, 'events/shop': 14, 'secrets/shop': 20, 'configmaps/shop': 12, 'configmaps/ci': 6, 'leases/nodes': 5, 'roles/ci': 1 };
+  await cluster.putAll(Object.entries(sizes).map(([name, kilobytes]) => [`map/${name}/object`, 'x'.repeat(1000 * kilobytes)]));
+  await cluster.put('map/events/default/object', 'x'.repeat(10_000));
+  const page = await open(cluster, 'access', { hasClock: true });
+  const depths: number[] = [];
+  page.on('request', (request) => request.url().endsWith('/usage') && depths.push((request.postDataJSON() as { depth?: number }).depth ?? 1));
+  await visit(page, 'space?prefix=map/');
+  const area = (name: string): Locator => page.getByTitle(`map/${name}: `);
+  await area('pods/kube-system/').waitFor();
+  const colorOf = (name: string): Promise<string> => area(name).evaluate((link) => getComputedStyle(link).backgroundColor);
+  expect(new Set(await Promise.all(['pods/', 'events/', 'secrets/', 'configmaps/'].map(colorOf))).size).toBe(4);
+  expect(await area('events/default/').getAttribute('title')).toMatch(/75 % history/);
+  const count = (depth: number): number => depths.filter((other) => other === depth).length;
+  await page.clock.runFor(6000);
+  await expect.poll(() => count(1)).toBeGreaterThan(1);
+  expect(count(2)).toBe(1);
+  await audit(page, 'space-map');
+  await area('pods/kube-system/').click();
+  await row(page, 'map/pods/kube-system/object').waitFor();
+});
+
 test('locks and elections show who holds them, since when, and who waits', async ({ open }) => {
   const page = await open(cluster, 'leases');
   const election = page.getByRole('region', { name: 'Locks and elections' }).getByRole('row').filter({ hasText: 'leader/scheduler' });

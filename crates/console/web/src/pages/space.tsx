@@ -1,6 +1,5 @@
 // What fills the database, by prefix: as areas, and as a table.
 
-import { hierarchy, treemap, treemapSquarify } from 'd3-hierarchy';
 import { useRef, useState } from 'preact/hooks';
 import { type Base64, keyOf, keyText } from '../api/bytes';
 import { call } from '../api/client';
@@ -12,6 +11,7 @@ import { Fact, Nothing, Problem } from '../parts/notes';
 import { ReadablePrefixes } from '../parts/readable-prefixes';
 import { Table } from '../parts/table';
 import { count, short, size, things } from '../parts/text';
+import { type Area, Treemap } from '../parts/treemap';
 
 interface Part {
   name: string;
@@ -23,7 +23,10 @@ interface Part {
 const INTERVAL_MS = 5000;
 /** Sums over all keys cost the member something. */
 const SHARE = 0.02;
+/** The second level of the map takes another pass over the keys, so it is read less often. */
+const SECOND_LEVEL = { interval: 6 * INTERVAL_MS, share: SHARE / 6 };
 const isFolderName = (name: string) => name.endsWith('/');
+const linkOf = (name: string): string => (isFolderName(name) ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name }));
 const bytesOf = (usage: Usage) => number(usage.bytes) + number(usage.old_bytes);
 
 function onlyFolder({ names = [], count: all }: Usages): Base64 | undefined {
@@ -40,9 +43,13 @@ export function Space({ query }: { query: URLSearchParams }) {
       const last = before.current?.prefix === prefix ? before.current : undefined;
       const usageBelow = (name: Base64) =>
         call<Usages>('inspection/usage', { prefix: name, limit: 200, since_revision: last?.revision ?? '0' }, signal);
-      let reply = await usageBelow(keyOf(prefix));
+      let parent = keyOf(prefix);
+      let reply = await usageBelow(parent);
       // A single prefix says nothing: what lies below it does.
-      for (let only = onlyFolder(reply); only !== undefined; only = onlyFolder(reply)) reply = await usageBelow(only);
+      for (let only = onlyFolder(reply); only !== undefined; only = onlyFolder(reply)) {
+        parent = only;
+        reply = await usageBelow(parent);
+      }
       const now = performance.now();
       const seconds = last ? (now - last.at) / 1000 : 0;
       before.current = { prefix, revision: reply.header?.revision ?? '0', at: now };
@@ -50,7 +57,7 @@ export function Space({ query }: { query: URLSearchParams }) {
         const text = keyText(name);
         return { name: text, usage, isFolder: isFolderName(text), writes: seconds > 0 ? number(usage.changes) / seconds : 0 };
       });
-      return { total: reply.total ?? {}, parts, names: number(reply.count), hasRates: seconds > 0 };
+      return { parent, total: reply.total ?? {}, parts, names: number(reply.count), hasRates: seconds > 0 };
     },
     [prefix],
     { interval: INTERVAL_MS, share: SHARE },
@@ -59,6 +66,7 @@ export function Space({ query }: { query: URLSearchParams }) {
     order === 'writes' ? b.writes - a.writes : bytesOf(b.usage) - bytesOf(a.usage),
   );
   const total = data?.total ?? {};
+  const colors = colorsOf(parts);
   return (
     <>
       <div class="title">
@@ -78,10 +86,15 @@ export function Space({ query }: { query: URLSearchParams }) {
         </dl>
       )}
       {data && parts.length === 0 && <Nothing>There are no keys.</Nothing>}
-      {parts.length > 0 && (
+      {data && parts.length > 0 && (
         <>
-          <Areas parts={parts} all={bytesOf(total)} />
-          {number(total.old_bytes) > 0 && <p class="dim">The gray part of an area is history.</p>}
+          <SpaceMap parent={data.parent} parts={parts} bytes={bytesOf(total)} colors={colors} />
+          {number(total.old_bytes) > 0 && (
+            <p class="dim">
+              <i class="swatch hatched" />
+              Hatched areas are history, which compaction removes.
+            </p>
+          )}
           <Table
             label="Prefixes"
             head={
@@ -102,21 +115,22 @@ export function Space({ query }: { query: URLSearchParams }) {
               </>
             }
           >
-            {parts.map(({ name, usage, isFolder, writes }) => (
+            {parts.map(({ name, usage, writes }) => (
               <tr key={name}>
                 <th scope="row">
-                  <a href={isFolder ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name })}>
+                  <i class={`swatch ${colors.get(name) ?? ''}`} />
+                  <a href={linkOf(name)}>
                     <KeyName name={keyOf(name)} />
                   </a>
                 </th>
                 <td class="number">{count(number(usage.keys))}</td>
                 <td class="number">{size(number(usage.bytes))}</td>
                 <td class="number">{size(number(usage.old_bytes))}</td>
-                <td class="number">{data?.hasRates ? short(writes) : '…'}</td>
+                <td class="number">{data.hasRates ? short(writes) : '…'}</td>
               </tr>
             ))}
           </Table>
-          {data && data.names > parts.length && <p class="dim">and {count(data.names - parts.length)} more</p>}
+          {data.names > parts.length && <p class="dim">and {count(data.names - parts.length)} more</p>}
         </>
       )}
     </>
@@ -138,49 +152,42 @@ function Path({ prefix }: { prefix: string }) {
   );
 }
 
-const WIDTH = 1000;
-const HEIGHT = 300;
-const AREAS_MAX = 60;
-/** Smaller areas have no text. */
-const [LABEL_WIDTH, LABEL_HEIGHT] = [70, 36];
+/** The number of `hue` classes in space.css. */
+const HUES = 8;
 
-function Areas({ parts, all }: { parts: Part[]; all: number }) {
-  const largest = [...parts].sort((a, b) => bytesOf(b.usage) - bytesOf(a.usage)).slice(0, AREAS_MAX);
-  const rest = all - largest.reduce((sum, { usage }) => sum + bytesOf(usage), 0);
-  const root = hierarchy<{ part?: Part; bytes?: number; children?: { part?: Part; bytes: number }[] }>({
-    children: [...largest.map((part) => ({ part, bytes: bytesOf(part.usage) })), ...(rest > 0 ? [{ bytes: rest }] : [])],
-  }).sum(({ bytes = 0 }) => bytes);
-  const laid = treemap<typeof root.data>().size([WIDTH, HEIGHT]).tile(treemapSquarify).paddingInner(2)(root);
-  return (
-    // The table has the same numbers and links for keyboards and screen readers.
-    <div class="areas" aria-hidden="true">
-      {laid.leaves().map(({ data: { part, bytes = 0 }, x0, x1, y0, y1 }) => {
-        const name = part?.name ?? 'others';
-        const style = {
-          left: `${(x0 / WIDTH) * 100}%`,
-          top: `${(y0 / HEIGHT) * 100}%`,
-          width: `${((x1 - x0) / WIDTH) * 100}%`,
-          height: `${((y1 - y0) / HEIGHT) * 100}%`,
-        };
-        const history = part && bytes > 0 ? number(part.usage.old_bytes) / bytes : 0;
-        return (
-          <a
-            key={name}
-            style={style}
-            title={`${name}: ${size(bytes)}, ${Math.round(history * 100)} % of it history`}
-            tabIndex={-1}
-            href={part?.isFolder ? linkTo('space', { prefix: name }) : part ? linkTo('keys', { key: name }) : undefined}
-          >
-            <i style={{ height: `${history * 100}%` }} />
-            {x1 - x0 > LABEL_WIDTH && y1 - y0 > LABEL_HEIGHT && (
-              <>
-                <span class="key">{name.replace(/^.+\/(?=.)/, '')}</span>
-                <span>{size(bytes)}</span>
-              </>
-            )}
-          </a>
-        );
-      })}
-    </div>
+/** A color for each prefix. The largest ones all differ, and keep their colors when their order changes. Single keys share one. */
+function colorsOf(parts: Part[]): Map<string, string> {
+  const names = parts
+    .filter(({ isFolder }) => isFolder)
+    .sort((a, b) => bytesOf(b.usage) - bytesOf(a.usage))
+    .map(({ name }) => name);
+  return new Map([...names.slice(0, HUES).sort(), ...names.slice(HUES).sort()].map((name, at) => [name, `hue${at % HUES}`]));
+}
+
+function areaOf(name: string, usage: Usage): Area {
+  return { name, label: name.replace(/^.+\/(?=.)/, ''), bytes: bytesOf(usage), historyBytes: number(usage.old_bytes), href: linkOf(name) };
+}
+
+interface MapProps {
+  /** The prefix whose children `parts` are. */
+  parent: Base64;
+  parts: Part[];
+  bytes: number;
+  colors: Map<string, string>;
+}
+
+function SpaceMap({ parent, parts, bytes, colors }: MapProps) {
+  const hasFolders = parts.some(({ isFolder }) => isFolder);
+  // If this call fails, the map has one level.
+  const { data } = useRead(
+    async (signal) => (hasFolders ? call<Usages>('inspection/usage', { prefix: parent, depth: 2, limit: 500 }, signal) : undefined),
+    [parent, hasFolders],
+    SECOND_LEVEL,
   );
+  const inner = (data?.names ?? []).map(({ name, usage = {} }) => areaOf(keyText(name), usage));
+  const areas = parts.map(({ name, usage, isFolder }): Area => {
+    const children = isFolder ? inner.filter((child) => child.name !== name && child.name.startsWith(name)) : [];
+    return { ...areaOf(name, usage), color: colors.get(name), children };
+  });
+  return <Treemap areas={areas} bytes={bytes} />;
 }
