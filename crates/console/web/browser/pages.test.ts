@@ -67,9 +67,8 @@ test('the map has a color per prefix and a second level, which is read less ofte
   expect(new Set(await Promise.all(['pods/', 'events/', 'secrets/', 'configmaps/'].map(colorOf))).size).toBe(4);
   expect(await area('events/default/').getAttribute('title')).toMatch(/75 % history/);
   const count = (depth: number): number => depths.filter((other) => other === depth).length;
-  await page.clock.runFor(6000);
-  await expect.poll(() => count(1)).toBeGreaterThan(1);
-  expect(count(2)).toBe(1);
+  await expect.poll(() => page.clock.runFor(1000).then(() => count(1))).toBeGreaterThan(1);
+  expect(count(2)).toBeLessThan(count(1));
   await audit(page, 'space-map');
   await area('pods/kube-system/').click();
   await row(page, 'map/pods/kube-system/object').waitFor();

@@ -83,7 +83,7 @@ function LeaseList() {
                     <KeyName name={key} />
                   </a>
                 ))}
-                {(lease.keys?.length ?? 0) > 3 && ` and ${count((lease.keys?.length ?? 0) - 3)} more`}
+                {(lease.keys?.length ?? 0) > 3 && `and ${count((lease.keys?.length ?? 0) - 3)} more`}
               </td>
               {mayWrite() && (
                 <td class="buttons">

@@ -72,7 +72,7 @@ export function Space({ query }: { query: URLSearchParams }) {
       <div class="title">
         <h1>Space</h1>
         <Path prefix={prefix} />
-        {prefix !== '' && <a href={linkTo('keys', { prefix })}>Browse keys</a>}
+        {prefix !== '' && <a class="browse" href={linkTo('keys', { prefix })}>Browse keys</a>}
       </div>
       {error && <Problem error={error} />}
       {error && <ReadablePrefixes page="space" error={error} />}
@@ -90,7 +90,7 @@ export function Space({ query }: { query: URLSearchParams }) {
         <>
           <SpaceMap parent={data.parent} parts={parts} bytes={bytesOf(total)} colors={colors} />
           {number(total.old_bytes) > 0 && (
-            <p class="dim">
+            <p class="dim with-swatch">
               <i class="swatch hatched" />
               Hatched areas are history, which compaction removes.
             </p>
@@ -118,8 +118,8 @@ export function Space({ query }: { query: URLSearchParams }) {
             {parts.map(({ name, usage, writes }) => (
               <tr key={name}>
                 <th scope="row">
-                  <i class={`swatch ${colors.get(name) ?? ''}`} />
-                  <a href={linkOf(name)}>
+                  <a class="with-swatch" href={linkOf(name)}>
+                    <i class={`swatch ${colors.get(name) ?? ''}`} />
                     <KeyName name={keyOf(name)} />
                   </a>
                 </th>

@@ -120,7 +120,7 @@ function BeforeEnabling({ users }: Users) {
         {roleless.length > 0 && <li>Without a role, {listed(roleless)} will have no access.</li>}
         <li>Clients that have neither a password nor a certificate with a user's name will be rejected.</li>
         <li>
-          <code>etcdctl auth enable</code> enables it.
+          Then run <code>etcdctl auth enable</code>.
         </li>
       </ul>
     </section>
