@@ -16,7 +16,7 @@ use crate::{keys, log};
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 
 pub(super) const COMMAND: Command = Command {
-    short: "Makes a data directory that etcd starts on, out of one of ours",
+    short: "Converts a retcd data directory to etcd's format",
     flags: &[
         Flag::text("data-dir", "", "the data directory of a member that is down").required(),
         Flag::text("wal-dir", "", "the directory of its log, if that is elsewhere"),

@@ -62,7 +62,7 @@ const SNAPSHOT: Command = Command {
 
 const BACKUP: Command = Command {
     operands: "<subcommand>",
-    short: "Looks after a continuous backup (etcd --backup-url)",
+    short: "Manages a continuous backup (etcd --backup-url)",
     subcommands: &[backup::LIST, backup::VERIFY, backup::INIT],
     ..Command::new("backup", EXTRA, Action::Group)
 };
