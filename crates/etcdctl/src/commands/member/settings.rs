@@ -11,6 +11,7 @@ use retcd_go_format::quote::quote;
 use retcd_net::Url;
 
 const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
 
 /// The environment variables that etcd prints.
 pub(super) fn environment(name: &str, peer_urls: &str, reply: &MemberAddResponse) -> String {
@@ -75,7 +76,7 @@ fn listen_urls(advertised: &[Url]) -> String {
     urls.join(",")
 }
 
-/// On the host of the peer URL, with a port that is as far from the peer port as at all other members, or else the usual one.
+/// On the host of the peer URL, with a port that is as far from the peer port as at most other members, or else the usual one.
 fn client_url(peer_url: &Url, members: &[Member]) -> Option<Url> {
     let first = |urls: &[String]| Url::parse(urls.first()?).ok();
     let pair = |member: &Member| first(&member.client_ur_ls).zip(first(&member.peer_ur_ls));
@@ -86,16 +87,18 @@ fn client_url(peer_url: &Url, members: &[Member]) -> Option<Url> {
             i16::try_from(i32::from(client.port()?) - i32::from(peer.port()?)).ok()?,
         )
     };
-    let common = pairs
-        .first()
-        .and_then(alike)
-        .filter(|port| pairs.iter().all(|it| alike(it) == Some(*port)));
+    let ports: Vec<u16> = pairs.iter().filter_map(alike).collect();
+    let is_common = |port: &u16| 2 * ports.iter().filter(|it| *it == port).count() > pairs.len();
     let is_free = |port: &u16| {
         let urls = members.iter().flat_map(|it| it.client_ur_ls.iter().chain(&it.peer_ur_ls));
         let mut urls = urls.filter_map(|url| Url::parse(url).ok());
         *port > 0 && !urls.any(|url| url.host() == peer_url.host() && url.port() == Some(*port))
     };
-    let port = common.into_iter().chain(CLIENT_PORT..=u16::MAX).find(is_free)?;
+    // 2380, and 12380 and the like in a local cluster, are known as peer ports even where they are free.
+    let is_for_clients = |port: &u16| port % 10_000 != PEER_PORT;
+    let candidates =
+        ports.iter().copied().find(is_common).into_iter().chain(CLIENT_PORT..=u16::MAX);
+    let port = candidates.filter(is_for_clients).find(is_free)?;
     let is_tls = pairs.first().map_or(peer_url, |(client, _)| client).is_tls();
     let (host, _) = peer_url.address().rsplit_once(':')?;
     Url::parse(&format!("{}://{host}:{port}", if is_tls { "https" } else { "http" })).ok()
@@ -116,6 +119,21 @@ mod tests {
         };
         let text = suggestion(&urls, &[other, Member { peer_ur_ls, ..Default::default() }]);
         text.lines().last().unwrap().trim_start_matches(['#', ' ']).to_owned()
+    }
+
+    #[test]
+    fn a_peer_port_is_never_suggested_for_clients() {
+        let member = |(client, peer): (u16, u16)| Member {
+            client_ur_ls: vec![format!("http://127.0.0.1:{client}")],
+            peer_ur_ls: vec![format!("http://127.0.0.1:{peer}")],
+            ..Default::default()
+        };
+        let local = [(2379, 12380), (22379, 22380), (32379, 32380)].map(member);
+        let new = Url::parse("http://127.0.0.1:42380").unwrap();
+        let port = |members: &[Member]| client_url(&new, members).unwrap().port();
+        assert_eq!((port(&local), port(&local[..2])), (Some(42379), Some(2381)));
+        let other_host = suggested("http://b:2381", "http://a:2379", "http://a:2380");
+        assert!(other_host.ends_with("=http://b:2379"), "{other_host}");
     }
 
     #[test]
