@@ -3,24 +3,29 @@
 use std::time::Instant;
 
 use super::endpoint::{CLUSTER, endpoints};
+use super::snapshot::moved;
 use crate::diagnosis::cause;
 use crate::failure::last_attempt;
 use crate::log;
 use crate::print::write_out;
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Unit};
-use retcd_command_line::{Action, Command, Invocation};
+use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::duration;
 
 pub(super) const COMMAND: Command = Command {
     short: "Defragments the storage of the etcd members with given endpoints",
+    flags: &[Flag::text("data-dir", "", "moved: use `etcdutl defrag --data-dir`")],
     inherited_flags: &[CLUSTER],
     ..Command::new("defrag", "cluster", Action::Run(run))
 };
 
 /// One member after the other, because a member answers nothing else during its defragmentation.
 fn run(invocation: &Invocation) -> Result<(), Failure> {
+    if !invocation.flags.text("data-dir").is_empty() {
+        return Err(moved::to_etcdutl("defrag --data-dir"));
+    }
     let session = Session::open(invocation)?;
     let is_cluster = session.flags.bool(CLUSTER.name);
     let mut has_failed = false;

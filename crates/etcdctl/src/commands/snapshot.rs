@@ -1,5 +1,7 @@
 //! `snapshot`: saves the database of a member to a file.
 
+pub(super) mod moved;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -27,19 +29,7 @@ const MODE: u32 = 0o600;
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
     short: "Manages etcd node snapshots",
-    subcommands: &[
-        SAVE,
-        Command {
-            operands: "<filename>",
-            short: "Moved: use `etcdutl snapshot restore`",
-            ..Command::new("restore", "", Action::Run(restore))
-        },
-        Command {
-            operands: "<filename>",
-            short: "Moved: use `etcdutl snapshot status`",
-            ..Command::new("status", "", Action::Run(status))
-        },
-    ],
+    subcommands: &[SAVE, moved::RESTORE, moved::STATUS],
     ..Command::new("snapshot", "cluster", Action::Group)
 };
 
@@ -55,22 +45,6 @@ const SAVE: Command = Command {
     takes_files: true,
     ..Command::new("save", "", Action::Run(save))
 };
-
-fn restore(_: &Invocation) -> Result<(), Failure> {
-    Err(moved("restore"))
-}
-
-fn status(_: &Invocation) -> Result<(), Failure> {
-    Err(moved("status"))
-}
-
-/// Commands that read files belong to etcdutl since etcd 3.6.
-fn moved(name: &str) -> Failure {
-    let message = format!(
-        "`etcdctl snapshot {name}` has moved: use `etcdutl snapshot {name}` with the same arguments"
-    );
-    Failure::new(Exit::Error, message)
-}
 
 fn save(invocation: &Invocation) -> Result<(), Failure> {
     use std::os::unix::ffi::OsStrExt;
