@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use retcd_api::etcdserverpb::AuthUserListRequest;
-use retcd_api::retcdpb::{Amounts, Limit, SetLimitResponse};
-use retcd_client::{Code, Error};
+use retcd_api::retcdpb::{Amounts, Limit, LimitUse, SetLimitResponse};
+use retcd_client::{Client, Code, Error};
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
 
 use crate::failure;
@@ -44,6 +44,10 @@ const SET: Command = Command {
 
 const LIST: Command = Command {
     short: "Lists the limits, with their use at one member",
+    flags: &[
+        Flag::text("for-user", "", "show only the limit of this user"),
+        Flag::text("prefix", "", "show only the limit of this prefix"),
+    ],
     ..Command::new("list", "", Action::Run(list))
 };
 
@@ -129,37 +133,59 @@ fn send(invocation: &Invocation, allowed: Amounts) -> Result<SetLimitResponse, F
         return Err(missing());
     }
     session.printer.simple_only()?;
-    if allowed != Amounts::default() {
-        check_name(&session, &limit.user, invocation.flags.is_changed(FOR_USER.name))?;
+    let is_explicit = invocation.flags.is_changed(FOR_USER.name);
+    let masked = session.block_on(masked(&session.client(), &limit.user, is_explicit));
+    // An earlier release may have stored such a name, so its limit can still be removed.
+    if let Some(masked) = masked.as_ref().filter(|_| allowed != Amounts::default()) {
+        return Err(Failure::bad_args(format!(
+            "the name \"{masked}\" seems to contain a password: name the limited user with --for-user, and log in with --user"
+        )));
     }
-    session.block_on(session.client().set_limit(limit)).map_err(|error| explained(&error))
+    let reply = session.block_on(session.client().set_limit(limit));
+    let mut reply = reply.map_err(|error| explained(&error))?;
+    if let Some((limit, masked)) = reply.limit.as_mut().zip(masked) {
+        limit.user = masked;
+    }
+    Ok(reply)
 }
 
-/// Refuses `name:password`. IPv6 addresses have colons too, and so do names such as `system:node:a`.
-fn check_name(session: &Session, name: &str, is_explicit: bool) -> Result<(), Failure> {
-    let Some((first, _)) = name.split_once(':').filter(|_| name.parse::<IpAddr>().is_err()) else {
-        return Ok(());
-    };
-    let users = session
-        .block_on(session.client().user_list(AuthUserListRequest {}))
-        .unwrap_or_default()
-        .users;
+/// `name:...` for what seems to be `name:password`. IPv6 addresses have colons too, and so do names such as `system:node:a`.
+async fn masked(client: &Client, name: &str, is_explicit: bool) -> Option<String> {
+    let (first, _) = name.split_once(':').filter(|_| name.parse::<IpAddr>().is_err())?;
+    let users = client.user_list(AuthUserListRequest {}).await.unwrap_or_default().users;
     let is_user = |name: &str| name == "root" || users.iter().any(|user| user == name);
-    if is_user(name) || is_explicit && !is_user(first) {
-        return Ok(());
+    (!is_user(name) && (!is_explicit || is_user(first))).then(|| format!("{first}:..."))
+}
+
+/// Masks the passwords that an earlier release has stored as names.
+pub(super) async fn hide_passwords(client: &Client, limits: &mut [LimitUse]) {
+    for limit in limits.iter_mut().filter_map(|it| it.limit.as_mut()) {
+        if let Some(masked) = masked(client, &limit.user, true).await {
+            limit.user = masked;
+        }
     }
-    Err(Failure::bad_args(format!(
-        "the name \"{first}:...\" seems to contain a password: name the limited user with --for-user, and log in with --user"
-    )))
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(invocation.wrong_count("0"));
     }
+    let flags = &invocation.flags;
     let session = Session::open(invocation)?;
     let reply = session.block_on(session.client().inspection().limits());
-    session.printer.print_limits(&reply.map_err(|error| explained(&error))?)
+    let mut reply = reply.map_err(|error| explained(&error))?;
+    let wanted = |flag: Flag| flags.is_changed(flag.name).then(|| flags.text(flag.name));
+    let (user, prefix) = (wanted(FOR_USER), wanted(PREFIX));
+    if user.or(prefix).is_some() {
+        reply.limits.retain(|it| {
+            it.limit.as_ref().is_some_and(|limit| match limit.user.as_str() {
+                "" => prefix.is_some_and(|prefix| limit.prefix == prefix),
+                name => user == Some(name),
+            })
+        });
+    }
+    session.block_on(hide_passwords(&session.client(), &mut reply.limits));
+    session.printer.print_limits(&reply)
 }
 
 fn explained(error: &Error) -> Failure {
