@@ -12,6 +12,7 @@ mod simple;
 mod table;
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use prost::Message;
@@ -34,6 +35,9 @@ use retcd_go_format::quote::quote;
 pub(crate) use retcd_command_line::units::size;
 pub(crate) use simple::range;
 pub(crate) use table::status_columns;
+
+/// See [`divert_replies`].
+static ARE_REPLIES_DIVERTED: AtomicBool = AtomicBool::new(false);
 
 /// The value of `--write-out`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -200,8 +204,16 @@ impl Printer {
 
     /// Writes a reply to stdout; `simple` writes about unhealthy endpoints to stderr.
     pub(crate) fn print(self, reply: &Reply<'_>) -> Result<(), Failure> {
-        let Output { out, err } = self.render(reply)?;
-        write_out(&out)?;
+        let Output { mut out, mut err } = self.render(reply)?;
+        if ARE_REPLIES_DIVERTED.load(Ordering::Relaxed) {
+            if self.format == Format::Protobuf {
+                // People read stderr.
+                Output { out, err } = simple::render(reply, self.hex, false);
+            }
+            err = [out, err].concat();
+        } else {
+            write_out(&out)?;
+        }
         // An error on stderr cannot be reported.
         let _ = std::io::stderr().write_all(&err);
         Ok(())
@@ -246,6 +258,11 @@ impl Printer {
             Format::Table => table::render(reply),
         }
     }
+}
+
+/// Sends all further replies of this command to stderr, for results that a script must not take for confirmed ones.
+pub(crate) fn divert_replies() {
+    ARE_REPLIES_DIVERTED.store(true, Ordering::Relaxed);
 }
 
 /// Writes to stdout at once, so that readers of a pipe see each reply when it comes.
