@@ -2,11 +2,14 @@
 
 use retcd_client::{ConnectFailure, ConnectFailureKind, Error};
 
+const PEER_PORT_HINT: &str =
+    "this may be a peer port: --endpoints needs the client port, usually 2379";
+
 /// Why no connection was made, if that is the error.
 pub(crate) fn of(error: &Error) -> Option<String> {
     let ConnectFailure { address, kind, reason, .. } = error.connect_failure()?;
     let detail = reason.rsplit_once("x509: ").map_or(reason.as_str(), |(_, detail)| detail);
-    Some(match kind {
+    let cause = match kind {
         ConnectFailureKind::NobodyListens => {
             format!("nobody listens at {address} ({})", reason.trim_start_matches("connect: "))
         }
@@ -38,7 +41,17 @@ pub(crate) fn of(error: &Error) -> Option<String> {
             "{address} closes the connection after the TLS handshake: the client certificate may be revoked"
         ),
         _ => format!("cannot connect to {address} ({reason})"),
-    })
+    };
+    // A peer listener closes the connection of a gRPC client, or answers in HTTP/1. With TLS only the port number tells.
+    let is_rejected = kind == ConnectFailureKind::Other
+        && (reason == "EOF"
+            || ["speaks HTTP/1", "connection reset", "broken pipe"]
+                .iter()
+                .any(|it| reason.contains(it)));
+    if is_rejected || address.ends_with(":2380") {
+        return Some(format!("{cause}; {PEER_PORT_HINT}"));
+    }
+    Some(cause)
 }
 
 /// Why a call to an endpoint has failed.

@@ -144,3 +144,19 @@ fn a_member_that_does_not_listen_yet_is_waited_for() {
     assert!(put.wait(TIMEOUT).success());
     watch.expect("arrived", TIMEOUT);
 }
+
+#[test]
+fn a_peer_port_among_the_endpoints_is_named() {
+    let peer = Port::reserve();
+    let (url, cluster) = (peer.url(), format!("m1={}", peer.url()));
+    let flags = [
+        ["--listen-peer-urls", &url],
+        ["--initial-advertise-peer-urls", &url],
+        ["--initial-cluster", &cluster],
+    ];
+    let _member = Member::start(&server_binary(), flags.as_flattened());
+    let tool = Tool::new(&binary("etcdctl"), &peer.address());
+    Printed::until(&tool, "--command-timeout=500ms get k", |printed| {
+        printed.last_line().contains("this may be a peer port")
+    });
+}
