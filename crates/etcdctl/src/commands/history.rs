@@ -2,6 +2,8 @@
 
 mod restore;
 
+use std::io::IsTerminal;
+
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::stamp::Kind;
@@ -9,6 +11,7 @@ use retcd_api::retcdpb::{HistoryRequest, HistoryResponse, Stamp};
 use retcd_client::{Code, Error, Inspection};
 use retcd_go_format::time::DateTime;
 
+use crate::print::color::{self, Style};
 use crate::print::{printable, size};
 use crate::session::Session;
 use crate::{decode, failure};
@@ -66,26 +69,42 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     history.more |= is_cut;
     let oldest = history.versions.last().map_or(0, revision_of);
     history.stamps.retain(|stamp| stamp.revision >= oldest);
-    session.printer.print_history(&history, || shown(&history, cut.as_ref(), flags.bool("values")))
+    session.printer.print_history(&history, || {
+        let lines = shown(&history, cut.as_ref(), flags.bool("values"));
+        rendered(&lines, std::io::stdout().is_terminal(), color::is_enabled())
+    })
 }
 
-/// All versions as text. `cut` is the one before the last one that is shown.
-fn shown(history: &HistoryResponse, cut: Option<&Event>, shows_values: bool) -> String {
+/// Values keep their tabs. A pipe also gets their other control characters, except for the one that starts escape sequences.
+fn rendered(lines: &[(Style, String)], is_terminal: bool, is_colored: bool) -> String {
+    let is_unsafe = |c: char| c == '\x1b' || is_terminal && c.is_control() && c != '\t';
+    let line = |(style, text): &(Style, String)| {
+        style.paint(&text.replace(is_unsafe, "\u{fffd}"), is_colored) + "\n"
+    };
+    lines.iter().map(line).collect()
+}
+
+/// The lines of all versions. `cut` is the one before the last one that is shown.
+fn shown(
+    history: &HistoryResponse,
+    cut: Option<&Event>,
+    shows_values: bool,
+) -> Vec<(Style, String)> {
     let before = history.versions.iter().skip(1).map(Some).chain([cut]);
-    let mut text: String = history
+    let mut lines: Vec<_> = history
         .versions
         .iter()
         .zip(before)
-        .map(|(event, before)| {
+        .flat_map(|(event, before)| {
             describe(event, &stamp_text(&history.stamps, revision_of(event)), before, shows_values)
         })
         .collect();
     if history.versions.is_empty() {
-        text.push_str("no version of this key is stored\n");
+        lines.push((Style::Plain, "no version of this key is stored".to_owned()));
     } else if history.more {
-        text.push_str("(older versions: --limit 0)\n");
+        lines.push((Style::Remark, "(older versions: --limit 0)".to_owned()));
     }
-    text
+    lines
 }
 
 /// Reads page by page.
@@ -148,15 +167,20 @@ fn stamp_text(stamps: &[Stamp], revision: i64) -> String {
 }
 
 /// One version: a line about it, and what changed.
-fn describe(event: &Event, stamp: &str, before: Option<&Event>, shows_values: bool) -> String {
+fn describe(
+    event: &Event,
+    stamp: &str,
+    before: Option<&Event>,
+    shows_values: bool,
+) -> Vec<(Style, String)> {
     let empty = KeyValue::default();
     let kv = event.kv.as_ref().unwrap_or(&empty);
     if event.r#type() == EventType::Delete {
-        return format!("{}  deleted{stamp}\n", kv.mod_revision);
+        return vec![(Style::Critical, format!("{}  deleted{stamp}", kv.mod_revision))];
     }
     let bytes = size(i64::try_from(kv.value.len()).unwrap_or(i64::MAX));
     let lease = if kv.lease == 0 { String::new() } else { format!(", lease {:x}", kv.lease) };
-    let mut text = format!("{}  version {}, {bytes}{lease}{stamp}\n", kv.mod_revision, kv.version);
+    let heading = format!("{}  version {}, {bytes}{lease}{stamp}", kv.mod_revision, kv.version);
     let old =
         before.filter(|event| event.r#type() == EventType::Put).and_then(|event| event.kv.as_ref());
     let lines = match old {
@@ -164,10 +188,26 @@ fn describe(event: &Event, stamp: &str, before: Option<&Event>, shows_values: bo
         None if kv.version > 1 => vec!["(the version before is compacted)".to_owned()],
         old => decode::changes(old, kv),
     };
-    for line in lines {
-        text.push_str("    ");
-        text.push_str(&line);
-        text.push('\n');
+    let style = |line: &str| match line.chars().next() {
+        _ if shows_values => Style::Plain,
+        Some('+') => Style::Added,
+        Some('-') => Style::Removed,
+        Some('~') => Style::Changed,
+        _ => Style::Plain,
+    };
+    let lines = lines.iter().map(|line| (style(line), format!("    {line}")));
+    std::iter::once((Style::Heading, heading)).chain(lines).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_cannot_control_the_terminal() {
+        let lines = [(Style::Added, "+ a\tb\r\x1b[2J\u{9b}".to_owned())];
+        let colored = "\x1b[32m+ a\tb\u{fffd}\u{fffd}[2J\u{fffd}\x1b[0m\n";
+        assert_eq!(rendered(&lines, true, true), colored);
+        assert_eq!(rendered(&lines, false, false), "+ a\tb\r\u{fffd}[2J\u{9b}\n");
     }
-    text
 }

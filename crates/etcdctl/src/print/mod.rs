@@ -3,6 +3,7 @@
 //! A format is a function from [`Reply`] to bytes, one file each. When a format does not support a reply, the program
 //! ends with exit code 4, after the request has been carried out, as etcdctl does.
 
+pub(crate) mod color;
 mod fields;
 mod json;
 pub(crate) mod limits;
