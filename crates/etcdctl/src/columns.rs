@@ -5,11 +5,6 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 /// Stands where something was left out.
 const CUT: char = '…';
 
-/// The text with spaces up to `columns`.
-pub(crate) fn padded(text: &str, columns: usize) -> String {
-    format!("{text}{}", " ".repeat(columns.saturating_sub(text.width())))
-}
-
 /// Cuts the end of a text that is wider than `columns`. Returns whether it was.
 pub(crate) fn cut(text: &mut String, columns: usize) -> bool {
     if text.width() <= columns {

@@ -2,7 +2,10 @@
 //!
 //! ```text
 //!   members.rs   polls the status and the metrics of each member   ┐
+//!   notes.rs     alarms, errors, and why figures are missing       │
 //!   keys.rs      changes and sizes of prefixes                     ├→  view.rs  one frame of text
+//!   usage.rs       … from a retcd member                           │
+//!   split.rs       … the prefix of a key                           │
 //!   screen.rs    the terminal: draws frames, reads keys            ┘
 //! ```
 //!
@@ -11,7 +14,10 @@
 
 mod keys;
 mod members;
+mod notes;
 mod screen;
+mod split;
+mod usage;
 mod view;
 
 use std::time::Duration;
@@ -21,6 +27,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::keys::Keys;
 use self::members::Members;
 use self::screen::{Input, Screen};
+use super::limit::hide_passwords;
 use crate::failure;
 use crate::interrupts::Interrupts;
 use crate::session::Session;
@@ -34,12 +41,13 @@ pub(super) const COMMAND: Command = Command {
            The upper half has one line per member: role, version, size of the database and the part in use, applied \
            index and how far it is behind, puts, reads and transactions per second, slow requests per second, mean time \
            of a sync to disk, watchers and memory. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
-           their use at one member. If members are missing, it says what that means. --cluster=false shows only the \
-           endpoints.\n\n\
+           their use at one member. Notes name alarms, errors and missing members, and say what they mean. \
+           --cluster=false shows only the endpoints.\n\n\
            The lower half has the prefixes with the most changes, and the largest ones. Members of etcd do not tell them, so \
-           there all changes are watched and all keys are read, page by page; --no-keys does without.\n\n\
+           there all changes are watched and all keys are read, page by page; --no-keys does without. The user must be \
+           allowed to read all keys.\n\n\
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after the \
-           other.",
+           other. NO_COLOR turns colors off.",
     flags: &[
         Flag::duration("interval", "2s", "pause between two frames"),
         Flag::int("count", "frames to show (0 means until interrupted)"),
@@ -53,8 +61,8 @@ pub(super) const COMMAND: Command = Command {
 
 /// The shortest interval: a faster one would only load the members.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// A frame waits no longer for the limits.
-const LIMITS_TIMEOUT: Duration = Duration::from_millis(500);
+/// A frame waits no longer for the limits, nor the first one for prefixes.
+const EXTRAS_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = &invocation.flags;
@@ -74,13 +82,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     session.block_on(async {
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
-        show(&mut members, &session.client().inspection(), keys.as_ref(), pause, frames).await
+        show(&mut members, &session.client(), keys.as_ref(), pause, frames).await
     })
 }
 
 async fn show(
     members: &mut Members,
-    inspection: &retcd_client::Inspection,
+    client: &retcd_client::Client,
     keys: Option<&Keys>,
     pause: Duration,
     frames: Option<u64>,
@@ -99,17 +107,26 @@ async fn show(
                 Input::Refresh => ticks.reset(),
             },
         }
-        // Members of etcd have none.
-        let limits = tokio::time::timeout(LIMITS_TIMEOUT, inspection.limits());
+        let limits = tokio::time::timeout(EXTRAS_TIMEOUT, async {
+            // Members of etcd have none.
+            let mut limits = client.inspection().limits().await.unwrap_or_default().limits;
+            hide_passwords(client, &mut limits).await;
+            limits
+        });
+        let first_prefixes = tokio::time::timeout(EXTRAS_TIMEOUT, async {
+            if let Some(keys) = keys.filter(|_| shown == 0) {
+                keys.first_result().await;
+            }
+        });
         let limits = tokio::select! {
-            ((), limits) = async { tokio::join!(members.poll(), limits) } => limits.ok().and_then(Result::ok).unwrap_or_default(),
+            ((), limits, _) = async { tokio::join!(members.poll(), limits, first_prefixes) } => limits.unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
         };
         if let Some(error) = members.permanent_error().filter(|_| shown == 0) {
             return Err(failure::request(error));
         }
         let prefixes = keys.map(Keys::take);
-        screen.show(&view::frame(members, &limits.limits, prefixes.as_ref(), screen.size()))?;
+        screen.show(&view::frame(members, &limits, prefixes.as_ref(), screen.size()))?;
         shown += 1;
         if frames == Some(shown) {
             return Ok(());

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   cause.rs    a failed connection, in words that say what to change
+//!   denial.rs   a missing or refused login, which is no failure of the member
 //!   survey.rs   asks the members what they know without a majority
 //!   report.rs   what a survey shows: who is missing, what that means, what to do
 //! ```
@@ -10,6 +11,7 @@
 //! ends without an answer is followed by a survey ([`explain`]). A command that succeeds in time never makes one.
 
 pub(crate) mod cause;
+mod denial;
 mod report;
 mod survey;
 
@@ -17,6 +19,7 @@ use std::sync::{Mutex, PoisonError};
 
 use retcd_command_line::Failure;
 
+pub(crate) use self::denial::Denial;
 pub(crate) use self::report::{is_reached, name};
 pub(crate) use self::survey::{Outcome, Probe, Survey, is_same, known_list, time_limit};
 use crate::connector::Connector;

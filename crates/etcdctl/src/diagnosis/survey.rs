@@ -10,7 +10,7 @@ use retcd_api::retcdpb::{MemberState, VoterState};
 use retcd_client::{Client, Consistency, Error, RpcError};
 use tokio::task::JoinSet;
 
-use super::cause;
+use super::{Denial, cause};
 use crate::connector::Connector;
 
 /// A member that is well gets this long, however short the timeouts of the command are.
@@ -51,9 +51,7 @@ impl Outcome {
     pub(crate) fn of(endpoint: &str, status: Result<StatusResponse, Error>) -> Self {
         match status {
             Ok(status) => Outcome::Status(Box::new(status)),
-            Err(Error::Rpc(
-                RpcError::UserEmpty | RpcError::InvalidAuthToken | RpcError::PermissionDenied,
-            )) => Outcome::Denied { has_leader: true },
+            Err(error) if Denial::of(&error).is_some() => Outcome::Denied { has_leader: true },
             Err(error) => Outcome::Silent(cause::at(endpoint, &error)),
         }
     }

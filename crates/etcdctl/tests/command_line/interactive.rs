@@ -6,7 +6,7 @@ mod pty;
 use std::time::Instant;
 
 use pty::{TIMEOUT, Terminal};
-use retcd_testkit::{Member, Tool, binary, server_binary};
+use retcd_testkit::{Cluster, Member, Plan, Port, Tool, binary, server_binary};
 
 const INTERRUPT: &str = "\x03";
 const END: &str = "\x04";
@@ -18,6 +18,7 @@ const ENTER: &str = "\r";
 fn start() -> (Member, Tool) {
     let member = Member::start(&server_binary(), &[]);
     let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
+    let tool = tool.with_env("TERM", "xterm").with_env("NO_COLOR", "");
     (member, tool)
 }
 
@@ -214,6 +215,57 @@ fn top_uses_the_alternate_screen() {
     terminal.expect("\x1b[?1049l");
     assert!(terminal.wait().success());
     assert!(!terminal.screen().contains("PREFIXES"));
+}
+
+#[test]
+fn views_have_colors_unless_they_are_turned_off() {
+    let (member, tool) = start();
+    for value in ["old", "new"] {
+        tool.expect(&["put", "/fruit/apple", value]);
+    }
+    tool.expect(&["put", "/\x1b[5m/key", "{\"\\u001b[5m\":\"\u{9b}5m\"}"]);
+    let unused = Port::reserve();
+    let endpoints = format!("--endpoints={},{}", member.endpoint(), unused.address());
+    let views: [(&[&str], &[&str]); 4] = [
+        (
+            &["top", "--count=1", &endpoints],
+            &["\x1b[1mMEMBER", "\x1b[1;32mleader", "\x1b[1;31mdown"],
+        ),
+        (&["tree"], &["\x1b[1;34m/fruit/\x1b[0m", "── apple"]),
+        (&["history", "/fruit/apple"], &["\x1b[31m    - old\x1b[0m", "\x1b[32m    + new\x1b[0m"]),
+        (&["history", "/\x1b[5m/key"], &["\x1b[32m    + "]),
+    ];
+    for (args, parts) in views {
+        let screen = |tool: &Tool| at_terminal(tool, args).finish();
+        let colored = screen(&tool);
+        assert!(parts.iter().all(|part| colored.contains(part)), "{colored:?}");
+        assert!(!colored.contains("\x1b[5m") && !colored.contains('\u{9b}'), "{colored:?}");
+        assert!(!screen(&tool.with_env("NO_COLOR", "1")).contains("\x1b[0m"), "{args:?}");
+        assert!(!screen(&tool.with_env("TERM", "dumb")).contains('\x1b'), "{args:?}");
+        assert!(!tool.expect(args).contains('\x1b'), "{args:?}");
+    }
+}
+
+#[test]
+fn only_a_terminal_gets_a_shortened_tree() {
+    let (_member, tool) = start();
+    for number in 0..23 {
+        tool.expect(&["put", &format!("/registry/kind{number}/name"), ""]);
+    }
+    let screen = at_terminal(&tool, &["tree", "--depth=2"]).finish();
+    assert!(screen.matches("kind").count() == 20 && screen.contains("… 3 more"), "{screen}");
+    assert_eq!(tool.expect(&["tree", "--depth=2"]).matches("kind").count(), 0);
+    assert_eq!(tool.expect(&["tree", "--depth=3"]).matches("kind").count(), 23);
+}
+
+#[tokio::test]
+async fn without_a_majority_a_terminal_gets_the_member_list() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    cluster.kill(1);
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", "\"$0\" --endpoints=\"$1\" member list 2>/dev/null; echo code $?"]);
+    let screen = Terminal::start(shell.arg(&*binary("etcdctl")).arg(cluster.endpoint(0))).finish();
+    assert!(screen.contains(", started, ") && screen.contains("code 1"), "{screen}");
 }
 
 #[test]

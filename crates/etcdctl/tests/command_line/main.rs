@@ -17,3 +17,4 @@ mod new_member;
 mod printed;
 mod restored_values;
 mod tls;
+mod top;

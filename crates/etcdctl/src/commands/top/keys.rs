@@ -8,18 +8,21 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use retcd_api::retcdpb::{NameUsage, UsageRequest};
+use prost::Message;
 use retcd_client::{Client, Code, Error, Get, Watch, cancellation};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
+
+use super::split::Split;
+use super::usage::{Groups, Meter};
+use crate::diagnosis::Denial;
 
 /// Keys per request.
 const PAGE: i64 = 500;
 /// Pause between two pages, and after an error.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Prefixes to ask a member of retcd for.
-const PREFIXES: i64 = 100;
-/// Such a member rests so many times as long as an answer takes, and at least a second.
-const REST: u32 = 20;
+/// Pause after a denial. The permission may be granted meanwhile.
+const DENIED_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(30);
 
@@ -36,11 +39,14 @@ struct Statistics {
     since: Instant,
     sizes: Sizes,
     is_complete: bool,
+    denial: Option<Denial>,
+    /// Notified of sizes, and of an error instead of them.
+    updated: Arc<Notify>,
 }
 
 pub(super) type Sizes = BTreeMap<Vec<u8>, Size>;
 
-/// The size of all keys below a prefix.
+/// The size of the keys of a prefix, as they are stored: with their revisions and lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Size {
     pub(super) keys: u64,
@@ -55,6 +61,8 @@ pub(super) struct Prefixes {
     pub(super) largest: Vec<(Vec<u8>, Size)>,
     /// Whether all keys have been read.
     pub(super) is_complete: bool,
+    /// Why keys cannot be read.
+    pub(super) denial: Option<Denial>,
 }
 
 impl Keys {
@@ -65,10 +73,18 @@ impl Keys {
             since: Instant::now(),
             sizes: Sizes::new(),
             is_complete: false,
+            denial: None,
+            updated: Arc::default(),
         }));
         let split = Split { separator, depth };
         let task = tokio::spawn(learn(client.clone(), split, statistics.clone())).abort_handle();
         Keys { statistics, task }
+    }
+
+    /// Waits for the first sizes, or the first error.
+    pub(super) async fn first_result(&self) {
+        let updated = lock(&self.statistics).updated.clone();
+        updated.notified().await;
     }
 
     /// The present statistics; restarts the count of changes.
@@ -78,10 +94,10 @@ impl Keys {
         statistics.since = Instant::now();
         let changes = std::mem::take(&mut statistics.changes);
         let mut largest: Vec<_> = statistics.sizes.clone().into_iter().collect();
-        let is_complete = statistics.is_complete;
+        let (is_complete, denial) = (statistics.is_complete, statistics.denial);
         drop(statistics);
         largest.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
-        Prefixes { hottest: per_second(changes, seconds), largest, is_complete }
+        Prefixes { hottest: per_second(changes, seconds), largest, is_complete, denial }
     }
 }
 
@@ -101,50 +117,31 @@ fn per_second(changes: BTreeMap<Vec<u8>, u64>, seconds: f64) -> Vec<(Vec<u8>, f6
 
 impl Statistics {
     /// Takes what a member tells about all prefixes.
-    fn add(&mut self, names: Vec<NameUsage>) {
+    fn add(&mut self, groups: Groups) {
         self.sizes.clear();
-        for NameUsage { name, usage } in names {
-            let usage = usage.unwrap_or_default();
+        for (name, usage) in groups {
             if usage.changes > 0 {
-                *self.changes.entry(name.to_vec()).or_default() += usage.changes.unsigned_abs();
+                *self.changes.entry(name.clone()).or_default() += usage.changes.unsigned_abs();
             }
-            let size = Size { keys: usage.keys.unsigned_abs(), bytes: usage.bytes.unsigned_abs() };
-            if size.keys > 0 {
-                self.sizes.insert(name.into(), size);
+            if usage.keys > 0 && usage.bytes > 0 {
+                let size =
+                    Size { keys: usage.keys.unsigned_abs(), bytes: usage.bytes.unsigned_abs() };
+                self.sizes.insert(name, size);
             }
         }
         self.is_complete = true;
+        self.record(None);
+    }
+
+    /// Records the outcome of a request for sizes.
+    fn record(&mut self, error: Option<&Error>) {
+        self.denial = error.and_then(Denial::of);
+        self.updated.notify_one();
     }
 }
 
 fn lock(statistics: &Mutex<Statistics>) -> MutexGuard<'_, Statistics> {
     statistics.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Assigns keys to prefixes.
-#[derive(Debug, Clone)]
-struct Split {
-    separator: Vec<u8>,
-    depth: usize,
-}
-
-impl Split {
-    /// The first `depth` parts of a key, with the separator after them; a leading separator does not count as a part. A
-    /// key without a separator is its own prefix.
-    fn prefix<'a>(&self, key: &'a [u8]) -> &'a [u8] {
-        let mut end = 0;
-        let start = if key.starts_with(&self.separator) { self.separator.len() } else { 0 };
-        let mut rest = start;
-        for _ in 0..self.depth {
-            let mut windows = key[rest..].windows(self.separator.len());
-            let Some(at) = windows.position(|window| window == self.separator) else {
-                break;
-            };
-            rest += at + self.separator.len();
-            end = rest;
-        }
-        if end == 0 { key } else { &key[..end] }
-    }
 }
 
 async fn learn(client: Client, split: Split, statistics: Arc<Mutex<Statistics>>) {
@@ -157,26 +154,20 @@ async fn learn(client: Client, split: Split, statistics: Arc<Mutex<Statistics>>)
 
 /// Asks the member again and again. Returns if it does not know the question.
 async fn ask(client: &Client, split: &Split, statistics: &Mutex<Statistics>) {
-    let mut request = UsageRequest {
-        separator: split.separator.clone().into(),
-        depth: i64::try_from(split.depth).unwrap_or(i64::MAX),
-        limit: PREFIXES,
-        ..Default::default()
-    };
+    let mut meter = Meter::new(client.inspection(), split.clone());
     loop {
-        let asked = Instant::now();
-        let reply = match client.inspection().usage(request.clone()).await {
-            Ok(reply) => reply,
+        let pause = match meter.round().await {
+            Ok(groups) => {
+                lock(statistics).add(groups);
+                meter.pause()
+            }
             Err(Error::Rpc(error)) if error.code() == Code::Unimplemented => return,
-            Err(_) => {
-                tokio::time::sleep(PAUSE).await;
-                continue;
+            Err(error) => {
+                lock(statistics).record(Some(&error));
+                if Denial::of(&error).is_some() { DENIED_PAUSE } else { meter.pause() }
             }
         };
-        let took = asked.elapsed();
-        request.since_revision = reply.header.unwrap_or_default().revision;
-        lock(statistics).add(reply.names);
-        tokio::time::sleep((took * REST).max(Duration::from_secs(1))).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -194,7 +185,8 @@ async fn count_changes(client: &Client, split: &Split, statistics: &Mutex<Statis
                 break;
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        let is_denied = lock(statistics).denial.is_some();
+        tokio::time::sleep(if is_denied { DENIED_PAUSE } else { PAUSE }).await;
     }
 }
 
@@ -208,13 +200,21 @@ async fn measure_sizes(client: &Client, split: &Split, statistics: &Mutex<Statis
             if !statistics.is_complete {
                 statistics.sizes.clone_from(sizes);
             }
+            statistics.record(None);
         });
-        if round.await.is_ok() {
-            let mut statistics = lock(statistics);
-            statistics.sizes = sizes;
-            statistics.is_complete = true;
-        }
-        tokio::time::sleep(ROUND_PAUSE).await;
+        let pause = match round.await {
+            Ok(()) => {
+                let mut statistics = lock(statistics);
+                statistics.sizes = sizes;
+                statistics.is_complete = true;
+                ROUND_PAUSE
+            }
+            Err(error) => {
+                lock(statistics).record(Some(&error));
+                if Denial::of(&error).is_some() { DENIED_PAUSE } else { ROUND_PAUSE }
+            }
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -230,7 +230,7 @@ async fn read_all(
         for kv in &page.kvs {
             let size = sizes.entry(split.prefix(&kv.key).to_vec()).or_default();
             size.keys += 1;
-            size.bytes += (kv.key.len() + kv.value.len()) as u64;
+            size.bytes += kv.encoded_len() as u64;
         }
         after_page(sizes);
         if page.more {
@@ -243,21 +243,6 @@ async fn read_all(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn keys_belong_to_prefixes() {
-        let prefix = |depth, key: &str| {
-            let split = Split { separator: b"/".to_vec(), depth };
-            String::from_utf8(split.prefix(key.as_bytes()).to_vec()).unwrap()
-        };
-        assert_eq!(prefix(2, "/registry/pods/default/x"), "/registry/pods/");
-        assert_eq!(prefix(1, "/registry/pods/default/x"), "/registry/");
-        assert_eq!(prefix(2, "/registry/x"), "/registry/");
-        assert_eq!(prefix(2, "a/b/c"), "a/b/");
-        assert_eq!(prefix(2, "plain"), "plain");
-        assert_eq!(prefix(2, "/"), "/");
-        assert_eq!(prefix(2, ""), "");
-    }
 
     #[test]
     fn the_most_changed_comes_first() {

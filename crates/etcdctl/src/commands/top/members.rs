@@ -8,7 +8,7 @@ use retcd_client::{Client, Error};
 use tokio::task::JoinSet;
 
 use crate::connector::Connector;
-use crate::diagnosis::{Outcome, Probe, Survey, cause, is_same, known_list, name};
+use crate::diagnosis::{Denial, Outcome, Probe, Survey, cause, is_same, known_list, name};
 use crate::http;
 use crate::metrics::Metrics;
 use retcd_command_line::Failure;
@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) id: Option<u64>,
     pub(super) status: Result<StatusResponse, Error>,
     pub(super) counters: Option<Counters>,
+    /// Why there are no counters.
+    pub(super) metrics_error: Option<String>,
     /// Of an observer or an arbiter.
     pub(super) kind: Option<&'static str>,
     /// How much each counter grew per second since the sample before.
@@ -194,7 +196,8 @@ impl Members {
             let (own, others): (Vec<_>, _) =
                 std::mem::take(&mut self.states).into_iter().partition(is_member);
             self.states = others;
-            let best = own.into_iter().min_by_key(|state| state.status.is_err());
+            let best =
+                own.into_iter().min_by_key(|state| (state.status.is_err(), !state.answers()));
             let mut state = best.unwrap_or_else(|| State::without_endpoint(member));
             if let Some(status) = survey.status_of(member.id).filter(|_| state.status.is_err()) {
                 let header = Some(ResponseHeader { member_id: member.id, ..reference });
@@ -206,10 +209,18 @@ impl Members {
         }
     }
 
-    /// An endpoint as its member has written it.
+    /// An endpoint as its member has written it. A survey knows only by this which member has denied its status.
     fn advertised(&self, state: &State) -> Option<&String> {
-        let members = self.list.iter().flat_map(|list| &list.members);
+        let mut members = self.list.iter().flat_map(|list| &list.members);
+        if state.denial().is_some() {
+            return members.find(|member| Some(member.id) == state.id)?.client_ur_ls.first();
+        }
         members.flat_map(|member| &member.client_ur_ls).find(|url| is_same(url, &state.endpoint))
+    }
+
+    /// The name of a member, or else its endpoint.
+    pub(super) fn name<'a>(&'a self, state: &'a State) -> &'a str {
+        state.id.and_then(|id| self.names.get(&id)).unwrap_or(&state.endpoint)
     }
 
     /// Why endpoints do not answer, unless the notes say it.
@@ -217,7 +228,7 @@ impl Members {
         let unexplained =
             self.states.iter().filter(|state| state.id.is_none() || self.notes.is_empty());
         unexplained.filter_map(|state| {
-            let error = state.status.as_ref().err()?;
+            let error = state.status.as_ref().err().filter(|_| !state.answers())?;
             Some(
                 cause::of(error)
                     .unwrap_or_else(|| format!("{}: {}", state.endpoint, error.message())),
@@ -246,12 +257,22 @@ pub(super) fn is_leader(status: &StatusResponse) -> bool {
 }
 
 impl State {
+    /// Why a member that is up does not tell its status.
+    pub(super) fn denial(&self) -> Option<Denial> {
+        Denial::of(self.status.as_ref().err()?)
+    }
+
+    pub(super) fn answers(&self) -> bool {
+        self.status.is_ok() || self.denial().is_some()
+    }
+
     fn without_endpoint(member: &Member) -> Self {
         State {
             endpoint: name(member),
             id: Some(member.id),
             status: Err(Error::NoEndpoints),
             counters: None,
+            metrics_error: None,
             kind: None,
             rates: None,
         }
@@ -269,20 +290,37 @@ async fn poll_one(
     timeout: Duration,
 ) -> (State, Option<MemberListResponse>) {
     let (status, page, list) = tokio::join!(
-        client.status(),
+        status(client),
         http::get(connector, &endpoint, "/metrics", timeout),
         known_list(client),
     );
-    let metrics = page.ok().map(|page| Metrics::parse(&page.body));
+    let metrics = page.as_ref().ok().map(|page| Metrics::parse(&page.body));
+    // A member that denies its status may still return its member list.
+    let header = status.as_ref().map_or_else(
+        |error| Denial::of(error).and_then(|_| list.as_ref()?.header),
+        |status| status.header,
+    );
     let state = State {
         endpoint,
-        id: status.as_ref().ok().and_then(|status| status.header).map(|header| header.member_id),
+        id: header.map(|header| header.member_id),
         status,
         counters: metrics.as_ref().map(counters),
+        metrics_error: page.err(),
         kind: metrics.as_ref().and_then(Metrics::member_kind),
         rates: None,
     };
     (state, list)
+}
+
+async fn status(client: &Client) -> Result<StatusResponse, Error> {
+    match client.status().await {
+        // The client does not recognize an expired token in the words of etcd 3.5, so it has not logged in again.
+        Err(error) if Denial::of(&error) == Some(Denial::BadToken) => {
+            client.log_in_now().await?;
+            client.status().await
+        }
+        status => status,
+    }
 }
 
 fn counters(metrics: &Metrics) -> Counters {

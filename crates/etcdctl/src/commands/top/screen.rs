@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Read, Write};
 
 use tokio::sync::mpsc;
 
+use crate::print::color::{self, Line};
 use crate::print::write_out;
 use crate::terminal::{END, INTERRUPT, Raw};
 use retcd_command_line::{Failure, window};
@@ -17,6 +18,7 @@ const ERASE_BELOW: &str = "\x1b[J";
 
 /// The destination of frames.
 pub(super) struct Screen {
+    /// False for a dumb terminal, which gets frames as a pipe does.
     is_terminal: bool,
     /// Delivers letters one by one, Ctrl-C included.
     _raw: Option<Raw>,
@@ -38,8 +40,8 @@ pub(super) struct Keyboard {
 
 impl Screen {
     pub(super) fn open() -> (Self, Keyboard) {
-        let is_terminal = std::io::stdout().is_terminal();
-        let raw = if is_terminal { Raw::begin() } else { None };
+        let is_terminal = color::has_escapes();
+        let raw = if std::io::stdout().is_terminal() { Raw::begin() } else { None };
         let letters = raw.is_some().then(letters);
         if is_terminal {
             write(ENTER);
@@ -53,7 +55,9 @@ impl Screen {
     }
 
     /// Shows a frame in place of the one before.
-    pub(super) fn show(&mut self, lines: &[String]) -> Result<(), Failure> {
+    pub(super) fn show(&mut self, lines: &[Line]) -> Result<(), Failure> {
+        let is_colored = color::is_enabled();
+        let lines: Vec<String> = lines.iter().map(|line| line.render(is_colored)).collect();
         let mut text = String::new();
         if self.is_terminal {
             let ended: Vec<String> =

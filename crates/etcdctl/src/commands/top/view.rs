@@ -5,8 +5,9 @@ use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
-use crate::columns::{cut, padded};
-use crate::print::{limits, printable, size};
+use super::notes;
+use crate::print::color::{Line, Style};
+use crate::print::{limits, printable, size, without_controls};
 use retcd_go_format::duration;
 
 /// Prefixes to show without a terminal.
@@ -32,55 +33,77 @@ const DISPENSABLE: [&str; 12] = [
 /// The columns that stay for a prefix, at least.
 const PREFIX_WIDTH_MIN: usize = 16;
 
+const KEYS_PERMISSION: &str =
+    "this user may not read all keys, so prefixes are not shown; pass another --user, or --no-keys";
+
 /// Draws a frame. `columns_and_rows` is what it must fit into, if anything.
 pub(super) fn frame(
     members: &Members,
     limits: &[LimitUse],
     prefixes: Option<&Prefixes>,
     columns_and_rows: Option<(usize, usize)>,
-) -> Vec<String> {
+) -> Vec<Line> {
     let columns = columns_and_rows.map(|(columns, _)| columns);
-    let mut lines = joined(&title(members), columns.unwrap_or(usize::MAX));
-    lines.push(String::new());
+    let width = columns.unwrap_or(usize::MAX);
+    let has_leader = members.reference().is_some_and(|status| status.leader != 0);
+    let style = if has_leader { Style::Heading } else { Style::Critical };
+    let mut lines: Vec<_> =
+        joined(&title(members), width).iter().map(|line| Line::new(style, line)).collect();
+    lines.push(Line::default());
     let rows: Vec<_> = members.states.iter().map(|state| row(members, state)).collect();
     lines.extend(member_lines(&rows, columns));
-    let notes = members.errors().chain(members.notes.iter().cloned());
-    lines.extend(notes.flat_map(|note| wrapped(&note, columns.unwrap_or(usize::MAX))));
+    let mut notes = notes::of(members);
+    let denial = prefixes.and_then(|prefixes| prefixes.denial);
+    let denied = denial.map(|denial| (Style::Warning, denial.explain(KEYS_PERMISSION)));
+    notes.extend(denied.filter(|note| !notes.contains(note)));
+    lines.extend(notes.iter().flat_map(|(style, note)| wrapped(*style, note, width)));
     if !limits.is_empty() {
-        lines.push(String::new());
+        lines.push(Line::default());
         lines.extend(limit_lines(limits.to_vec()));
     }
-    if let Some(prefixes) = prefixes {
+    if let Some(prefixes) = prefixes.filter(|_| denial.is_none()) {
         let count = columns_and_rows.map_or(PREFIXES_MAX, |(_, rows)| {
             rows.saturating_sub(lines.len() + 4).max(PREFIXES_MIN)
         });
-        lines.push(String::new());
+        lines.push(Line::default());
         lines.extend(prefix_lines(prefixes, count, columns));
     }
     if let Some((columns, rows)) = columns_and_rows {
         lines.truncate(rows);
         for line in &mut lines {
-            cut(line, columns);
+            line.cut(columns);
         }
     }
     lines
 }
 
-fn limit_lines(mut all: Vec<LimitUse>) -> Vec<String> {
+fn limit_lines(mut all: Vec<LimitUse>) -> Vec<Line> {
     all.sort_by_key(|limit| std::cmp::Reverse(limit.refused));
     let others = all.split_off(all.len().min(LIMITS_MAX)).len();
-    let rows: Vec<_> = limits::rows(&all).into_iter().map(Vec::from).collect();
-    let mut lines = table(&limits::HEADER.map(ToOwned::to_owned), &rows);
-    lines.extend((others > 0).then(|| format!("({others} more: etcdctl limit list)")));
+    let cells =
+        |row: &[String; limits::HEADER.len()]| row.iter().map(|it| Line::plain(it)).collect();
+    let rows: Vec<_> = limits::rows(&all).iter().map(cells).collect();
+    let mut lines = table(&limits::HEADER, &rows);
+    lines.extend((others > 0).then(|| remark(&format!("{others} more: etcdctl limit list"))));
     lines
+}
+
+fn remark(text: &str) -> Line {
+    Line::new(Style::Remark, &format!("({text})"))
 }
 
 /// What is the same for all members, in parts.
 fn title(members: &Members) -> Vec<String> {
-    let reachable = members.states.iter().filter(|state| state.status.is_ok()).count();
+    let reachable = members.states.iter().filter(|state| state.answers()).count();
     let total = members.states.len();
     let Some(status) = members.reference() else {
-        return vec![format!("etcdctl top - none of {total} endpoints answers")];
+        return match members.states.iter().find_map(State::denial) {
+            Some(denial) => vec![
+                format!("etcdctl top - {}", denial.summary()),
+                format!("{reachable} of {total} endpoints"),
+            ],
+            None => vec![format!("etcdctl top - none of {total} endpoints answers")],
+        };
     };
     let header = status.header.unwrap_or_default();
     let has_only_members = members.shows_all && members.states.iter().all(|it| it.id.is_some());
@@ -122,34 +145,35 @@ fn joined(parts: &[String], columns: usize) -> Vec<String> {
 }
 
 /// A note, indented, on as many lines as it needs.
-fn wrapped(note: &str, columns: usize) -> Vec<String> {
+fn wrapped(style: Style, note: &str, columns: usize) -> Vec<Line> {
     let mut lines: Vec<String> = Vec::new();
-    for word in note.split(' ') {
+    for word in without_controls(note).split(' ') {
         match lines.last_mut() {
             Some(line) if line.width() + word.width() < columns => line.extend([" ", word]),
             Some(_) => lines.push(format!("    {word}")),
             None => lines.push(format!("  {word}")),
         }
     }
-    lines
+    lines.iter().map(|line| Line::new(style, line)).collect()
 }
 
 /// The table of members, in the columns that fit. Below it stand the names of the others.
-fn member_lines(rows: &[[String; HEADER.len()]], columns: Option<usize>) -> Vec<String> {
-    let header = HEADER.map(ToOwned::to_owned);
+fn member_lines(rows: &[[Line; HEADER.len()]], columns: Option<usize>) -> Vec<Line> {
     let mut hidden = &DISPENSABLE[..0];
     loop {
-        let shown = |row: &[String; HEADER.len()]| -> Vec<String> {
+        let shown = |row: &[Line; HEADER.len()]| -> Vec<Line> {
             let cells = HEADER.iter().zip(row).filter(|(name, _)| !hidden.contains(name));
             cells.map(|(_, cell)| cell.clone()).collect()
         };
-        let mut lines = table(&shown(&header), &rows.iter().map(shown).collect::<Vec<_>>());
+        let header: Vec<&str> = HEADER.into_iter().filter(|name| !hidden.contains(name)).collect();
+        let mut lines = table(&header, &rows.iter().map(shown).collect::<Vec<_>>());
         let fits = columns.is_none_or(|columns| lines[0].width() <= columns);
         if fits || hidden.len() == DISPENSABLE.len() {
             let names: Vec<&str> =
                 HEADER.into_iter().filter(|name| hidden.contains(name)).collect();
             lines.extend(
-                (!names.is_empty()).then(|| format!("(too narrow for {})", names.join(", "))),
+                (!names.is_empty())
+                    .then(|| remark(&format!("too narrow for {}", names.join(", ")))),
             );
             return lines;
         }
@@ -157,7 +181,7 @@ fn member_lines(rows: &[[String; HEADER.len()]], columns: Option<usize>) -> Vec<
     }
 }
 
-fn row(members: &Members, state: &State) -> [String; HEADER.len()] {
+fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
     let number =
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     let rate =
@@ -165,8 +189,8 @@ fn row(members: &Members, state: &State) -> [String; HEADER.len()] {
     let rates = state.rates.as_ref();
     let mut row = [const { String::new() }; HEADER.len()];
     row.fill("-".to_owned());
-    row[0].clone_from(state.id.and_then(|id| members.names.get(&id)).unwrap_or(&state.endpoint));
-    "down".clone_into(&mut row[1]);
+    members.name(state).clone_into(&mut row[0]);
+    if state.answers() { "denied" } else { "down" }.clone_into(&mut row[1]);
     if let Ok(status) = &state.status {
         let role = if let Some(kind) = state.kind {
             kind
@@ -199,7 +223,14 @@ fn row(members: &Members, state: &State) -> [String; HEADER.len()] {
     row[12] = number(counters.map(|counters| counters.watchers));
     row[13] =
         counters.map_or_else(|| "-".to_owned(), |counters| size(whole(counters.memory_bytes)));
-    row
+    let style = match &state.status {
+        Ok(status) if is_leader(status) => Style::Leader,
+        Ok(_) => Style::Plain,
+        Err(_) if state.answers() => Style::Warning,
+        Err(_) => Style::Critical,
+    };
+    // The name and the role have the color.
+    std::array::from_fn(|at| Line::new(if at < 2 { style } else { Style::Plain }, &row[at]))
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "sizes of memory are far below 2^63")]
@@ -208,54 +239,54 @@ fn whole(bytes: f64) -> i64 {
 }
 
 /// The hottest prefixes on the left and the largest on the right.
-fn prefix_lines(prefixes: &Prefixes, count: usize, columns: Option<usize>) -> Vec<String> {
+fn prefix_lines(prefixes: &Prefixes, count: usize, columns: Option<usize>) -> Vec<Line> {
     // Beside the prefixes stand gaps and numbers.
     let width = columns.map(|columns| (columns.saturating_sub(38) / 2).max(PREFIX_WIDTH_MIN));
     let name = |prefix: &[u8]| {
-        let mut name = printable(prefix);
+        let mut name = Line::new(Style::Prefix, &printable(prefix));
         if let Some(width) = width {
-            cut(&mut name, width);
+            name.cut(width);
         }
         name
     };
     let hottest = prefixes.hottest.iter().take(count);
-    let hottest: Vec<Vec<String>> =
-        hottest.map(|(prefix, rate)| vec![name(prefix), format!("{rate:.1}")]).collect();
+    let hottest: Vec<Vec<Line>> = hottest
+        .map(|(prefix, rate)| vec![name(prefix), Line::plain(&format!("{rate:.1}"))])
+        .collect();
     let largest = prefixes.largest.iter().take(count);
-    let largest: Vec<Vec<String>> = largest
+    let largest: Vec<Vec<Line>> = largest
         .map(|(prefix, found)| {
             let bytes = i64::try_from(found.bytes).unwrap_or(i64::MAX);
-            vec![name(prefix), found.keys.to_string(), size(bytes)]
+            vec![name(prefix), Line::plain(&found.keys.to_string()), Line::plain(&size(bytes))]
         })
         .collect();
     let title = if prefixes.is_complete { "LARGEST PREFIXES" } else { "LARGEST PREFIXES SO FAR" };
-    let left = table(&["HOTTEST PREFIXES", "CHANGES/S"].map(ToOwned::to_owned), &hottest);
-    let right = table(&[title, "KEYS", "SIZE"].map(ToOwned::to_owned), &largest);
-    let width = left.iter().map(|line| line.width()).max().unwrap_or(0) + 4;
-    let empty = String::new();
-    let line = |at| {
-        let (left, right) = (left.get(at).unwrap_or(&empty), right.get(at).unwrap_or(&empty));
-        format!("{}{right}", padded(left, width)).trim_end().to_owned()
+    let left = table(&["HOTTEST PREFIXES", "CHANGES/S"], &hottest);
+    let right = table(&[title, "KEYS", "SIZE"], &largest);
+    let width = left.iter().map(Line::width).max().unwrap_or(0) + 4;
+    let line = |at: usize| {
+        let line = left.get(at).cloned().unwrap_or_default();
+        match right.get(at) {
+            Some(right) => line.padded(width).and(right.clone()),
+            None => line,
+        }
     };
     let more = prefixes.hottest.len().max(prefixes.largest.len()).saturating_sub(count);
-    let more = (more > 0).then(|| format!("({more} more)"));
+    let more = (more > 0).then(|| remark(&format!("{more} more")));
     (0..left.len().max(right.len())).map(line).chain(more).collect()
 }
 
 /// Columns two spaces apart, the first to the left and the others to the right.
-fn table(header: &[String], rows: &[Vec<String>]) -> Vec<String> {
-    let all = || std::iter::once(header).chain(rows.iter().map(Vec::as_slice));
+fn table(header: &[&str], rows: &[Vec<Line>]) -> Vec<Line> {
+    let header: Vec<Line> = header.iter().map(|name| Line::new(Style::Heading, name)).collect();
+    let all = || std::iter::once(&header).chain(rows);
     let width = |column: usize| all().map(|row| row[column].width()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
-    let line = |row: &[String]| {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
-            if column == 0 {
-                padded(cell, *width)
-            } else {
-                format!("{}{cell}", " ".repeat(width - cell.width()))
-            }
-        });
-        cells.collect::<Vec<_>>().join(&" ".repeat(GAP))
+    let line = |row: &Vec<Line>| {
+        let rest = row.iter().zip(&widths).skip(1);
+        rest.fold(row[0].clone().padded(widths[0]), |line, (cell, width)| {
+            line.and(Line::spaces(GAP + width - cell.width())).and(cell.clone())
+        })
     };
     all().map(line).collect()
 }
@@ -265,11 +296,15 @@ mod tests {
     use super::super::keys::Size;
     use super::*;
 
+    fn plain(lines: &[Line]) -> Vec<String> {
+        lines.iter().map(|line| line.render(false)).collect()
+    }
+
     #[test]
     fn tables_line_up_with_wide_letters() {
-        let row = |cells: [&str; 2]| cells.map(str::to_owned).to_vec();
+        let row = |cells: [&str; 2]| cells.map(Line::plain).to_vec();
         let rows = [row(["世界", "1"]), row(["x", "22"])];
-        assert_eq!(table(&row(["KEY", "N"]), &rows), ["KEY    N", "世界   1", "x     22"]);
+        assert_eq!(plain(&table(&["KEY", "N"], &rows)), ["KEY    N", "世界   1", "x     22"]);
     }
 
     #[test]
@@ -281,29 +316,30 @@ mod tests {
                 (b"/a/".to_vec(), Size { keys: 1, bytes: 5 }),
             ],
             is_complete: true,
+            denial: None,
         };
         assert_eq!(
-            prefix_lines(&prefixes, 10, None),
+            plain(&prefix_lines(&prefixes, 10, None)),
             [
                 "HOTTEST PREFIXES  CHANGES/S    LARGEST PREFIXES  KEYS    SIZE",
                 "/a/                     2.0    /b/                  3  2.0 kB",
                 "                               /a/                  1     5 B",
             ]
         );
-        assert_eq!(prefix_lines(&prefixes, 1, None)[2], "(1 more)");
+        assert_eq!(plain(&prefix_lines(&prefixes, 1, None))[2], "(1 more)");
     }
 
     #[test]
     fn a_narrow_terminal_gets_the_most_important_columns() {
-        let row: [String; HEADER.len()] = std::array::from_fn(|_| "123456".to_owned());
-        let lines = member_lines(std::slice::from_ref(&row), Some(80));
+        let row: [Line; HEADER.len()] = std::array::from_fn(|_| Line::plain("123456"));
+        let lines = plain(&member_lines(std::slice::from_ref(&row), Some(80)));
         assert_eq!(
             lines[0],
             "MEMBER    ROLE  DB SIZE   INDEX  BEHIND   PUT/S  READ/S  SLOW/S    SYNC  MEMORY"
         );
         assert_eq!(lines.last().unwrap(), "(too narrow for VERSION, IN USE, TXN/S, WATCHERS)");
         assert!(lines.iter().all(|line| line.width() <= 80), "{lines:?}");
-        let all = member_lines(&[row], None);
+        let all = plain(&member_lines(&[row], None));
         assert_eq!((all.len(), all[0].split("  ").count() >= HEADER.len()), (2, true));
     }
 
@@ -316,8 +352,9 @@ mod tests {
             hottest: vec![(long(b'a'), 2.0), (long(b'b'), 1.0)],
             largest: vec![(long(b'a'), Size { keys: 3, bytes: 2_000 })],
             is_complete: true,
+            denial: None,
         };
-        let lines = prefix_lines(&prefixes, 1, Some(80));
+        let lines = plain(&prefix_lines(&prefixes, 1, Some(80)));
         assert!(lines.iter().all(|line| line.width() <= 80), "{lines:?}");
         assert!(lines[1].contains("xx…  "), "{lines:?}");
         assert_eq!(lines[2], "(1 more)");

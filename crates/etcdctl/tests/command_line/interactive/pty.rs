@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -20,6 +21,7 @@ pub(crate) struct Terminal {
     master: std::fs::File,
     child: Child,
     output: Arc<Output>,
+    reader: Option<JoinHandle<()>>,
     /// Output up to here has been matched already.
     seen: usize,
 }
@@ -58,8 +60,8 @@ impl Terminal {
         let output = Arc::new(Output::default());
         let reader = std::fs::File::from(master.try_clone().expect("descriptors can be copied"));
         let collected = output.clone();
-        std::thread::spawn(move || collected.collect(reader));
-        Terminal { master: std::fs::File::from(master), child, output, seen: 0 }
+        let reader = Some(std::thread::spawn(move || collected.collect(reader)));
+        Terminal { master: std::fs::File::from(master), child, output, reader, seen: 0 }
     }
 
     /// Types keys, as the bytes that a terminal makes of them.
@@ -115,6 +117,14 @@ impl Terminal {
     pub(crate) fn echoes(&self) -> bool {
         let modes = tcgetattr(&self.master).expect("the terminal is there");
         modes.local_modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG)
+    }
+
+    /// Waits until the program has succeeded, and returns all of its output.
+    #[track_caller]
+    pub(crate) fn finish(mut self) -> String {
+        assert!(self.wait().success(), "{:?}", self.screen());
+        self.reader.take().expect("only this takes it").join().expect("reading does not panic");
+        self.screen()
     }
 
     /// Waits for the end of the program.
