@@ -109,15 +109,28 @@ impl User {
 
 /// Whether another token could help against this error.
 pub(crate) fn is_about_token(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Rpc(RpcError::InvalidAuthToken | RpcError::AuthOldRevision | RpcError::UserEmpty)
-    )
+    // etcd 3.5 returns the errors of its auth store unconverted from maintenance calls.
+    const RAW: [&str; 3] =
+        ["auth: invalid auth token", "auth: revision in header is old", "auth: user name is empty"];
+    match error {
+        Error::Rpc(
+            RpcError::InvalidAuthToken | RpcError::AuthOldRevision | RpcError::UserEmpty,
+        ) => true,
+        Error::Rpc(error) => RAW.iter().any(|text| error.message().ends_with(text)),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_unconverted_errors_of_etcd_3_5_lead_to_a_login() {
+        let error = |text: &'static str| Error::Rpc(RpcError::other(crate::Code::Unknown, text));
+        assert!(is_about_token(&error("auth: invalid auth token")));
+        assert!(!is_about_token(&error("auth: permission denied")));
+    }
 
     #[test]
     fn secrets_are_not_shown() {

@@ -42,6 +42,17 @@ impl Metrics {
             .filter_map(move |sample| sample.label(label))
     }
 
+    /// The program and its version, such as "etcd 3.6.5".
+    pub(crate) fn release(&self) -> Option<String> {
+        if let Some(version) = self.active("retcd_build_info", "version").next() {
+            return Some(format!("retcd {version}"));
+        }
+        if self.samples.iter().any(|sample| sample.name.starts_with("retcd_")) {
+            return Some(retcd_load::OLDER_RETCD.to_owned());
+        }
+        Some(format!("etcd {}", self.active("etcd_server_version", "server_version").next()?))
+    }
+
     /// The kind of an observer or an arbiter.
     pub(crate) fn member_kind(&self) -> Option<&'static str> {
         let kind = self.active("retcd_member_kind", "kind").next()?;

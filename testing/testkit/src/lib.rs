@@ -35,6 +35,7 @@ mod authority;
 mod binaries;
 mod bucket_server;
 mod cluster;
+mod console;
 mod disks;
 mod dns;
 mod documents;
@@ -53,9 +54,12 @@ mod tool;
 mod workload;
 
 pub use authority::Authority;
-pub use binaries::{binary, etcdctl_34, last_release, older_etcd, real_etcd, server_binary};
+pub use binaries::{
+    binary, etcdctl_34, last_release, older_etcd, previous_etcd, real_etcd, server_binary,
+};
 pub use bucket_server::{BucketFaults, BucketServer};
 pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan};
+pub use console::Console;
 pub use disks::{Hang, HangingDisk, hanging_disk, small_disk};
 pub use dns::name_server;
 pub use documents::{generated_document, generated_end, generated_man_pages};

@@ -18,8 +18,8 @@ interface Options {
   hasClock?: boolean;
 }
 
-/** Opens a place of the console, such as `keys?key=a`, in a window of its own. */
-type Open = (cluster: Cluster, place?: string, options?: Options) => Promise<Page>;
+/** Opens a place of the console, such as `keys?key=a`, or a whole URL, in a window of its own. */
+type Open = (cluster: Cluster | string, place?: string, options?: Options) => Promise<Page>;
 
 /** Windows that earlier tests have left empty. Opening one takes longer than most tests. */
 const spare: Page[] = [];
@@ -43,7 +43,7 @@ export const test = base.extend<{ browser: Browser; open: Open }>({
       opened.push({ page, hasClock });
       if (hasClock) await page.clock.install();
       await page.setViewportSize({ width, height: 800 });
-      await page.goto(`${cluster.members[member]?.url.replace('127.0.0.1', host)}/console/#/${place}`);
+      await page.goto(typeof cluster === 'string' ? cluster : `${cluster.members[member]?.url.replace('127.0.0.1', host)}/console/#/${place}`);
       return page;
     });
     // A clock cannot be taken out again.

@@ -1,4 +1,4 @@
-// The Cluster page and the header, in good times and in bad ones.
+// The Overview page and the header, in good times and in bad ones.
 
 import { randomBytes } from 'node:crypto';
 import { expect } from 'vitest';
@@ -16,7 +16,7 @@ test('the page says whether one more loss stops writes, while the leadership mov
 
   const identity = page.getByRole('banner').getByRole('link', { name: 'production <eu> m2' });
   expect(await identity.evaluate((link) => getComputedStyle(link).backgroundColor)).toBe('rgb(204, 0, 0)');
-  expect(await page.title()).toBe('Cluster · production <eu> · etcd');
+  expect(await page.title()).toBe('Overview · production <eu> · retcd');
   await audit(page, 'cluster');
 
   const follower = row(page, /^m[12].*follower/).first();
@@ -60,7 +60,7 @@ test('with two of three members dead, a user learns who is missing and what to d
   await visible(page, 'Start at least 1 of m2 and m3 again');
   await visible(page, 'etcdutl recover');
   expect(await page.getByRole('link', { name: 'm2' }).getAttribute('href')).toBe(`${cluster.members[1]?.url}/console/`);
-  expect(await page.getByRole('main').getByRole('button').count()).toBe(0);
+  await expect.poll(() => page.getByRole('main').getByRole('button', { disabled: false }).count()).toBe(0);
   await audit(page, 'cluster-no-majority');
 
   // The prefixes of a user come from the leader, and are remembered.
@@ -77,14 +77,14 @@ test('with two of three members dead, a user learns who is missing and what to d
   await go(page, 'Space');
   await row(page, 'app/color').waitFor();
   await go(page, 'Leases');
-  await visible(page, 'Nobody holds a lock or leads.');
+  await visible(page, 'There are no locks or elections.');
   await visible(page, 'Listing leases needs a leader, and this member has none.');
   await go(page, 'Access');
   await visible(page, 'Reading users and roles needs a leader, and this member has none.');
 
   cluster.startMember(1);
   await row(page, 'billing').waitFor();
-  await go(page, 'Cluster');
+  await go(page, 'Overview');
   await visible(page, 'One more loss stops writes');
   await cluster.kill(0);
   await visible(page, 'The other members may know more: m2, m3.');

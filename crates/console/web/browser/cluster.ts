@@ -1,11 +1,18 @@
 // A cluster for the tests in the browser.
 
 import { type ChildProcess, spawn } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { request as plainRequest } from 'node:http';
+import { request as tlsRequest } from 'node:https';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
+import { createInterface } from 'node:readline';
+import { text } from 'node:stream/consumers';
 import { afterAll, beforeAll, onTestFinished } from 'vitest';
+import { writeCertificates } from './certificates';
+
+export const RETCD = process.env['ETCD'] ?? '../../../target/release/etcd';
 
 export const base64 = (part: string | Uint8Array) => Buffer.from(part).toString('base64');
 
@@ -31,10 +38,18 @@ interface Member {
   process?: ChildProcess;
 }
 
+interface Options {
+  /** The program of each member. */
+  programs?: string[];
+  /** Whether clients and peers need certificates. There are some for the users root and billing. */
+  hasTls?: boolean;
+}
+
 export class Cluster {
   readonly members: Member[] = [];
   #dir = '';
   readonly #flags: string[];
+  readonly #options: Options;
 
   /** A cluster for all tests of a file or a `describe`. */
   static shared(size: number, flags: string[], prepare?: (cluster: Cluster) => Promise<void>): Cluster {
@@ -48,23 +63,34 @@ export class Cluster {
   }
 
   /** A cluster for the test that is running. */
-  static async start(size: number, flags: string[] = []): Promise<Cluster> {
-    const cluster = new Cluster(flags);
+  static async start(size: number, flags: string[] = [], options: Options = {}): Promise<Cluster> {
+    const cluster = new Cluster(flags, options);
     onTestFinished(() => cluster.#stop());
     await cluster.#start(size);
     return cluster;
   }
 
-  private constructor(flags: string[]) {
+  /** Writes a file that lasts until the test ends, and returns its path. */
+  static file(name: string, content: string): string {
+    const dir = mkdtempSync(join(tmpdir(), 'console-'));
+    onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+    writeFileSync(join(dir, name), content, { mode: 0o600 });
+    return join(dir, name);
+  }
+
+  private constructor(flags: string[], options: Options = {}) {
     this.#flags = flags;
+    this.#options = options;
   }
 
   /** Starts the members, and waits until they answer. */
   async #start(size: number): Promise<void> {
     this.#dir = mkdtempSync(join(tmpdir(), 'console-'));
+    if (this.#options.hasTls) writeCertificates(this.#dir, ['root', 'billing']);
+    const scheme = this.#options.hasTls ? 'https' : 'http';
     for (let number = 1; number <= size; number += 1) {
       const [client, peer] = [await freePort(), await freePort()];
-      this.members.push({ name: `m${number}`, url: `http://127.0.0.1:${client}`, peerUrl: `http://127.0.0.1:${peer}` });
+      this.members.push({ name: `m${number}`, url: `${scheme}://127.0.0.1:${client}`, peerUrl: `${scheme}://127.0.0.1:${peer}` });
     }
     this.members.forEach((_, at) => this.startMember(at));
     await Promise.all(this.members.map((_, at) => this.isReady(at)));
@@ -81,9 +107,9 @@ export class Cluster {
   startMember(at: number): void {
     const member = this.members[at];
     if (!member) return;
-    const program = process.env['ETCD'] ?? '../../../target/release/etcd';
+    const tls = (side: string) => [`--${side}cert-file=member.crt`, `--${side}key-file=member.key`, `--${side}trusted-ca-file=ca.crt`, `--${side}client-cert-auth`];
     member.process = spawn(
-      program,
+      resolve(this.#options.programs?.[at] ?? RETCD),
       [
         ['--name', member.name],
         ['--data-dir', join(this.#dir, member.name)],
@@ -93,16 +119,37 @@ export class Cluster {
         ['--initial-advertise-peer-urls', member.peerUrl],
         member.joining ?? ['--initial-cluster', this.members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')],
         ['--bcrypt-cost', '4'],
+        this.#options.hasTls ? ['', 'peer-'].flatMap(tls) : [],
         this.#flags,
       ].flat(),
-      { stdio: 'ignore' },
+      { stdio: 'ignore', cwd: this.#dir },
     );
+  }
+
+  /** Runs `etcdctl console` with a certificate and the first member as its endpoint, until the test ends. */
+  serveConsole(certificate: string, flags: string[] = []): { nextUrl: () => Promise<string> } {
+    const tls = ['--cacert=ca.crt', `--cert=${certificate}.crt`, `--key=${certificate}.key`];
+    const args = ['console', `--endpoints=${this.members[0]?.url}`, '--dial-timeout=10s', '--command-timeout=20s', ...tls, ...flags];
+    const child = spawn(resolve(dirname(RETCD), 'etcdctl'), args, { cwd: this.#dir, env: {}, stdio: ['ignore', 'pipe', 'ignore'] });
+    onTestFinished(() => void child.kill());
+    const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+    return { nextUrl: async () => String((await lines.next()).value) };
+  }
+
+  /** Returns the body of a response with status 200, and throws that of any other. */
+  #request(url: string, body?: object, headers: Record<string, string> = {}): Promise<string> {
+    const read = (name: string) => readFileSync(join(this.#dir, name));
+    const options = { method: body ? 'POST' : 'GET', headers };
+    const request = this.#options.hasTls ? tlsRequest(url, { ...options, ca: read('ca.crt'), cert: read('member.crt'), key: read('member.key') }) : plainRequest(url, options);
+    return new Promise((succeed, fail) => {
+      request.on('response', (response) => void text(response).then((all) => (response.statusCode === 200 ? succeed(all) : fail(new Error(all))), fail));
+      request.on('error', fail).end(body && JSON.stringify(body));
+    });
   }
 
   async isReady(at: number): Promise<void> {
     for (let attempt = 0; attempt < 600; attempt += 1) {
-      const answer = await fetch(`${this.members[at]?.url}/health`).catch(() => undefined);
-      if (answer?.ok) return;
+      if (await this.#request(`${this.members[at]?.url}/health`).catch(() => false)) return;
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
     throw new Error(`member ${at} does not start`);
@@ -123,13 +170,9 @@ export class Cluster {
   }
 
   /** A call of the JSON gateway. */
-  async call<T = Record<string, unknown>>(path: string, body: object = {}, token = ''): Promise<T> {
+  async call<T = Record<string, unknown>>(path: string, body: object = {}, token = '', member = 0): Promise<T> {
     const headers = { 'Content-Type': 'application/json', ...(token === '' ? {} : { Authorization: token }) };
-    const request = { method: 'POST', headers, body: JSON.stringify(body) };
-    const answer = await fetch(`${this.members[0]?.url}/v3/${path}`, request);
-    const text = await answer.text();
-    if (!answer.ok) throw new Error(text);
-    return JSON.parse(text) as T;
+    return JSON.parse(await this.#request(`${this.members[member]?.url}/v3/${path}`, body, headers)) as T;
   }
 
   async put(key: string, value: string | Uint8Array, lease = '0'): Promise<void> {

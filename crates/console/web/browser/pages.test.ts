@@ -92,10 +92,23 @@ test('locks and elections show who holds them, since when, and who waits', async
   expect([first < revoked, (await since()) >= revoked]).toEqual([true, true]);
 });
 
-test('the load is plotted since the start', async ({ open }) => {
+test('charts have a choice of range and curve, labelled axes, and values under the pointer', async ({ open }) => {
   const page = await open(cluster, 'load');
-  await page.getByRole('img', { name: /^Requests: puts/ }).waitFor();
-  expect(await page.getByRole('img').count()).toBe(10);
+  const chart = page.getByRole('figure').filter({ hasText: 'Database and memory' });
+  await chart.getByRole('img', { name: /^Database and memory: m1 [\d.]+ [kM]B$/ }).waitFor();
+  const size = await chart.getByRole('img').getAttribute('aria-label');
+  await button(chart, 'Memory').click();
+  await expect.poll(() => chart.getByRole('img').getAttribute('aria-label')).not.toBe(size);
+  expect(await chart.locator('.value-tick').count()).toBeGreaterThan(2);
+  await button(page, '7d').click();
+  await expect.poll(() => chart.locator('.time-tick').first().innerText()).toMatch(/^\d\d-\d\d$/);
+  await button(page, '5m').click();
+  await expect.poll(() => chart.locator('.time-tick').first().innerText()).toMatch(/^\d\d:\d\d$/);
+  await chart.getByRole('img').hover();
+  await visible(chart.locator('.tooltip'), /^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d/);
+  await page.mouse.move(0, 0);
+  await chart.getByRole('img').press('ArrowLeft');
+  await visible(chart.locator('.tooltip'), /\d MB/);
   await audit(page, 'load');
 });
 
@@ -114,7 +127,7 @@ test('Page Down scrolls right after a page was opened', async ({ open }) => {
 
 test.for([1280, 390])('no focus ring is cut off at %i pixels', async (width, { open }) => {
   const page = await open(cluster, '', { width });
-  const places = { cluster: 'Add a member', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Waiting for events', space: 'config/', leases: 'Revoke', access: 'no limits' };
+  const places = { cluster: 'Add a member', load: 'Backend commits', clients: 'Slow requests', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Waiting for events', space: 'config/', leases: 'Revoke', access: 'no limits' };
   for (const [place, text] of Object.entries(places)) {
     await visit(page, place);
     await visible(page, text);

@@ -14,7 +14,7 @@ export async function logIn(page: Page, name: string): Promise<void> {
 }
 
 export const go = (page: Page, name: string) => page.getByRole('navigation', { name: 'Pages' }).getByRole('link', { name }).click();
-export const row = (page: Page, text: string | RegExp) => page.getByRole('row').filter({ hasText: text });
+export const row = (within: Pick<Page, 'getByRole'>, text: string | RegExp) => within.getByRole('row').filter({ hasText: text });
 export const item = (page: Page, name: string | RegExp) => page.getByRole('treeitem', { name });
 export const dialog = (page: Page) => page.getByRole('dialog');
 export const button = (within: Pick<Page, 'getByRole'>, name: string) => within.getByRole('button', { name, exact: true });

@@ -28,7 +28,7 @@ test('only the lines around a change are shown', () => {
   expect(shown).toHaveLength(10);
   expect(shown).toContain('- line 15');
   expect(shown).toContain('+ new');
-  expect(shown[0]).toBe('… 12 equal lines');
+  expect(shown[0]).toBe('… 12 unchanged lines');
 });
 
 test('text is black on light colors and white on dark ones', () => {

@@ -8,6 +8,7 @@ use retcd_go_format::os_error;
 use tokio::net::TcpListener;
 
 use crate::console::{Cluster, Console};
+use crate::diagnosis::Denial;
 use crate::failure;
 use crate::handshake::read_certificates;
 use crate::interrupts::Interrupts;
@@ -48,11 +49,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
         let port = listener.local_addr().map_err(cannot_listen)?.port();
         let cluster = Cluster::connect(session.connector()).await.map_err(|error| {
-            let needs_login = error.message().ends_with("user name is empty");
-            let advice =
-                "authentication is on: give --user, or a --cert whose common name is a user";
             let failure = failure::request_with(Exit::BadConnection, &error);
-            if needs_login { failure.with_cause(Some(advice.to_owned())) } else { failure }
+            match Denial::of(&error) {
+                Some(denial) => {
+                    failure.with_cause(Some(denial.explain("pass another --user or --cert")))
+                }
+                None => failure,
+            }
         })?;
         let console =
             Console::new(port, cluster.clone(), user(&session), invocation.flags.bool("edit"));

@@ -75,9 +75,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-/// Values keep their tabs. A pipe also gets their other control characters, except for the one that starts escape sequences.
+/// Values keep their tabs. A pipe also gets their other control characters.
 fn rendered(lines: &[(Style, String)], is_terminal: bool, is_colored: bool) -> String {
-    let is_unsafe = |c: char| c == '\x1b' || is_terminal && c.is_control() && c != '\t';
+    let is_unsafe = |c: char| is_terminal && c.is_control() && c != '\t';
     let line = |(style, text): &(Style, String)| {
         style.paint(&text.replace(is_unsafe, "\u{fffd}"), is_colored) + "\n"
     };
@@ -208,6 +208,6 @@ mod tests {
         let lines = [(Style::Added, "+ a\tb\r\x1b[2J\u{9b}".to_owned())];
         let colored = "\x1b[32m+ a\tb\u{fffd}\u{fffd}[2J\u{fffd}\x1b[0m\n";
         assert_eq!(rendered(&lines, true, true), colored);
-        assert_eq!(rendered(&lines, false, false), "+ a\tb\r\u{fffd}[2J\u{9b}\n");
+        assert_eq!(rendered(&lines, false, false), "+ a\tb\r\x1b[2J\u{9b}\n");
     }
 }

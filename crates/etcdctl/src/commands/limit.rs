@@ -44,10 +44,6 @@ const SET: Command = Command {
 
 const LIST: Command = Command {
     short: "Lists the limits, with their use at one member",
-    flags: &[
-        Flag::text("for-user", "", "show only the limit of this user"),
-        Flag::text("prefix", "", "show only the limit of this prefix"),
-    ],
     ..Command::new("list", "", Action::Run(list))
 };
 
@@ -170,20 +166,9 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(invocation.wrong_count("0"));
     }
-    let flags = &invocation.flags;
     let session = Session::open(invocation)?;
     let reply = session.block_on(session.client().inspection().limits());
     let mut reply = reply.map_err(|error| explained(&error))?;
-    let wanted = |flag: Flag| flags.is_changed(flag.name).then(|| flags.text(flag.name));
-    let (user, prefix) = (wanted(FOR_USER), wanted(PREFIX));
-    if user.or(prefix).is_some() {
-        reply.limits.retain(|it| {
-            it.limit.as_ref().is_some_and(|limit| match limit.user.as_str() {
-                "" => prefix.is_some_and(|prefix| limit.prefix == prefix),
-                name => user == Some(name),
-            })
-        });
-    }
     session.block_on(hide_passwords(&session.client(), &mut reply.limits));
     session.printer.print_limits(&reply)
 }

@@ -2,6 +2,8 @@
 
 mod settings;
 
+use std::io::IsTerminal;
+
 use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::{MemberListResponse, MemberRemoveResponse};
@@ -129,7 +131,13 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     } else {
         Kinds::default()
     };
-    session.print(&Reply::MemberList(&reply, &kinds))?;
+    let reply = Reply::MemberList(&reply, &kinds);
+    // Scripts wait for a quorum with `member list | grep -q started`.
+    if fallback.is_some() && !std::io::stdout().is_terminal() {
+        session.printer.print_unconfirmed(&reply)?;
+    } else {
+        session.print(&reply)?;
+    }
     fallback.map_or(Ok(()), |fallback| Err(fallback.failure()))
 }
 

@@ -1,10 +1,8 @@
 //! The member list for `member list` and `--cluster`: confirmed by a majority, or else as one member knows it.
 //!
 //! A command that has to do with the second kind prints what it can, and still fails: scripts take its exit code for a sign of a
-//! majority, and must not change members by a list that may be old. A script may also look only at the output, as in
-//! `member list | grep -q started`. So unless stdout is a terminal, it stays empty as with etcd, and the result goes to stderr.
+//! majority, and must not change members by a list that may be old.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::MemberListResponse;
@@ -12,8 +10,8 @@ use retcd_client::{Consistency, Error};
 use retcd_command_line::Failure;
 
 use crate::diagnosis::{Survey, name};
+use crate::failure;
 use crate::session::Session;
-use crate::{failure, print};
 
 /// How long a majority is waited for before each survey.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -55,9 +53,6 @@ impl MemberList {
                     (Error::DeadlineExceeded { last_attempt: None }, survey)
                 }
             };
-            if !std::io::stdout().is_terminal() {
-                print::divert_replies();
-            }
             match survey.list.clone() {
                 Some(reply) => Ok(MemberList { reply, fallback: Some(Fallback { error, survey }) }),
                 None => Err(survey.explain(failure::request(&error))),

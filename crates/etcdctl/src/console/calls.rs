@@ -164,7 +164,8 @@ impl Calls {
             if is_silent {
                 link.seen.lock().error = Some(error.clone());
             }
-            if !is_unsent && !(is_silent && effect == Effect::Read) {
+            let may_repeat = is_unsent || is_silent && effect == Effect::Read;
+            if !may_repeat {
                 return Err(if is_silent { unknown_outcome(&link, &error) } else { error });
             }
             last_error = Some(error);
@@ -258,7 +259,7 @@ impl Answers for Watch {
                     *self = Watch::Open(
                         ready!(opening.as_mut().poll(context))?,
                         MessageReader::new(usize::MAX, false),
-                    )
+                    );
                 }
                 Watch::Open(stream, reader) => {
                     if let Some(message) = reader.next_message().transpose() {

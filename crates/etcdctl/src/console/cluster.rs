@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::link::{Link, POLL_INTERVAL, Seen};
 use crate::connector::Connector;
-use crate::diagnosis::{cause, is_same, known_list};
+use crate::diagnosis::{Denial, cause, is_same, known_list};
 use crate::overview;
 
 pub(crate) struct Cluster {
@@ -172,7 +172,7 @@ impl Cluster {
             self.read_members(),
             join_all(answering.map(|(link, _)| link.overview(&forwarded)))
         );
-        let (mut direct, mut refusal) = (Vec::new(), None);
+        let mut direct = Vec::new();
         let (cluster_id, listed) = {
             let state = self.state.lock();
             (state.id, state.members.clone())
@@ -184,14 +184,9 @@ impl Cluster {
                         .filter(|it| it.cluster_id == cluster_id)
                         .map(|it| (it, overview)),
                 ),
-                Err(error) => {
-                    refusal = refusal
-                        .or(Some(error).filter(|_| request.clients).filter(|it| it.rpc().is_some()))
-                }
+                Err(error) if request.clients && Denial::of(&error).is_some() => return Err(error),
+                Err(_) => {}
             }
-        }
-        if let Some(refusal) = refusal {
-            return Err(refusal);
         }
         let Some(header) = direct.first().map(|(header, _)| *header) else {
             return Err(self.silence());
@@ -208,7 +203,7 @@ impl Cluster {
             let by_peer = || {
                 relayed
                     .iter()
-                    .find(|it| id_of(it) == Some(member.id) && !it.release.is_empty())
+                    .find(|it| overview::member_id(it) == Some(member.id) && !it.release.is_empty())
                     .cloned()
             };
             let mut overview =
@@ -259,8 +254,4 @@ impl Cluster {
 
 fn header_of(overview: &MemberOverview) -> Option<ResponseHeader> {
     overview.state.as_ref()?.status.as_ref()?.header
-}
-
-fn id_of(overview: &MemberOverview) -> Option<u64> {
-    Some(overview.state.as_ref()?.member.as_ref()?.id)
 }

@@ -77,8 +77,7 @@ pub(super) async fn children(
                 return Ok(response);
             }
             let (first, length) = (&run[0], i64::try_from(run.len()).unwrap_or(i64::MAX));
-            let is_cut =
-                page.more && std::ptr::eq(&run[run.len() - 1], &page.kvs[page.kvs.len() - 1]);
+            let is_cut = page.more && run.last() == page.kvs.last();
             let child = match folder(&first.key) {
                 Some(name) => Child {
                     name,

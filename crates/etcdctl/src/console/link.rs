@@ -9,7 +9,7 @@ use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_client::{Client, Consistency, Error};
 
 use crate::connector::Connector;
-use crate::diagnosis::time_limit;
+use crate::diagnosis::{Denial, time_limit};
 use crate::http;
 use crate::metrics::{Metrics, Sample};
 use crate::overview::{self, Scraped};
@@ -101,7 +101,9 @@ impl Link {
             Ok(Some(overview)) => Ok((overview, true)),
             Ok(None) => self.assemble(&client, request).await.map(|overview| (overview, false)),
             // The member works, but this user may not see its clients.
-            Err(error) if request.clients && error.rpc().is_some() => return Err(error),
+            Err(error) if request.clients && Denial::of(&error) == Some(Denial::NoPermission) => {
+                return Err(error);
+            }
             Err(error) => Err(error),
         };
         let mut seen = self.seen.lock();
@@ -119,7 +121,7 @@ impl Link {
     ) -> Result<MemberOverview, Error> {
         let mut status = match client.status().await {
             // etcd 3.6 gives its status only to root.
-            Err(error) if error.message().ends_with("permission denied") => {
+            Err(error) if Denial::of(&error) == Some(Denial::NoPermission) => {
                 let header = client.members(Consistency::Serializable).await?.header;
                 if self.seen.lock().from_metrics.is_none() {
                     self.scrape().await;

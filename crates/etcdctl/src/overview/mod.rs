@@ -34,8 +34,9 @@ pub(crate) async fn reported(
 ) -> Result<Option<MemberOverview>, Error> {
     match client.inspection().overview(request.clone()).await {
         Ok(response) => Ok(response.members.into_iter().next().map(|mut overview| {
-            let status = overview.state.as_mut().and_then(|state| state.status.as_mut());
-            status.into_iter().for_each(|status| status.header = response.header);
+            if let Some(status) = overview.state.as_mut().and_then(|state| state.status.as_mut()) {
+                status.header = response.header;
+            }
             overview
         })),
         Err(error) if is_unimplemented(&error) => Ok(None),
@@ -60,6 +61,10 @@ pub(crate) async fn unreported_release(client: &Client, version: &str) -> Option
         Ok(_) | Err(Error::Rpc(_)) => Some(retcd_load::OLDER_RETCD.to_owned()),
         Err(_) => None,
     }
+}
+
+pub(crate) fn member_id(overview: &MemberOverview) -> Option<u64> {
+    Some(overview.state.as_ref()?.member.as_ref()?.id)
 }
 
 pub(crate) fn is_unimplemented(error: &Error) -> bool {

@@ -31,7 +31,7 @@ impl Scraped {
             .unwrap_or_default();
         match scrape {
             Ok(metrics) => {
-                self.history.record(self.started.elapsed().as_secs_f64(), totals(metrics))
+                self.history.record(self.started.elapsed().as_secs_f64(), totals(metrics));
             }
             Err(_) => self.history.interrupt(),
         }

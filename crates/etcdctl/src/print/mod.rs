@@ -13,7 +13,6 @@ mod simple;
 mod table;
 
 use std::io::Write;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use prost::Message;
@@ -36,9 +35,6 @@ use retcd_go_format::quote::quote;
 pub(crate) use retcd_command_line::units::size;
 pub(crate) use simple::range;
 pub(crate) use table::status_columns;
-
-/// See [`divert_replies`].
-static ARE_REPLIES_DIVERTED: AtomicBool = AtomicBool::new(false);
 
 /// The value of `--write-out`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,18 +199,20 @@ impl Printer {
         }
     }
 
+    /// Writes a reply that scripts must not rely on to stderr. People read that, so it is never protobuf.
+    pub(crate) fn print_unconfirmed(self, reply: &Reply<'_>) -> Result<(), Failure> {
+        let is_binary = self.format == Format::Protobuf;
+        let output =
+            if is_binary { simple::render(reply, self.hex, false) } else { self.render(reply)? };
+        // An error on stderr cannot be reported.
+        let _ = std::io::stderr().write_all(&output.out);
+        Ok(())
+    }
+
     /// Writes a reply to stdout; `simple` writes about unhealthy endpoints to stderr.
     pub(crate) fn print(self, reply: &Reply<'_>) -> Result<(), Failure> {
-        let Output { mut out, mut err } = self.render(reply)?;
-        if ARE_REPLIES_DIVERTED.load(Ordering::Relaxed) {
-            if self.format == Format::Protobuf {
-                // People read stderr.
-                Output { out, err } = simple::render(reply, self.hex, false);
-            }
-            err = [out, err].concat();
-        } else {
-            write_out(&out)?;
-        }
+        let Output { out, err } = self.render(reply)?;
+        write_out(&out)?;
         // An error on stderr cannot be reported.
         let _ = std::io::stderr().write_all(&err);
         Ok(())
@@ -259,11 +257,6 @@ impl Printer {
             Format::Table => table::render(reply),
         }
     }
-}
-
-/// Sends all further replies of this command to stderr, for results that a script must not take for confirmed ones.
-pub(crate) fn divert_replies() {
-    ARE_REPLIES_DIVERTED.store(true, Ordering::Relaxed);
 }
 
 /// Writes to stdout at once, so that readers of a pipe see each reply when it comes.

@@ -4,6 +4,7 @@
 
 mod causes;
 mod completion;
+mod console;
 mod declared;
 mod discovery;
 mod doctor;

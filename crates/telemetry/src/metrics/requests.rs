@@ -110,10 +110,10 @@ impl Metrics {
     pub fn request_took(&self, kind: RequestKind, is_success: bool, took: Duration) {
         match kind {
             RequestKind::Call(Rpc::Put | Rpc::Txn | Rpc::DeleteRange) => {
-                self.requests.writes.observe_duration(took)
+                self.requests.writes.observe_duration(took);
             }
             RequestKind::Call(Rpc::Range) | RequestKind::ReadonlyTxn => {
-                self.requests.reads.observe_duration(took)
+                self.requests.reads.observe_duration(took);
             }
             RequestKind::Call(_) => {}
         }

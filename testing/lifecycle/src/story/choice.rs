@@ -80,6 +80,7 @@ words! {
         RestoreBackup = "restore-backup",
         Recover = "recover",
         RotateKeys = "rotate-keys",
+        Console = "console",
         Defragment = "defragment",
         Compact = "compact",
         SetLimit = "set-limit",

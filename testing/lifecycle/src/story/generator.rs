@@ -258,9 +258,11 @@ impl Generator {
             disks: it.pick(&[Condition::ALL, &[Condition::Intact]].concat()),
             onto: it.target(),
         };
+        let console: Draw = |it| Step::Console { host: it.host() };
         let defragment: Draw = |it| Step::Defragment { host: it.host() };
         let mut operations = vec![add, add, add, remove, remove, migrate, migrate];
         operations.extend([recover, recover, defragment, defragment, Self::write, Self::requests]);
+        operations.extend([console, console]);
         operations.push(|it| Step::Replace { host: it.host() });
         operations.push(|it| Step::MoveLeader { host: it.host() });
         operations.push(|it| Step::Restore { from: Source::Snapshot, onto: it.target() });

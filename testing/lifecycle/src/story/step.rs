@@ -76,6 +76,8 @@ steps! {
     Recover = "recover" { left: Picks, disks: Condition, onto: Target },
     RotateKeys = "rotate-keys" {},
     Defragment = "defragment" { host: Pick },
+    /// Opens `etcdctl console` with one member as its endpoint.
+    Console = "console" { host: Pick },
     Compact = "compact" {},
     /// Sets a limit, and lets a client try to exceed it.
     SetLimit = "set-limit" { of: Limit },

@@ -27,7 +27,7 @@ export function linesOf(before: string, after: string): Line[] {
     const head = at === 0 ? [] : lines.slice(0, CONTEXT);
     const tail = at === parts.length - 1 ? [] : lines.slice(-CONTEXT);
     const left = lines.length - head.length - tail.length;
-    const gap: Line = { sign: '…', text: `${left} equal lines` };
+    const gap: Line = { sign: '…', text: `${left} unchanged lines` };
     return [...head.map((text): Line => ({ sign, text })), gap, ...tail.map((text): Line => ({ sign, text }))];
   });
 }

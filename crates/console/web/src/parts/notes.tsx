@@ -28,7 +28,7 @@ export function Problem({ error, what = 'This' }: Props) {
   if (error instanceof Refused) {
     if (error.isForbidden) text = 'Permission denied.';
     if (error.needsLeader) text = `${what} needs a leader, and this member has none.`;
-    if (error.needsSpace) text = 'The database or its disk is full. The Cluster page says what to do.';
+    if (error.needsSpace) text = 'The database or its disk is full. The Overview page says what to do.';
   }
   return (
     <p class="notice bad" role="alert">

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
+use retcd_api::retcdpb::{Curve, MemberOverview};
 use retcd_client::{Client, Error};
 use tokio::task::JoinSet;
 
@@ -11,10 +12,21 @@ use crate::connector::Connector;
 use crate::diagnosis::{Denial, Outcome, Probe, Survey, cause, is_same, known_list, name};
 use crate::http;
 use crate::metrics::Metrics;
+use crate::overview::{self, Scraped};
 use retcd_command_line::Failure;
 
 /// A member that does not answer within this time is shown as down, so that it does not delay the frame.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
+
+const SUMMARY: [&str; 7] = [
+    "keys",
+    "writes",
+    "reads",
+    "write_p50_seconds",
+    "write_p99_seconds",
+    "read_p50_seconds",
+    "read_p99_seconds",
+];
 
 /// The endpoints and their last state.
 pub(super) struct Members {
@@ -32,6 +44,10 @@ pub(super) struct Members {
     pub(super) states: Vec<State>,
     /// Who is missing, and what that means.
     pub(super) notes: Vec<String>,
+    /// The histories of members that report no overview, by endpoint.
+    scraped: BTreeMap<String, Scraped>,
+    /// The cluster's [`SUMMARY`], as the console shows it.
+    pub(super) summary: Vec<Curve>,
 }
 
 /// The state of one endpoint, or of a member without one.
@@ -41,6 +57,10 @@ pub(super) struct State {
     pub(super) id: Option<u64>,
     pub(super) status: Result<StatusResponse, Error>,
     pub(super) counters: Option<Counters>,
+    /// Its release and its part of the summary.
+    pub(super) overview: MemberOverview,
+    /// The metrics of a member that reports no overview, until they are recorded.
+    unrecorded: Option<Metrics>,
     /// Why there are no counters.
     pub(super) metrics_error: Option<String>,
     /// Of an observer or an arbiter.
@@ -86,6 +106,8 @@ impl Members {
             names: BTreeMap::new(),
             states: Vec::new(),
             notes: Vec::new(),
+            scraped: BTreeMap::new(),
+            summary: Vec::new(),
         };
         for endpoint in &connector.config.endpoints {
             members.add(endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
@@ -114,6 +136,22 @@ impl Members {
             let both = earlier.and_then(|earlier| earlier.counters).zip(state.counters);
             state.rates = both.and_then(|(then, now)| rates(&then, &now));
         }
+        self.summarize();
+    }
+
+    fn summarize(&mut self) {
+        let request = overview::request(&SUMMARY);
+        let (mut earlier, mut by_member) = (std::mem::take(&mut self.scraped), BTreeMap::new());
+        for state in &mut self.states {
+            if let Some(metrics) = state.unrecorded.take() {
+                let mut scraped = earlier.remove(&state.endpoint).unwrap_or_default();
+                scraped.record(Ok(&metrics));
+                scraped.report(&request, &mut state.overview);
+                self.scraped.insert(state.endpoint.clone(), scraped);
+            }
+            by_member.insert(state.id, state.overview.clone());
+        }
+        self.summary = retcd_load::combine(&request, by_member.into_values().collect()).curves;
     }
 
     /// Polls the endpoints that have no state yet.
@@ -176,9 +214,14 @@ impl Members {
         let mut survey = Survey { list: self.list.clone(), probes, voter_states: Vec::new() };
         let answering = self.states.iter().position(|state| state.status.is_ok());
         let is_complete = survey.members().iter().all(|member| survey.answers(member));
+        let mut relayed = Vec::new();
         if let Some(position) = answering.filter(|_| !is_complete) {
-            let view = self.endpoints[position].1.inspection().members().await;
+            let mut request = overview::request(&SUMMARY);
+            request.local = false;
+            let inspection = self.endpoints[position].1.inspection();
+            let (view, overview) = tokio::join!(inspection.members(), inspection.overview(request));
             survey.probes[position].view = view.unwrap_or_default().members;
+            relayed = overview.unwrap_or_default().members;
         }
         if let Some(position) = answering {
             // The leader answers by itself; another member would open a connection to it for each poll.
@@ -204,6 +247,13 @@ impl Members {
                 state.status = Ok(StatusResponse { header, ..status.clone() });
                 state.kind =
                     (member.client_ur_ls.is_empty() && !member.is_learner).then_some("arbiter");
+            }
+            if state.overview.release.is_empty() {
+                state.overview = relayed
+                    .iter()
+                    .find(|it| overview::member_id(it) == Some(member.id))
+                    .cloned()
+                    .unwrap_or_default();
             }
             self.states.insert(position, state);
         }
@@ -272,6 +322,8 @@ impl State {
             id: Some(member.id),
             status: Err(Error::NoEndpoints),
             counters: None,
+            overview: MemberOverview::default(),
+            unrecorded: None,
             metrics_error: None,
             kind: None,
             rates: None,
@@ -289,8 +341,10 @@ async fn poll_one(
     client: &Client,
     timeout: Duration,
 ) -> (State, Option<MemberListResponse>) {
-    let (status, page, list) = tokio::join!(
-        status(client),
+    let request = overview::request(&SUMMARY);
+    let (reported, status, page, list) = tokio::join!(
+        overview::reported(client, &request),
+        client.status(),
         http::get(connector, &endpoint, "/metrics", timeout),
         known_list(client),
     );
@@ -300,27 +354,29 @@ async fn poll_one(
         |error| Denial::of(error).and_then(|_| list.as_ref()?.header),
         |status| status.header,
     );
+    let is_unreported = matches!(reported, Ok(None));
+    let mut overview = reported.ok().flatten().unwrap_or_default();
+    if let Some(metrics) = metrics.as_ref().filter(|_| overview.release.is_empty()) {
+        overview.release = metrics.release().unwrap_or_default();
+    }
+    if let Ok(status) = &status
+        && overview.release.is_empty()
+    {
+        overview.release =
+            overview::unreported_release(client, &status.version).await.unwrap_or_default();
+    }
     let state = State {
         endpoint,
+        overview,
         id: header.map(|header| header.member_id),
         status,
         counters: metrics.as_ref().map(counters),
         metrics_error: page.err(),
         kind: metrics.as_ref().and_then(Metrics::member_kind),
+        unrecorded: metrics.filter(|_| is_unreported),
         rates: None,
     };
     (state, list)
-}
-
-async fn status(client: &Client) -> Result<StatusResponse, Error> {
-    match client.status().await {
-        // The client does not recognize an expired token in the words of etcd 3.5, so it has not logged in again.
-        Err(error) if Denial::of(&error) == Some(Denial::BadToken) => {
-            client.log_in_now().await?;
-            client.status().await
-        }
-        status => status,
-    }
 }
 
 fn counters(metrics: &Metrics) -> Counters {

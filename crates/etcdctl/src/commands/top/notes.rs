@@ -38,6 +38,14 @@ pub(super) fn of(members: &Members) -> Vec<(Style, String)> {
     alarms.chain(warnings.map(|note| (Style::Warning, note))).collect()
 }
 
+/// Which members run which release. Scripts read etcd's version from the table, so this is a line of its own.
+pub(super) fn releases(members: &Members) -> Option<String> {
+    let known = members.states.iter().map(|state| (state.overview.release.as_str(), state));
+    let groups = grouped(members, known.filter(|(release, _)| !release.is_empty()));
+    let groups: Vec<_> = groups.map(|(release, names)| format!("{release} ({names})")).collect();
+    (!groups.is_empty()).then(|| format!("releases: {}", groups.join(", ")))
+}
+
 /// Each text once, with the names of the members that have it.
 fn grouped<'a>(
     members: &'a Members,

@@ -1,6 +1,6 @@
 //! One frame of `top`, as lines.
 
-use retcd_api::retcdpb::LimitUse;
+use retcd_api::retcdpb::{Curve, LimitUse};
 use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
@@ -49,10 +49,21 @@ pub(super) fn frame(
     let style = if has_leader { Style::Heading } else { Style::Critical };
     let mut lines: Vec<_> =
         joined(&title(members), width).iter().map(|line| Line::new(style, line)).collect();
+    let is_terminal = columns.is_some();
+    if is_terminal {
+        lines
+            .extend(joined(&summary(&members.summary), width).iter().map(|line| Line::plain(line)));
+    }
     lines.push(Line::default());
-    let rows: Vec<_> = members.states.iter().map(|state| row(members, state)).collect();
-    lines.extend(member_lines(&rows, columns));
+    let rows: Vec<_> =
+        members.states.iter().map(|state| row(members, state, is_terminal)).collect();
+    let table = member_lines(&rows, columns);
+    let shows_releases = is_terminal && table[0].render(false).contains("VERSION");
+    lines.extend(table);
     let mut notes = notes::of(members);
+    notes.extend(
+        notes::releases(members).filter(|_| !shows_releases).map(|note| (Style::Plain, note)),
+    );
     let denial = prefixes.and_then(|prefixes| prefixes.denial);
     let denied = denial.map(|denial| (Style::Warning, denial.explain(KEYS_PERMISSION)));
     notes.extend(denied.filter(|note| !notes.contains(note)));
@@ -124,6 +135,21 @@ fn title(members: &Members) -> Vec<String> {
     ]
 }
 
+/// The keys, and the rates and percentiles of the last 30 seconds, in parts.
+fn summary(curves: &[Curve]) -> Vec<String> {
+    let latest = |name: &str| retcd_load::latest(curves, name);
+    let requests = ["write", "read"].into_iter().filter_map(|kind| {
+        let rate = format!("{:.1} {kind}s/s", latest(&format!("{kind}s"))?);
+        Some(match ["p50", "p99"].map(|name| latest(&format!("{kind}_{name}_seconds"))) {
+            [Some(p50), Some(p99)] => {
+                format!("{rate} (p50 {:.2}ms, p99 {:.2}ms)", 1e3 * p50, 1e3 * p99)
+            }
+            _ => rate,
+        })
+    });
+    latest("keys").map(|keys| format!("{keys} keys")).into_iter().chain(requests).collect()
+}
+
 /// Parts with commas between them, on as many lines as they need.
 fn joined(parts: &[String], columns: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
@@ -181,7 +207,7 @@ fn member_lines(rows: &[[Line; HEADER.len()]], columns: Option<usize>) -> Vec<Li
     }
 }
 
-fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
+fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.len()] {
     let number =
         |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     let rate =
@@ -209,6 +235,9 @@ fn row(members: &Members, state: &State) -> [Line; HEADER.len()] {
         row[4] = size(status.db_size_in_use);
         row[5] = status.raft_applied_index.to_string();
         row[6] = newest.saturating_sub(status.raft_applied_index).to_string();
+    }
+    if shows_release && !state.overview.release.is_empty() {
+        row[2].clone_from(&state.overview.release);
     }
     row[7] = rate(rates.map(|rates| rates.puts));
     row[8] = rate(rates.map(|rates| rates.reads));

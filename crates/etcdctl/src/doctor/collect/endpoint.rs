@@ -7,7 +7,7 @@ use retcd_api::retcdpb::{MemberState, VoterState};
 use retcd_client::{Client, Consistency, Error, RpcError};
 
 use crate::connector::Connector;
-use crate::diagnosis::{cause, known_list};
+use crate::diagnosis::{Denial, cause, known_list};
 use crate::doctor::facts::{Missing, Observation, Observed};
 use crate::doctor::settings::Settings;
 use crate::metrics::Metrics;
@@ -31,18 +31,13 @@ pub(super) fn client(connector: &Connector, endpoint: &str) -> Observed<Client> 
 }
 
 pub(super) fn missing(endpoint: &str, error: &Error) -> Missing {
-    let is_raw = |text: &str| error.message().ends_with(&format!("auth: {text}"));
-    match error.rpc() {
-        Some(RpcError::UserEmpty | RpcError::InvalidAuthToken) => Missing::Login,
-        // The common name of a client certificate need not be a user.
-        Some(RpcError::PermissionDenied | RpcError::UserNotFound) => Missing::Permission,
-        Some(RpcError::NotSupportedForLearner) => {
+    match Denial::of(error) {
+        Some(Denial::NoPermission) => Missing::Permission,
+        Some(Denial::NoLogin | Denial::BadToken | Denial::BadPassword) => Missing::Login,
+        None if error.rpc() == Some(&RpcError::NotSupportedForLearner) => {
             Missing::because("learners do not serve this request")
         }
-        // etcd 3.5 returns the errors of its auth store unconverted from maintenance calls.
-        _ if is_raw("user name is empty") || is_raw("invalid auth token") => Missing::Login,
-        _ if is_raw("permission denied") || is_raw("user not found") => Missing::Permission,
-        _ => Missing::Other(cause::at(endpoint, error)),
+        None => Missing::Other(cause::at(endpoint, error)),
     }
 }
 

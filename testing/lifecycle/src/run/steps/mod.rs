@@ -1,5 +1,6 @@
 //! Steps: the commands that the manual gives to operators, and faults. Each step checks that its commands do what they say.
 
+mod console;
 mod faults;
 mod hold;
 mod limits;
@@ -40,6 +41,7 @@ impl Run {
             Step::Recover { left, disks, onto } => self.lose_majority(left, disks, onto).await,
             Step::RotateKeys {} => self.rotate_keys().await,
             Step::Defragment { host } => self.defragment(host).await,
+            Step::Console { host } => self.open_console(host).await,
             Step::Compact {} => {
                 self.make_writable().await?;
                 self.until(PATIENCE, Run::compact).await

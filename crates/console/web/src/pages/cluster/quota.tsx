@@ -143,6 +143,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
         <Question
           title={asked.title}
           action={asked.action}
+          needsLeader={!asked.isLocal}
           onConfirm={async () => {
             await asked.run();
             setDone(asked.done);
