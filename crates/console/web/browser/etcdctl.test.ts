@@ -41,7 +41,7 @@ async function startWithUsers(programs: string[], flags: string[] = []): Promise
 async function tour(page: Page, name: string, hasRetcd: boolean): Promise<void> {
   await visible(page, 'The cluster survives the loss of 1 member');
   await visible(tile(page, 'Writes'), /p99 [\d.]+ [µm]?s/);
-  await visible(tile(page, 'Keys'), /^132$/);
+  await visible(tile(page, 'Keys'), /^130$/);
   await visible(region(page, 'Doctor'), /\d+ checks passed/);
   await audit(page, `${name}-overview`);
 
@@ -106,7 +106,7 @@ test('every page works with mutual TLS and users, and survives the loss of the o
 
   await cluster.kill(0);
   await visible(page, 'm1 does not answer. 2 of 3 voting members answer');
-  await visible(region(page, 'Doctor'), /m1 is down/);
+  await visible(region(page, 'Doctor'), /^warning m1 /);
   await audit(page, 'tls-one-missing');
   await visit(page, 'keys?key=app/motd');
   await button(page, 'Delete').click();

@@ -38,8 +38,6 @@ use self::calls::Calls;
 pub(crate) use self::cluster::Cluster;
 use crate::doctor;
 
-/// Tabs that ask at about the same time share one examination.
-const DOCTOR_AGE_MAX: Duration = Duration::from_secs(2);
 /// Members and the client have lower limits, and report them.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -51,6 +49,7 @@ pub(crate) struct Console {
     calls: Calls,
     /// The user as whom the members are called, if it is known.
     user: Option<String>,
+    /// The start and the report of the last examination.
     examination: Mutex<Option<(Instant, Value)>>,
 }
 
@@ -151,15 +150,16 @@ impl Console {
         json_response(StatusCode::OK, &json!({"session": session, "user": self.user}))
     }
 
-    /// The findings of `etcdctl doctor --no-hashes`.
+    /// The findings of `etcdctl doctor --no-hashes`. Requests that wait for a running examination share the next one.
     async fn examine(&self) -> Value {
+        let requested = Instant::now();
         let mut last = self.examination.lock().await;
-        if let Some((_, report)) = last.as_ref().filter(|(time, _)| time.elapsed() < DOCTOR_AGE_MAX)
-        {
+        if let Some((_, report)) = last.as_ref().filter(|(started, _)| *started > requested) {
             return report.clone();
         }
+        let started = Instant::now();
         let facts = Box::pin(doctor::collect(&self.calls.cluster.connector(), None)).await;
-        last.insert((Instant::now(), doctor::json(&facts, &doctor::examine(&facts)))).1.clone()
+        last.insert((started, doctor::json(&facts, &doctor::examine(&facts)))).1.clone()
     }
 }
 

@@ -57,9 +57,11 @@ export function Plot({ title, unit, times, lines, children }: Props) {
   const distance = (at: number) => Math.abs((times[at] ?? 0) - (pointedTime ?? 0));
   const pointed = pointedTime === undefined ? undefined : times.reduce((best, _, at) => (distance(at) < distance(best) ? at : best), 0);
   const colorOf = ({ color }: Line) => (color === undefined ? 'total' : `line${color % COLORS}`);
-  // `h0` draws a value between two gaps as a dot.
-  const path = ({ values }: Line) =>
-    values.map((value, at) => (Number.isFinite(value) ? `${Number.isFinite(values[at - 1]) ? 'L' : 'M'}${x(times[at]).toFixed(2)} ${y(value).toFixed(2)}h0` : '')).join('');
+  const place = (value: number, at: number) => `${x(times[at]).toFixed(2)} ${y(value).toFixed(2)}`;
+  const path = ({ values }: Line) => values.map((value, at) => (Number.isFinite(value) ? (Number.isFinite(values[at - 1]) ? 'L' : 'M') + place(value, at) : '')).join('');
+  // A value between two gaps has no line.
+  const dots = ({ values }: Line) =>
+    values.map((value, at) => (Number.isFinite(value) && ![values[at - 1], values[at + 1]].some(Number.isFinite) ? `M${place(value, at)}h0` : '')).join('');
   const point = (event: PointerEvent) => {
     const box = (event.currentTarget as Element).getBoundingClientRect();
     setPointedTime(begin + ((event.clientX - box.left) / box.width) * (end - begin));
@@ -98,7 +100,10 @@ export function Plot({ title, unit, times, lines, children }: Props) {
         <svg viewBox="0 0 100 100" preserveAspectRatio="none">
           <path class="grid" d={ticks.map((value) => `M0 ${y(value)}H100`).join('') + timeTicks(begin, end).map(({ time }) => `M${x(time)} 0V103`).join('')} />
           {lines.map((line) => (
-            <path key={line.label} class={colorOf(line)} d={path(line)} />
+            <g key={line.label} class={colorOf(line)}>
+              <path d={path(line)} />
+              <path class="dots" d={dots(line)} />
+            </g>
           ))}
           {pointed !== undefined && <path class="pointer" d={`M${x(times[pointed])} 0V100`} />}
         </svg>

@@ -12,7 +12,7 @@ import { Problem } from '../../parts/notes';
 import { isEtcdctl } from '../../settings';
 import { Corrupt } from './alarms';
 import { type Change, ChangeDialog } from './changes';
-import { Doctor } from './doctor';
+import { Doctor, useDoctor } from './doctor';
 import { CURVES, Figures, RecentLoad } from './figures';
 import { healthOf } from './health';
 import { MemberTable, RoundTrips } from './members';
@@ -51,6 +51,7 @@ export function Cluster() {
   const { isOffered, reason } = useAdministration();
   const [change, setChange] = useState<Change>();
   const needsLeader = useNeedsLeader();
+  const examination = useDoctor(data && JSON.stringify([data.health.spare, data.members.map(({ status }) => status && [!status.leader, status.errors?.length]), [...data.releases]]));
   const mayChange = isOffered && !error && data !== undefined;
   const others = isEtcdctl ? [] : (data?.members.filter((state) => state !== data.own) ?? []);
   return (
@@ -73,13 +74,13 @@ export function Cluster() {
         <>
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}
           <State {...data} onChange={refresh} />
-          <Figures {...data} arbiters={data.kinds.arbiters ?? []} />
+          <Figures {...data} arbiters={data.kinds.arbiters ?? []} report={examination.data} />
           <LoadGaps members={data.overview.members.filter(({ release }) => release)} />
           <MemberTable {...data} onChange={mayChange ? setChange : undefined} />
           {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
           <RecentLoad overview={data.overview} />
           <div class="columns">
-            <Doctor state={JSON.stringify([data.health.spare, data.members.map(({ status }) => status && [!status.leader, status.errors?.length]), [...data.releases]])} />
+            <Doctor {...examination} />
             {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
           </div>
           <Rollback {...data.migration} />

@@ -1,13 +1,14 @@
 // The findings of `etcdctl doctor`. Only etcdctl can collect them, since it checks the members as a client.
 
 import { callEtcdctl } from '../../api/client';
-import { useRead } from '../../api/hooks';
+import { type Read, useRead } from '../../api/hooks';
 import { visible } from '../../api/invisible';
 import { Problem } from '../../parts/notes';
 import { things, timestamp } from '../../parts/text';
 import { isEtcdctl } from '../../settings';
 
-interface Report {
+export interface Report {
+  time: number;
   findings: { id: string; severity: 'warning' | 'critical'; message: string; detail: string | null; fix: { advice: string; commands: string[] } }[];
   checks: { name: string; result: string; skipped: string[] }[];
 }
@@ -15,12 +16,20 @@ interface Report {
 /** An examination opens new connections to every client and peer URL, which members may log. */
 const INTERVAL_MS = 300_000;
 
-/** The cluster is examined again whenever `state` changes. */
-export function Doctor({ state }: { state: string }) {
+/** Examines the cluster once `state` is known, and whenever it changes. */
+export function useDoctor(state: string | undefined): Read<Report | undefined> {
+  const isWanted = isEtcdctl && state !== undefined;
+  const examine = async (signal: AbortSignal) => (isWanted ? { ...(await callEtcdctl<Report>('doctor', signal)), time: Date.now() } : undefined);
+  return useRead(examine, [], { interval: INTERVAL_MS, version: state });
+}
+
+export const summaryOf = ({ findings }: Report) => `Doctor: ${findings.length > 0 ? things(findings.length, 'problem') : 'no problems'}`;
+
+export function Doctor(examination: Read<Report | undefined>) {
   return (
     <section class="doctor" aria-label="Doctor">
       {isEtcdctl ? (
-        <Findings state={state} />
+        <Findings {...examination} />
       ) : (
         <>
           <h2>Doctor</h2>
@@ -34,14 +43,12 @@ export function Doctor({ state }: { state: string }) {
   );
 }
 
-function Findings({ state }: { state: string }) {
-  const examine = async (signal: AbortSignal) => ({ ...(await callEtcdctl<Report>('doctor', signal)), time: Date.now() });
-  const { data, error, refresh } = useRead(examine, [], { interval: INTERVAL_MS, version: state });
+function Findings({ data, error, refresh }: Read<Report | undefined>) {
   const skipped = data?.checks.filter(({ name, result }) => result === 'skipped' && name !== 'hashes') ?? [];
   return (
     <>
       <div class="title">
-        <h2>Doctor: {data ? (data.findings.length > 0 ? things(data.findings.length, 'problem') : 'no problems') : 'checking…'}</h2>
+        <h2>{data ? summaryOf(data) : 'Doctor: checking…'}</h2>
         {data && <span class="dim">{timestamp(data.time)}</span>}
         <button type="button" onClick={refresh}>
           Check again

@@ -7,11 +7,14 @@ import { latestOf, type MemberOverview, nameOf, type Overview, valuesOf } from '
 import { linkTo } from '../../location';
 import { Plot } from '../../parts/plot';
 import { count, duration, known, listed, perSecond, size, timestamp } from '../../parts/text';
+import { type Report, summaryOf } from './doctor';
 import type { Health } from './health';
 import { fullness, Meter, NEARLY_FULL } from './quota';
 
 /** The curves that this file shows. */
 export const CURVES = ['keys', 'writes', 'reads', 'write_p50_seconds', 'write_p99_seconds', 'read_p50_seconds', 'read_p99_seconds'];
+
+const POINTS_MIN = 13;
 
 type Level = 'good' | 'warn' | 'bad' | 'dim';
 
@@ -37,9 +40,10 @@ interface Props {
   alarms: Alarm[];
   /** The IDs of members that hold no keys. */
   arbiters: string[];
+  report: Report | undefined;
 }
 
-export function Figures({ overview, health, alarms, arbiters }: Props) {
+export function Figures({ overview, health, alarms, arbiters, report }: Props) {
   const withKeys = overview.members.filter(({ state }) => !arbiters.includes(state.member.ID));
   const requests = (kind: string): Figure => ({
     value: known(latestOf(overview, `${kind}s`), perSecond),
@@ -47,16 +51,18 @@ export function Figures({ overview, health, alarms, arbiters }: Props) {
   });
   const { answering, voters, spare } = health;
   const raised = [...new Set(alarms.map(({ alarm }) => alarm))];
+  const severity = report?.findings[0]?.severity;
+  const doctor = report && <div class={severity && { critical: 'bad', warning: 'warn' }[severity]}>{summaryOf(report)}</div>;
   return (
     <div class="tiles">
-      <Tile name="Redundancy" value={`${answering} of ${voters}`} level={spare < 0 ? 'bad' : spare === 0 ? 'warn' : undefined} detail={`voters up; ${spare < 0 ? 'no quorum' : `${spare || 'none'} may fail`}`} />
+      <Tile name="Redundancy" value={`${answering} of ${voters}`} level={spare < 0 ? 'bad' : spare === 0 ? 'warn' : undefined} detail={['voters are up', <div key="spare">{spare < 0 ? 'no quorum' : `${spare || 'none'} may fail`}</div>]} />
       <Tile name="Writes" page="load" {...requests('write')} />
       <Tile name="Reads" page="load" {...requests('read')} />
       <Tile name="Keys" page="keys" value={known(latestOf(overview, 'keys'), count)} detail={`revision ${count(number(overview.header?.revision))}`} />
       <Tile name="Database" page="space" {...databaseOf(withKeys)} />
       <Tile name="Backup" {...backupOf(withKeys)} />
       <Tile name="Encryption at rest" {...encryptionOf(overview.members)} />
-      <Tile name="Alarms" value={raised.join(', ') || 'None'} level={raised.length > 0 ? 'bad' : undefined} detail={raised.length > 0 && 'writes are refused'} />
+      <Tile name="Alarms" value={raised.join(', ') || 'None'} level={raised.length > 0 ? 'bad' : undefined} detail={[raised.length > 0 && <div key="effect">writes are refused</div>, doctor]} />
     </div>
   );
 }
@@ -82,8 +88,8 @@ export function backupOf(members: MemberOverview[]): Figure {
   if (failing.length > 0) return { value: 'Failing', level: 'bad', detail: `see the error of ${listed(failing.map(({ name }) => name))}` };
   const writer = states.find(({ is_writing }) => is_writing);
   if (!writer) return { value: 'Waiting', level: 'warn', detail: 'no member writes it now' };
-  const copy = writer.copy_time_ms ? `; last copy ${timestamp(number(writer.copy_time_ms))}` : '';
-  return { value: 'On', level: 'good', detail: `lag ${duration(writer.lag_seconds ?? 0)}${copy}` };
+  const copy = writer.copy_time_ms && <div title={timestamp(number(writer.copy_time_ms))}>full copy {duration(Math.max(1, Date.now() / 1000 - number(writer.copy_time_ms) / 1000))} ago</div>;
+  return { value: 'On', level: 'good', detail: [`lag ${duration(writer.lag_seconds ?? 0)}`, copy] };
 }
 
 export function encryptionOf(members: MemberOverview[]): Figure {
@@ -99,9 +105,12 @@ export function encryptionOf(members: MemberOverview[]): Figure {
 }
 
 export function RecentLoad({ overview }: { overview: Overview }) {
-  const times = (overview.times ?? []).map(number);
+  // The charts of a cluster that has just started are not mostly empty.
+  const firstKnown = valuesOf(overview, 'keys').findIndex(Number.isFinite);
+  const first = Math.max(0, Math.min(firstKnown, (overview.times?.length ?? 0) - POINTS_MIN));
+  const times = (overview.times ?? []).slice(first).map(number);
   const lines = (labels: Record<string, string>) =>
-    Object.entries(labels).map(([label, name], color) => ({ label, color, values: valuesOf(overview, name), latest: latestOf(overview, name) }));
+    Object.entries(labels).map(([label, name], color) => ({ label, color, values: valuesOf(overview, name).slice(first), latest: latestOf(overview, name) }));
   return (
     <div class="plots">
       <Plot title="Requests" unit={perSecond} times={times} lines={lines({ writes: 'writes', reads: 'reads' })} />
