@@ -6,8 +6,11 @@ use retcd_api::retcdpb::{
 
 use crate::clients::merge_clients;
 use crate::histogram::Buckets;
-use crate::measures::{Measure, Total, rounded};
+use crate::measures::{Counter, Latency, Measure, Total, rounded};
 use crate::timeline::Timeline;
+
+/// An older etcd counts its requests without measuring them. Percentiles of a smaller part of all requests would mislead.
+const MEASURED_PART_MIN: f64 = 0.8;
 
 /// The response to `request`, without its header. The members must have been asked with the same request and `distributions`: a
 /// percentile of the cluster is that of all its requests, which the members' percentiles do not give.
@@ -32,6 +35,9 @@ pub fn combine(request: &OverviewRequest, mut members: Vec<MemberOverview>) -> O
             (member.distributions, member.clients) = (Vec::new(), None);
         }
     }
+    if request.brief {
+        members.iter_mut().flat_map(|member| &mut member.curves).for_each(|it| it.values.clear());
+    }
     response.members = members;
     response
 }
@@ -55,7 +61,14 @@ fn total(members: &[MemberOverview], name: &str, measure: Measure, point: Option
         (Measure::Percentile(latency, part), Total::Sum) => {
             let curves = members.iter().flat_map(|member| &member.distributions);
             let curves = curves.filter(|curve| curve.name == latency.name());
-            Buckets::of_rates(curves.filter_map(|curve| distribution(curve, point))).quantile(part)
+            let buckets = Buckets::of_rates(curves.filter_map(|curve| distribution(curve, point)));
+            let requests = if latency == Latency::Write { Counter::Writes } else { Counter::Reads };
+            let rate = total(members, requests.name(), Measure::Counter(requests), point);
+            if buckets.count() < MEASURED_PART_MIN * rate {
+                f64::NAN
+            } else {
+                buckets.quantile(part)
+            }
         }
         (_, Total::Sum) => known.reduce(|sum, value| sum + value).unwrap_or(f64::NAN),
         (_, Total::Max) => known.fold(f64::NAN, f64::max),
@@ -85,7 +98,11 @@ mod tests {
         };
         let members =
             vec![member(0.0, 980.0, 0.001), member(7000.0, 20.0, 0.1), MemberOverview::default()];
-        request.distributions = false;
+        let mut unmeasured = members.clone();
+        unmeasured[0].distributions.clear();
+        assert_eq!(latest(&combine(&request, unmeasured).curves, "write_p50_seconds"), None);
+
+        (request.distributions, request.brief) = (false, true);
         let response = combine(&request, members);
         let names =
             ["writes", "puts", "keys", "write_p50_seconds", "write_p99_seconds", "log_p50_seconds"];
@@ -93,5 +110,6 @@ mod tests {
         assert_eq!(values, ["200", "196", "980", "0.001051", "0.105", "0.105"]);
         assert!(response.curves.iter().all(|curve| curve.values == [curve.latest]));
         assert!(response.members.iter().all(|member| member.distributions.is_empty()));
+        assert!(response.members[0].curves.iter().all(|curve| curve.values.is_empty()));
     }
 }

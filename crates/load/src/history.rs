@@ -92,6 +92,8 @@ impl History {
         if let Some((latest, gauges)) = latest.as_mut().zip(gauges) {
             latest.growth.gauges = gauges;
         }
+        overview.history_seconds =
+            self.samples.first().map_or(0.0, |first| (now - first.start).floor());
         for (name, measure) in Measure::named(&request.curves) {
             let value = |sample: &Option<Sample>| {
                 sample.as_ref().map_or(f64::NAN, |sample| rounded(sample.value(measure)))

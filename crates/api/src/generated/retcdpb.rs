@@ -1285,6 +1285,9 @@ pub struct OverviewRequest {
     /// The current time in milliseconds since 1970, by the clock that the times are to follow; 0 for the member's clock.
     #[prost(int64, tag = "7")]
     pub time_ms: i64,
+    /// Leaves the members' curves only their latest values. The cluster's curves stay whole.
+    #[prost(bool, tag = "8")]
+    pub brief: bool,
 }
 impl ::prost::Name for OverviewRequest {
     const NAME: &'static str = "OverviewRequest";
@@ -1356,6 +1359,9 @@ pub struct MemberOverview {
     /// Its clients, if both they and the distributions were requested.
     #[prost(message, optional, tag = "8")]
     pub clients: ::core::option::Option<ClientLoad>,
+    /// How far back its history goes. The cluster's curves lack its load before that.
+    #[prost(double, tag = "9")]
+    pub history_seconds: f64,
 }
 impl ::prost::Name for MemberOverview {
     const NAME: &'static str = "MemberOverview";

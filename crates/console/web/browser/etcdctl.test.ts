@@ -108,6 +108,9 @@ test('every page works with mutual TLS and users, and survives the loss of the o
   await visible(page, 'm1 does not answer. 2 of 3 voting members answer');
   await visible(region(page, 'Doctor'), /^warning m1 /);
   await audit(page, 'tls-one-missing');
+  await button(row(region(page, 'Members'), 'm2'), 'Remove').click();
+  await visible(page.getByRole('dialog'), 'm2 is up, while m1 is not.');
+  await page.keyboard.press('Escape');
   await visit(page, 'keys?key=app/motd');
   await button(page, 'Delete').click();
   await insist(page, 'Delete');
@@ -116,6 +119,12 @@ test('every page works with mutual TLS and users, and survives the loss of the o
   await visit(page, 'keys?key=app/limits');
   await visible(page, 'No member has a leader.');
   expect(await button(page, 'Edit').isDisabled()).toBe(true);
+
+  await go(page, 'Overview');
+  await visible(page, 'm1 and m2 – No answer. The totals also lack the past load.');
+  await cluster.kill(2);
+  await visible(page, 'None of the members answers');
+  await audit(page, 'tls-unreachable');
 });
 
 test('a certificate shows only what its user may see, and without --edit nothing can be changed', async ({ open }) => {

@@ -48,15 +48,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let listener =
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
         let port = listener.local_addr().map_err(cannot_listen)?.port();
-        let cluster = Cluster::connect(session.connector()).await.map_err(|error| {
-            let failure = failure::request_with(Exit::BadConnection, &error);
-            match Denial::of(&error) {
-                Some(denial) => {
-                    failure.with_cause(Some(denial.explain("pass another --user or --cert")))
-                }
-                None => failure,
-            }
-        })?;
+        let cluster =
+            Cluster::connect(session.connector()).await.map_err(|error| refused(&error))?;
         let console =
             Console::new(port, cluster.clone(), user(&session), invocation.flags.bool("edit"));
         let mut interrupts = Interrupts::listen()?;
@@ -64,13 +57,21 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         write_out(format!("{}\n", console.url()).as_bytes())?;
         tokio::select! {
             () = console.serve(listener) => {}
-            () = cluster.follow() => {}
+            error = cluster.follow() => return Err(refused(&error)),
             () = interrupts.next() => {}
         }
         Ok(())
     }));
     session.close();
     served
+}
+
+fn refused(error: &retcd_client::Error) -> Failure {
+    let failure = failure::request_with(Exit::BadConnection, error);
+    match Denial::of(error) {
+        Some(denial) => failure.with_cause(Some(denial.explain("pass another --user or --cert"))),
+        None => failure,
+    }
 }
 
 /// The user as whom members see this client while authentication is on. Unknown for `--auth-jwt-token`.

@@ -41,7 +41,7 @@ pub(super) const COMMAND: Command = Command {
            On a terminal, the second line has the keys and the request rates and latencies of the last 30 seconds, as in the console.\n\n\
            The upper half has one line per member: role, release, size of the database and the part in use, applied \
            index and how far it is behind, puts, reads and transactions per second, slow requests per second, mean time \
-           of a sync to disk, watchers and memory. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
+           of a sync to disk, watchers and memory. Every member applies all puts, but counts only its own reads. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
            their use at one member. Notes name alarms, errors and missing members, and say what they mean. \
            --cluster=false shows only the endpoints.\n\n\
            The lower half has the prefixes with the most changes, and the largest ones. Members of etcd do not tell them, so \

@@ -133,12 +133,13 @@ impl Calls {
             method,
             metadata.get(TARGET).map(|id| id.to_str().ok().and_then(|id| id.parse().ok())),
         );
+        if method.ends_with("/Redundancy") {
+            // Any other member would have to ask the leader.
+            links.sort_by_key(|(_, seen)| !(seen.is_leader() && seen.is_retcd()));
+        }
         if method.ends_with("/TransferLeadership") {
             // Only the leader serves etcd's form of this call.
-            let leader = links
-                .iter()
-                .find(|(_, seen)| seen.current().map(|status| status.leader) == seen.member_id());
-            if let Some((_, seen)) = leader {
+            if let Some((_, seen)) = links.iter().find(|(_, seen)| seen.is_leader()) {
                 (method, target) = (MOVE_LEADER, Some(seen.member_id()));
             }
         }

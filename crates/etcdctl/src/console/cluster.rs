@@ -57,11 +57,16 @@ impl Cluster {
             .unwrap_or(Error::NoEndpoints))
     }
 
-    /// Follows changes of the membership until it is dropped.
-    pub(crate) async fn follow(&self) {
+    /// Follows changes of the membership until it is dropped. Returns the error if the password is no longer accepted, since
+    /// every further attempt would cost the members a password check.
+    pub(crate) async fn follow(&self) -> Error {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.read_members().await;
+            let mut errors = self.ranked(false).into_iter().filter_map(|(_, seen)| seen.error);
+            if let Some(error) = errors.find(|it| Denial::of(it) == Some(Denial::BadPassword)) {
+                return error;
+            }
         }
     }
 
@@ -207,7 +212,7 @@ impl Cluster {
                     .cloned()
             };
             let mut overview =
-                of(member.id).or_else(by_peer).unwrap_or_else(|| self.absent(&member));
+                of(member.id).or_else(by_peer).unwrap_or_else(|| self.absent(&member, &forwarded));
             overview.state.get_or_insert_default().member = Some(member);
             overview
         });
@@ -228,7 +233,7 @@ impl Cluster {
     }
 
     /// A member that has not answered. If it never has, but etcd members are connected to it, only its client URL is out of reach.
-    fn absent(&self, member: &Member) -> MemberOverview {
+    fn absent(&self, member: &Member, request: &OverviewRequest) -> MemberOverview {
         let links = self.ranked(false);
         let own = links.iter().find(|(link, seen)| {
             seen.member_id() == Some(member.id)
@@ -248,6 +253,9 @@ impl Cluster {
         }
         let mut overview = MemberOverview::default();
         overview.state = Some(MemberState { error, ..MemberState::default() });
+        if let Some((link, _)) = own {
+            link.report_past(request, &mut overview);
+        }
         overview
     }
 }

@@ -51,6 +51,10 @@ impl Seen {
         Some(self.status.as_ref()?.header?.member_id)
     }
 
+    pub(super) fn is_leader(&self) -> bool {
+        self.current().is_some_and(|status| Some(status.leader) == self.member_id())
+    }
+
     pub(super) fn is_retcd(&self) -> bool {
         self.release.starts_with("retcd")
     }
@@ -110,6 +114,9 @@ impl Link {
         seen.error = asked.as_ref().err().cloned();
         let (overview, reports) = asked?;
         seen.status = overview.state.as_ref().and_then(|state| state.status.clone());
+        if reports {
+            (seen.from_metrics, seen.active_peers) = (None, Vec::new());
+        }
         (seen.release, seen.reports) = (overview.release.clone(), reports);
         Ok(overview)
     }
@@ -148,6 +155,14 @@ impl Link {
         overview.state = Some(MemberState { status: Some(status), ..MemberState::default() });
         self.scraped.lock().report(request, &mut overview);
         Ok(overview)
+    }
+
+    /// The load of an etcd member that no longer answers.
+    pub(super) fn report_past(&self, request: &OverviewRequest, overview: &mut MemberOverview) {
+        if self.seen.lock().from_metrics.is_some() {
+            self.scraped.lock().report(request, overview);
+            overview.load_error.clear();
+        }
     }
 
     async fn scrape(&self) {

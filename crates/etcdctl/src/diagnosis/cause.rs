@@ -48,7 +48,7 @@ pub(crate) fn of(error: &Error) -> Option<String> {
             || ["speaks HTTP/1", "connection reset", "broken pipe"]
                 .iter()
                 .any(|it| reason.contains(it)));
-    if is_rejected || address.ends_with(":2380") {
+    if is_rejected || reason.contains("no application protocol") || address.ends_with(":2380") {
         return Some(format!("{cause}; {PEER_PORT_HINT}"));
     }
     Some(cause)

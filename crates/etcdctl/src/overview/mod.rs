@@ -23,7 +23,7 @@ pub(crate) fn request(curves: &[&str]) -> OverviewRequest {
 pub(crate) fn for_one_member(mut request: OverviewRequest) -> OverviewRequest {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     request.time_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
-    (request.local, request.distributions) = (true, true);
+    (request.local, request.distributions, request.brief) = (true, true, false);
     request
 }
 

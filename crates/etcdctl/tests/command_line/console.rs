@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use retcd_api::RETCD_VERSION;
+use retcd_api::retcdpb::OverviewRequest;
 use retcd_client::{Client, Put, Txn};
 use retcd_testkit::{
     Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, Tool, binary, previous_etcd, real_etcd,
@@ -170,14 +171,21 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
             && it.stdout.contains(&format!("{third} ("))
             && it.stdout.contains(&retcd)
     });
-    let relayed =
-        client(&cluster.endpoint(1)).inspection().overview(Default::default()).await.unwrap();
+    let relayed = client(&cluster.endpoint(1))
+        .inspection()
+        .overview(OverviewRequest::default())
+        .await
+        .unwrap();
     assert!(relayed.members.iter().any(|member| member.release == third), "{relayed:?}");
 
     let write = json!({"success": [{"request_put": {"key": base64("a/b")}}]});
     cluster.pause(0);
     until(|| console.call("inspection/usage", &json!({})), |it| it["total"]["keys"] == "1");
     until(|| overview(&console), |it| releases(it) == [third, &retcd]);
+    // These overviews have waited for the member that hangs.
+    let clients =
+        until(|| console.call("inspection/overview", &json!({"clients": true})), |_| true);
+    assert!(!clients["clients"].to_string().contains("Overview"), "{clients}");
     cluster.kill(0);
     until(|| console.call("kv/txn", &write), |it| it["succeeded"] == true);
     until(
@@ -240,9 +248,9 @@ async fn the_keys_of_etcd_are_listed_as_those_of_retcd() {
                     request["before_revision"] =
                         items.last().unwrap()["kv"]["mod_revision"].clone();
                 } else {
-                    items
-                        .iter_mut()
-                        .for_each(|item| drop(item.as_object_mut().unwrap().remove("bytes")));
+                    for item in &mut items {
+                        item.as_object_mut().unwrap().remove("bytes");
+                    }
                     return items;
                 }
             }
@@ -304,6 +312,26 @@ fn every_user_gets_an_overview_and_a_missing_login_is_named() {
             },
         );
     }
+}
+
+#[test]
+fn a_changed_password_ends_the_console() {
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let tool = etcdctl(&member.endpoint());
+    enable_auth(&tool);
+    let mut console = start(&member.endpoint(), &["--user=app:secret"]);
+    let change = [
+        "--user=root:secret",
+        "--dial-timeout=1h",
+        "--command-timeout=1h",
+        "user",
+        "passwd",
+        "app",
+        "--interactive=false",
+    ];
+    assert_eq!(tool.run_with_input(&change, b"another\n").code, 0);
+    assert_eq!(console.process.wait(TIMEOUT).code(), Some(2));
+    assert!(console.process.last_lines(1).contains("the password is wrong"));
 }
 
 #[tokio::test]

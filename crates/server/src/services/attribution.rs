@@ -44,14 +44,7 @@ impl AttributedCall<'_> {
     #[cold]
     fn count(&self, bytes: u64, weight: f64) {
         let is_write = match self.rpc {
-            // The console's own polling.
-            Rpc::Overview
-            | Rpc::Status
-            | Rpc::MemberList
-            | Rpc::Members
-            | Rpc::Kinds
-            | Rpc::Redundancy
-            | Rpc::Migration => return,
+            rpc if is_monitoring(rpc) => return,
             Rpc::Txn => !is_read_only_txn(self.request),
             rpc => rpc.effect() == Effect::Change,
         };
@@ -64,8 +57,8 @@ impl AttributedCall<'_> {
 
     #[cold]
     fn add_slow_request(&self, outcome: Result<&Answer, &RpcError>, took: Duration) {
-        // These wait for other clients by design.
-        if matches!(self.rpc, Rpc::Lock | Rpc::Campaign) {
+        // Locks and campaigns wait for other clients by design.
+        if is_monitoring(self.rpc) || matches!(self.rpc, Rpc::Lock | Rpc::Campaign) {
             return;
         }
         let (key, range_end) =
@@ -91,6 +84,20 @@ impl AttributedCall<'_> {
         let certificate = || Some(self.metadata.origin.as_ref()?.certificate.clone());
         known_user(self.services, self.metadata).or_else(certificate).unwrap_or_default()
     }
+}
+
+/// The calls with which the console and `top` poll. Some of them wait for every member, so one that hangs makes them slow.
+fn is_monitoring(rpc: Rpc) -> bool {
+    matches!(
+        rpc,
+        Rpc::Overview
+            | Rpc::Status
+            | Rpc::MemberList
+            | Rpc::Members
+            | Rpc::Kinds
+            | Rpc::Redundancy
+            | Rpc::Migration
+    )
 }
 
 impl Drop for AttributedCall<'_> {

@@ -17,6 +17,7 @@ export interface MemberOverview {
   release?: string;
   curves?: Curve[];
   load_error?: string;
+  history_seconds?: number;
   backup?: { is_writing?: boolean; lag_seconds?: number; copy_time_ms?: Int64; problem?: string };
   encryption?: { key_id?: string; is_changing?: boolean };
 }
@@ -53,6 +54,8 @@ interface Request {
   range_seconds?: number;
   points?: number;
   clients?: boolean;
+  /** Whether the members' curves have only their latest values. */
+  brief?: boolean;
 }
 
 export const nameOf = ({ member }: MemberState) => visible(member.name || hex(member.ID));

@@ -62,7 +62,7 @@ export function Load({ query }: { query: URLSearchParams }) {
       {error && <Problem error={error} />}
       {data && (
         <>
-          <LoadGaps members={data.overview.members} />
+          <LoadGaps overview={data.overview} />
           <div class="plots">
             {CHARTS.map(({ title, unit, curves, hasTotal }, at) => (
               <Plot key={title} title={title} unit={unit} times={(data.overview.times ?? []).map(number)} lines={linesOf(data.overview, data.curves[at] ?? '', hasTotal)}>

@@ -21,10 +21,10 @@ interface Part {
 }
 
 const INTERVAL_MS = 5000;
-/** Sums over all keys cost the member something. */
-const SHARE = 0.02;
+/** A sum over all keys takes the member's CPU. Both levels together get less than 1 % of a core. */
+const SHARE = 0.005;
 /** The second level of the map takes another pass over the keys, so it is read less often. */
-const SECOND_LEVEL = { interval: 6 * INTERVAL_MS, share: SHARE / 6 };
+const SECOND_LEVEL = { interval: 6 * INTERVAL_MS, share: SHARE / 3 };
 const isFolderName = (name: string) => name.endsWith('/');
 const linkOf = (name: string): string => (isFolderName(name) ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name }));
 const bytesOf = (usage: Usage) => number(usage.bytes) + number(usage.old_bytes);

@@ -26,6 +26,9 @@ const DENIED_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(30);
 
+/// Sizes that are older than any pause explains are marked.
+const AGE_MAX: Duration = Duration::from_secs(45);
+
 /// The task that learns about keys. It ends when this is dropped.
 pub(super) struct Keys {
     statistics: Arc<Mutex<Statistics>>,
@@ -40,6 +43,8 @@ struct Statistics {
     sizes: Sizes,
     is_complete: bool,
     denial: Option<Denial>,
+    /// When a request for sizes last succeeded.
+    read: Instant,
     /// Notified of sizes, and of an error instead of them.
     updated: Arc<Notify>,
 }
@@ -63,6 +68,8 @@ pub(super) struct Prefixes {
     pub(super) is_complete: bool,
     /// Why keys cannot be read.
     pub(super) denial: Option<Denial>,
+    /// For how long the endpoints have returned no sizes, if that is too long.
+    pub(super) overdue: Option<Duration>,
 }
 
 impl Keys {
@@ -74,6 +81,7 @@ impl Keys {
             sizes: Sizes::new(),
             is_complete: false,
             denial: None,
+            read: Instant::now(),
             updated: Arc::default(),
         }));
         let split = Split { separator, depth };
@@ -95,9 +103,10 @@ impl Keys {
         let changes = std::mem::take(&mut statistics.changes);
         let mut largest: Vec<_> = statistics.sizes.clone().into_iter().collect();
         let (is_complete, denial) = (statistics.is_complete, statistics.denial);
+        let overdue = Some(statistics.read.elapsed()).filter(|age| *age > AGE_MAX);
         drop(statistics);
         largest.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
-        Prefixes { hottest: per_second(changes, seconds), largest, is_complete, denial }
+        Prefixes { hottest: per_second(changes, seconds), largest, is_complete, denial, overdue }
     }
 }
 
@@ -136,6 +145,9 @@ impl Statistics {
     /// Records the outcome of a request for sizes.
     fn record(&mut self, error: Option<&Error>) {
         self.denial = error.and_then(Denial::of);
+        if error.is_none() {
+            self.read = Instant::now();
+        }
         self.updated.notify_one();
     }
 }

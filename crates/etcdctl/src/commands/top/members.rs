@@ -279,6 +279,9 @@ impl Members {
             self.states.iter().filter(|state| state.id.is_none() || self.notes.is_empty());
         unexplained.filter_map(|state| {
             let error = state.status.as_ref().err().filter(|_| !state.answers())?;
+            if matches!(error, Error::NoEndpoints) {
+                return Some(format!("no client URL to ask {}", state.endpoint));
+            }
             Some(
                 cause::of(error)
                     .unwrap_or_else(|| format!("{}: {}", state.endpoint, error.message())),

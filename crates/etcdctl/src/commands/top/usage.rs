@@ -29,7 +29,10 @@ const PREFIXES_MAX: usize = 300;
 /// A member rests so many times as long as its answers took.
 const REST: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A member that hangs is not busy, so its delay must not be multiplied without a bound.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
 const LISTING_LIFETIME_MIN: Duration = Duration::from_secs(30);
+const LISTING_LIFETIME_MAX: Duration = Duration::from_secs(120);
 
 pub(super) type Groups = BTreeMap<Vec<u8>, Usage>;
 
@@ -61,7 +64,7 @@ impl Meter {
 
     /// How long to wait before the next round.
     pub(super) fn pause(&self) -> Duration {
-        (self.busy * REST).max(PAUSE_MIN)
+        (self.busy * REST).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     /// The largest and the busiest prefixes, with the changes since the last round.
@@ -175,7 +178,8 @@ impl Meter {
             let Some(last) = page.children.last().filter(|_| page.more) else { break };
             request.after = last.name.clone();
         }
-        listing.expires = Instant::now() + (start.elapsed() * REST).max(LISTING_LIFETIME_MIN);
+        listing.expires = Instant::now()
+            + (start.elapsed() * REST).clamp(LISTING_LIFETIME_MIN, LISTING_LIFETIME_MAX);
         self.listings.insert(prefix.clone(), listing.clone());
         Ok(listing)
     }

@@ -1,6 +1,7 @@
 //! One frame of `top`, as lines.
 
 use retcd_api::retcdpb::{Curve, LimitUse};
+use retcd_client::Error;
 use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
@@ -67,6 +68,13 @@ pub(super) fn frame(
     let denial = prefixes.and_then(|prefixes| prefixes.denial);
     let denied = denial.map(|denial| (Style::Warning, denial.explain(KEYS_PERMISSION)));
     notes.extend(denied.filter(|note| !notes.contains(note)));
+    let overdue = prefixes.and_then(|prefixes| prefixes.overdue).filter(|_| denial.is_none());
+    notes.extend(overdue.map(|age| {
+        (
+            Style::Warning,
+            format!("prefixes are {} s old: --endpoints do not return them", age.as_secs()),
+        )
+    }));
     lines.extend(notes.iter().flat_map(|(style, note)| wrapped(*style, note, width)));
     if !limits.is_empty() {
         lines.push(Line::default());
@@ -216,7 +224,11 @@ fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.l
     let mut row = [const { String::new() }; HEADER.len()];
     row.fill("-".to_owned());
     members.name(state).clone_into(&mut row[0]);
-    if state.answers() { "denied" } else { "down" }.clone_into(&mut row[1]);
+    // Only other members can tell whether one without a client URL is up.
+    let is_unknown =
+        matches!(state.status, Err(Error::NoEndpoints)) && members.reference().is_none();
+    let absence = if is_unknown { "unknown" } else { "down" };
+    if state.answers() { "denied" } else { absence }.clone_into(&mut row[1]);
     if let Ok(status) = &state.status {
         let role = if let Some(kind) = state.kind {
             kind
@@ -346,6 +358,7 @@ mod tests {
             ],
             is_complete: true,
             denial: None,
+            overdue: None,
         };
         assert_eq!(
             plain(&prefix_lines(&prefixes, 10, None)),
@@ -382,6 +395,7 @@ mod tests {
             largest: vec![(long(b'a'), Size { keys: 3, bytes: 2_000 })],
             is_complete: true,
             denial: None,
+            overdue: None,
         };
         let lines = plain(&prefix_lines(&prefixes, 1, Some(80)));
         assert!(lines.iter().all(|line| line.width() <= 80), "{lines:?}");

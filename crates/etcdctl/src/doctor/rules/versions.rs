@@ -6,19 +6,26 @@ use super::fixes::{etcdctl, read_log, systemctl};
 use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::report::Severity::Warning;
 use crate::doctor::report::{Check, Fix};
+use crate::metrics::Metrics;
 
 /// A new cluster has this version until the leader has asked all members for theirs.
 const INITIAL_CLUSTER_VERSION: (u32, u32) = (3, 0);
 
 pub(super) fn versions(facts: &Facts, check: &mut Check) {
-    let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for member in facts.members.iter().filter(|it| !it.is_shadow()) {
         // Only its metrics show whether a learner is a shadow.
         if member.member.is_learner && check.require(member, &member.seen.metrics).is_none() {
             continue;
         }
         if let Some(status) = check.require(member, &member.seen.status) {
-            names.entry(&status.version).or_default().push(&member.name);
+            let release = member.seen.metrics.as_ref().ok().and_then(Metrics::release);
+            names.entry(&status.version).or_default().push(match release {
+                Some(release) if release.starts_with("retcd") => {
+                    format!("{} with {release}", member.name)
+                }
+                _ => member.name.clone(),
+            });
         }
     }
     let mut downgrades = facts.members.iter().filter_map(|it| it.status()?.downgrade_info.as_ref());

@@ -5,10 +5,12 @@ import { call } from '../../api/client';
 import type { MemberState } from '../../api/messages';
 import { nameOf } from '../../api/overview';
 import { Question } from '../../parts/dialog';
+import { listed } from '../../parts/text';
+import type { Health } from './health';
 
 export type Change = { kind: 'lead' | 'promote' | 'remove'; of: MemberState } | { kind: 'add' };
 
-export function ChangeDialog({ change, onClose }: { change: Change; onClose: () => void }) {
+export function ChangeDialog({ change, health, onClose }: { change: Change; health: Health | undefined; onClose: () => void }) {
   const [urls, setUrls] = useState('');
   const [isLearner, setLearner] = useState(true);
   if (change.kind === 'add') {
@@ -68,6 +70,12 @@ export function ChangeDialog({ change, onClose }: { change: Change; onClose: () 
       onClose={onClose}
     >
       <p>{text}</p>
+      {change.kind === 'remove' && health && !change.of.member.isLearner && health.missing.length > 0 && !health.missing.some(({ member }) => member.ID === ID) && (
+        <p class="notice warn">
+          {name} is up, while {listed(health.missing.map(nameOf))} {health.missing.length === 1 ? 'is' : 'are'} not. Remove or restart the missing members first: the cluster
+          refuses a removal that costs it the quorum.
+        </p>
+      )}
     </Question>
   );
 }

@@ -18,7 +18,7 @@ import { healthOf } from './health';
 import { MemberTable, RoundTrips } from './members';
 import { Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
-import { Consoles, Verdict } from './verdict';
+import { Consoles, Unreachable, Verdict } from './verdict';
 
 /** The answer to a call that etcd lacks is empty. */
 async function ifKnown<T extends Reply>(path: string, signal: AbortSignal): Promise<Partial<T>> {
@@ -33,7 +33,7 @@ async function ifKnown<T extends Reply>(path: string, signal: AbortSignal): Prom
 /** Members answer all of this also while they have no leader. */
 async function readCluster(signal: AbortSignal) {
   const [overview, kinds, redundancy, migration] = await Promise.all([
-    readOverview({ curves: CURVES, range_seconds: 600, points: 60 }, signal),
+    readOverview({ curves: CURVES, range_seconds: 600, points: 60, brief: true }, signal),
     ifKnown<Kinds>('inspection/kinds', signal),
     ifKnown<Redundancy>('inspection/redundancy', signal),
     ifKnown<Migration>('inspection/migration', signal),
@@ -70,15 +70,16 @@ export function Cluster() {
           The other members may know more: <Consoles members={others} />.
         </p>
       )}
+      {isEtcdctl && data && error?.message.startsWith('No member answers') && <Unreachable members={data.members} />}
       {data && !error && (
         <>
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}
           <State {...data} onChange={refresh} />
           <Figures {...data} arbiters={data.kinds.arbiters ?? []} report={examination.data} />
-          <LoadGaps members={data.overview.members.filter(({ release }) => release)} />
           <MemberTable {...data} onChange={mayChange ? setChange : undefined} />
           {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
           <RecentLoad overview={data.overview} />
+          <LoadGaps overview={data.overview} />
           <div class="columns">
             <Doctor {...examination} />
             {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
@@ -89,6 +90,7 @@ export function Cluster() {
       {change && (
         <ChangeDialog
           change={change}
+          health={data?.health}
           onClose={() => {
             setChange(undefined);
             refresh();

@@ -16,11 +16,11 @@ export interface Report {
 /** An examination opens new connections to every client and peer URL, which members may log. */
 const INTERVAL_MS = 300_000;
 
-/** Examines the cluster once `state` is known, and whenever it changes. */
+/** Examines the cluster once `state` is known, and whenever it changes. The findings of an earlier state are not shown meanwhile. */
 export function useDoctor(state: string | undefined): Read<Report | undefined> {
   const isWanted = isEtcdctl && state !== undefined;
   const examine = async (signal: AbortSignal) => (isWanted ? { ...(await callEtcdctl<Report>('doctor', signal)), time: Date.now() } : undefined);
-  return useRead(examine, [], { interval: INTERVAL_MS, version: state });
+  return useRead(examine, [state], { interval: INTERVAL_MS });
 }
 
 export const summaryOf = ({ findings }: Report) => `Doctor: ${findings.length > 0 ? things(findings.length, 'problem') : 'no problems'}`;

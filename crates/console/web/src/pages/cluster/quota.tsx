@@ -67,6 +67,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
   const isRaised = alarms.length > 0;
   const full = members.filter(({ member, status }) => fullness(status) >= NEARLY_FULL || alarms.some(({ memberID }) => memberID === member.ID));
   if (!isRaised && full.length === 0) return null;
+  const hasRoom = full.every(({ status }) => fullness(status) > 0 && fullness(status) < NEARLY_FULL);
   const reachable = isEtcdctl ? members.filter(({ member, status }) => status && member.clientURLs) : [own];
   const others = isEtcdctl ? [] : members.filter((state) => state !== own && state.status);
   const button = (step: Step) =>
@@ -77,7 +78,8 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
     );
   return (
     <section class={`notice ${isRaised ? 'bad' : 'warn'}`} aria-label="Quota">
-      <h2>{isRaised ? 'NOSPACE: the database is full, and puts are refused' : 'The database is nearly full'}</h2>
+      <h2>{!isRaised ? 'The database is nearly full' : hasRoom ? 'NOSPACE: puts are refused until the alarm is disarmed' : 'NOSPACE: the database is full, and puts are refused'}</h2>
+      {hasRoom && <p>No database that answers is near its quota now, so only the last step is left.</p>}
       <p>
         {full.length > 0 && `${listed(full.map((state) => `${nameOf(state)} ${state.status ? `uses ${usage(state.status)}` : 'has raised it'}`))}. `}
         {isRaised ? 'Reads and deletions still work.' : 'At the quota, all members refuse puts.'} Make room with these steps, or restart the members

@@ -1,5 +1,6 @@
 // The first thing on the Overview page: whether writes go on, who is missing, and what to do.
 
+import { visible } from '../../api/invisible';
 import type { MemberState } from '../../api/messages';
 import { nameOf } from '../../api/overview';
 import { listed } from '../../parts/text';
@@ -21,7 +22,7 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
       </p>
       {spare >= 0 && unfit.length > 0 && (
         <p>
-          <strong>{`${listed(unfit.map(nameOf))} ${unfit.length === 1 ? 'is' : 'are'} lagging or damaged. `}</strong>
+          <strong>{`${listed(unfit.map(nameOf))} ${unfit.length === 1 ? 'is' : 'are'} lagging, damaged or cut off from the leader. `}</strong>
           {health.needed.length > 0 && `Do not stop or remove ${listed(health.needed.map(nameOf))} until that has changed.`}
         </p>
       )}
@@ -53,6 +54,26 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
           </ol>
         </>
       )}
+    </div>
+  );
+}
+
+/** What to do when etcdctl reaches none of the members that it has known. */
+export function Unreachable({ members }: { members: MemberState[] }) {
+  return (
+    <div class="notice bad">
+      <h2>None of the members answers</h2>
+      <ul class="points">
+        {members.map((state) => (
+          <li key={state.member.ID}>
+            {nameOf(state)} <span class="dim">{visible(state.member.clientURLs?.join(' ') ?? 'has no client URL, and may be up')}</span>
+          </li>
+        ))}
+      </ul>
+      <p>
+        Check the network from this host, then start the members again with the same data directories. This page continues by itself. Only if
+        they are gone for good, make a new cluster from their disks with <code>etcdutl recover</code>, or from a backup.
+      </p>
     </div>
   );
 }
