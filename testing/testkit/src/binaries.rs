@@ -89,14 +89,6 @@ pub fn older_etcd() -> Option<PathBuf> {
     release("ETCD_OLDER", &["etcd", "etcdctl"])
 }
 
-/// The directory with the programs of etcd 3.6, which `ETCD_PREVIOUS` names. Without it the test is skipped.
-///
-/// # Panics
-/// The directory lacks `etcd`.
-pub fn previous_etcd() -> Option<PathBuf> {
-    release("ETCD_PREVIOUS", &["etcd"])
-}
-
 /// The directory with our last release, which `LAST_RELEASE` names. Without it the test is skipped.
 ///
 /// # Panics

@@ -54,9 +54,7 @@ mod tool;
 mod workload;
 
 pub use authority::Authority;
-pub use binaries::{
-    binary, etcdctl_34, last_release, older_etcd, previous_etcd, real_etcd, server_binary,
-};
+pub use binaries::{binary, etcdctl_34, last_release, older_etcd, real_etcd, server_binary};
 pub use bucket_server::{BucketFaults, BucketServer};
 pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan};
 pub use console::Console;

@@ -273,6 +273,7 @@ fn mask_line(line: &str) -> String {
         ("\"DBSizeInUse\" : ", "BYTES"),
         ("\"Hash\" : ", "HASH"),
         ("\"Took\" : ", "TIME"),
+        ("\"Release\" : ", "RELEASE"),
         ("took = ", "TIME"),
         ("]. took ", "TIME"),
         ("remaining(", "SECONDS"),
