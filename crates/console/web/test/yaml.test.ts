@@ -6,7 +6,7 @@ const tokens = (...lines: string[]): string[] => {
   return [...yamlTokens(text)].map(({ kind, start, end }) => `${kind} ${text.slice(start, end)}`);
 };
 
-test('keys and scalars are told apart', () => {
+test('keys and scalars are distinguished', () => {
   expect(tokens('image: nginx:1.29 # pinned', 'ports:', '- 80', '- - -1.5e3', '"a: b": "7"', 'f:spec: null', "on: 'it''s'", 'ip: 10.0.0.1', 'up: &x true')).toEqual([
     ...['name image', 'string nginx:1.29', 'comment # pinned', 'name ports', 'numeric 80', 'numeric -1.5e3', 'name "a: b"', 'string "7"'],
     ...['name f:spec', 'literal null', 'name on', "string 'it''s'", 'name ip', 'string 10.0.0.1', 'name up', 'literal true'],
