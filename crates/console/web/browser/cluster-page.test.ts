@@ -130,7 +130,7 @@ test('the alarm CORRUPT names its member, and is disarmed', async ({ open }) => 
   await button(page, 'Disarm').click();
   await audit(page, 'dialog-corrupt');
   await confirm(page, 'Disarm');
-  await page.getByText('CORRUPT').waitFor({ state: 'detached' });
+  await expect.poll(() => page.getByText('CORRUPT').count()).toBe(0);
 });
 
 test('observers and arbiters are named, and can neither be promoted nor lead', async ({ open }) => {

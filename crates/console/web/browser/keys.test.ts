@@ -50,7 +50,7 @@ test('a key is created, changed without losing the change of another client, and
 
 test('/ finds any part of a name, from any page', async ({ open }) => {
   const page = await open(cluster);
-  await page.getByRole('heading', { name: 'Cluster', exact: true }).waitFor();
+  await page.getByRole('heading', { name: 'Overview', exact: true }).waitFor();
   await page.keyboard.press('/');
   await page.locator('input[type=search]:focus').waitFor();
   await page.keyboard.type('VICE-12');

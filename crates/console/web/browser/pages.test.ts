@@ -116,7 +116,7 @@ test('Page Down scrolls right after a page was opened', async ({ open }) => {
   await cluster.put('app/lines', 'line\n'.repeat(200));
   const page = await open(cluster);
   await go(page, 'Load');
-  await page.getByRole('img').first().waitFor();
+  await visible(page, 'Backend commits');
   await page.keyboard.press('PageDown');
   await expect.poll(() => page.evaluate(() => scrollY)).toBeGreaterThan(100);
   await visit(page, 'keys?key=app/lines');

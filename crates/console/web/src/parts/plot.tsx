@@ -97,7 +97,7 @@ export function Plot({ title, unit, times, lines, children }: Props) {
         onKeyDown={press}
         onBlur={() => setPointedTime(undefined)}
       >
-        <svg viewBox="0 0 100 100" preserveAspectRatio="none">
+        <svg viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true">
           <path class="grid" d={ticks.map((value) => `M0 ${y(value)}H100`).join('') + timeTicks(begin, end).map(({ time }) => `M${x(time)} 0V103`).join('')} />
           {lines.map((line) => (
             <g key={line.label} class={colorOf(line)}>
