@@ -40,6 +40,10 @@ struct Statistics {
     /// Changes per prefix since they were last taken.
     changes: BTreeMap<Vec<u8>, u64>,
     since: Instant,
+    /// The end of the last round at a retcd member, up to which changes are counted. `None` for a watch, which is always current.
+    counted_until: Option<Instant>,
+    /// The rates that were last taken.
+    rates: Vec<(Vec<u8>, f64)>,
     sizes: Sizes,
     is_complete: bool,
     denial: Option<Denial>,
@@ -75,15 +79,7 @@ pub(super) struct Prefixes {
 impl Keys {
     /// Starts the task. Must run inside a tokio runtime.
     pub(super) fn start(client: &Client, separator: Vec<u8>, depth: usize) -> Self {
-        let statistics = Arc::new(Mutex::new(Statistics {
-            changes: BTreeMap::new(),
-            since: Instant::now(),
-            sizes: Sizes::new(),
-            is_complete: false,
-            denial: None,
-            read: Instant::now(),
-            updated: Arc::default(),
-        }));
+        let statistics = Arc::new(Mutex::new(Statistics::new()));
         let split = Split { separator, depth };
         let task = tokio::spawn(learn(client.clone(), split, statistics.clone())).abort_handle();
         Keys { statistics, task }
@@ -98,15 +94,13 @@ impl Keys {
     /// The present statistics; restarts the count of changes.
     pub(super) fn take(&self) -> Prefixes {
         let mut statistics = lock(&self.statistics);
-        let seconds = statistics.since.elapsed().as_secs_f64();
-        statistics.since = Instant::now();
-        let changes = std::mem::take(&mut statistics.changes);
+        let hottest = statistics.take_rates(Instant::now());
         let mut largest: Vec<_> = statistics.sizes.clone().into_iter().collect();
         let (is_complete, denial) = (statistics.is_complete, statistics.denial);
         let overdue = Some(statistics.read.elapsed()).filter(|age| *age > AGE_MAX);
         drop(statistics);
         largest.sort_by_key(|(_, size)| std::cmp::Reverse(size.bytes));
-        Prefixes { hottest: per_second(changes, seconds), largest, is_complete, denial, overdue }
+        Prefixes { hottest, largest, is_complete, denial, overdue }
     }
 }
 
@@ -125,6 +119,31 @@ fn per_second(changes: BTreeMap<Vec<u8>, u64>, seconds: f64) -> Vec<(Vec<u8>, f6
 }
 
 impl Statistics {
+    fn new() -> Self {
+        Statistics {
+            changes: BTreeMap::new(),
+            since: Instant::now(),
+            counted_until: None,
+            rates: Vec::new(),
+            sizes: Sizes::new(),
+            is_complete: false,
+            denial: None,
+            read: Instant::now(),
+            updated: Arc::default(),
+        }
+    }
+
+    /// The changes per second since the last call. A round may span several frames, which then keep the rates of the round before.
+    fn take_rates(&mut self, now: Instant) -> Vec<(Vec<u8>, f64)> {
+        let end = self.counted_until.unwrap_or(now);
+        if end > self.since {
+            self.rates =
+                per_second(std::mem::take(&mut self.changes), (end - self.since).as_secs_f64());
+            self.since = end;
+        }
+        self.rates.clone()
+    }
+
     /// Takes what a member tells about all prefixes.
     fn add(&mut self, groups: Groups) {
         self.sizes.clear();
@@ -137,6 +156,10 @@ impl Statistics {
                     Size { keys: usage.keys.unsigned_abs(), bytes: usage.bytes.unsigned_abs() };
                 self.sizes.insert(name, size);
             }
+        }
+        // The first round counts no changes.
+        if self.counted_until.replace(Instant::now()).is_none() {
+            self.since = Instant::now();
         }
         self.is_complete = true;
         self.record(None);
@@ -158,6 +181,7 @@ fn lock(statistics: &Mutex<Statistics>) -> MutexGuard<'_, Statistics> {
 
 async fn learn(client: Client, split: Split, statistics: Arc<Mutex<Statistics>>) {
     ask(&client, &split, &statistics).await;
+    lock(&statistics).counted_until = None;
     tokio::join!(
         count_changes(&client, &split, &statistics),
         measure_sizes(&client, &split, &statistics)
@@ -255,6 +279,20 @@ async fn read_all(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_round_that_spans_several_frames_gives_them_its_average() {
+        let mut statistics = Statistics::new();
+        let start = statistics.since;
+        let at = |seconds| start + Duration::from_secs(seconds);
+        (statistics.changes, statistics.counted_until) =
+            ([(b"a".to_vec(), 60)].into(), Some(at(20)));
+        for frame in [21, 23] {
+            assert_eq!(statistics.take_rates(at(frame)), [(b"a".to_vec(), 3.0)]);
+        }
+        statistics.counted_until = Some(at(24));
+        assert_eq!(statistics.take_rates(at(25)), []);
+    }
 
     #[test]
     fn the_most_changed_comes_first() {
