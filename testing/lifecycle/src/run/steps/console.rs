@@ -26,8 +26,7 @@ impl Run {
             let overview = overview.map_err(|error| unmet("`etcdctl console` fails", error))?;
             for host in run.slots(Host::is_working).into_iter().map(|slot| &run.hosts[slot]) {
                 let mut members = overview["members"].as_array().into_iter().flatten();
-                let member = members
-                    .find(|it| it["state"]["member"]["ID"].as_str() == Some(&host.id.to_string()));
+                let member = members.find(|it| it["state"]["member"]["name"] == *host.name);
                 let release = member.and_then(|it| it["release"].as_str()).unwrap_or_default();
                 if !release.starts_with(if host.program.is_etcd() { "etcd " } else { "retcd " }) {
                     let detail = format!(
