@@ -63,7 +63,7 @@ measures! {
 }
 
 measures! {
-    /// A histogram of durations, with a curve for each of [`PERCENTILES`]. The cluster's sum is that of the histograms.
+    /// A histogram of durations, with a curve for p50 and one for p99. The cluster's sum is that of the histograms.
     Latency {
         Write "write" Sum;
         Read "read" Sum;
