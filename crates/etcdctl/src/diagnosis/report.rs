@@ -11,9 +11,6 @@ use retcd_command_line::Failure;
 use super::{Outcome, Probe, Survey};
 use crate::print::printable;
 
-/// In the error of a member's state if that member has answered, but does not know the question.
-const IS_ETCD: &str = "a member of etcd";
-
 /// The count of the members that vote.
 #[derive(Debug, Clone, Copy)]
 struct Voters {
@@ -282,7 +279,7 @@ impl Probe {
 
 /// Whether the member has answered at its peer URL.
 pub(crate) fn is_reached(state: &MemberState) -> bool {
-    state.status.is_some() || state.error.contains(IS_ETCD)
+    state.status.is_some() || state.error.contains(retcd_load::ETCD_MEMBER)
 }
 
 #[cfg(test)]
