@@ -137,7 +137,7 @@ fn add(env: &Env, path: &Path, dictionary: Arc<Dictionary>) -> Result<(), Error>
         writer.put_dictionary(env.dictionaries.count(), &dictionary.bytes)?;
         writer.commit()
     };
-    store().map_err(|source| files::database_error("write", path, env.explain(source)))?;
+    store().map_err(|source| files::write_error(path, source))?;
     env.dictionaries.all.write().push(dictionary);
     let mut writing = env.dictionaries.writing.lock();
     writing.compressor = None;

@@ -28,7 +28,7 @@ use super::reserve::Reserve;
 use super::sums::{self, Checked, Content, KeySum, Start};
 use super::{Error, Options, files, key};
 use crate::encryption::{KeyId, Keys, OpenError, Opener, Sealer};
-use crate::fs::{disk_full, is_shortage};
+use crate::fs::is_shortage;
 use crate::sys;
 
 /// The most concurrent read transactions; further reads wait. Each takes a 64-byte slot in the lock file.
@@ -358,18 +358,6 @@ impl Env {
                 Err(heed::Error::Mdb(MdbError::ReadersFull)) => std::thread::sleep(READER_PAUSE),
                 begun => return begun,
             }
-        }
-    }
-
-    /// LMDB reports a short write as `EIO`. If the disk is full, this converts it to `ENOSPC`.
-    pub(super) fn explain(&self, error: heed::Error) -> heed::Error {
-        match error {
-            heed::Error::Io(source)
-                if source.raw_os_error() == Some(libc::EIO) && self.reserve.is_exhausted() =>
-            {
-                heed::Error::Io(disk_full())
-            }
-            error => error,
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Error;
 use crate::data_dir;
+use crate::fs::disk_full;
 use crate::fs::real::sync_dir;
 
 /// `db.tmp.<why>.<number>`: etcd removes files with such names at its start, too.
@@ -93,6 +94,17 @@ pub(super) fn io_error(operation: &'static str, path: &Path, source: std::io::Er
 
 pub(super) fn database_error(operation: &'static str, path: &Path, source: heed::Error) -> Error {
     Error::Database { operation, path: path.to_path_buf(), source }
+}
+
+/// The error of a write transaction. Call it on the same thread, before any other system call can fail.
+///
+/// LMDB reports a short write, which means a full disk or the file size limit, as `EIO`. `errno` distinguishes it from a real I/O error:
+/// a short write does not set it. The free space cannot, since it may have changed after the write.
+pub(super) fn write_error(path: &Path, source: heed::Error) -> Error {
+    let is_eio = |error: &std::io::Error| error.raw_os_error() == Some(libc::EIO);
+    let is_short_write = matches!(&source, heed::Error::Io(error) if is_eio(error))
+        && !is_eio(&std::io::Error::last_os_error());
+    database_error("write", path, if is_short_write { disk_full().into() } else { source })
 }
 
 pub(super) fn inspect_error(path: &Path, error: data_dir::Error) -> Error {

@@ -162,7 +162,7 @@ impl Loader {
         let Loader { path, env, compression, pending, bytes, dropped, is_large, writeback_end } =
             self;
         let env = env.as_ref().expect("taken at the end only");
-        let failed = |source| files::database_error("write", path, env.explain(source));
+        let failed = |source| files::write_error(path, source);
         let value = |entry: &Pending| &bytes[entry.key.end..entry.value_end];
         let mut writer = Writer::begin(env).map_err(failed)?;
         let mut last = writer.last_record_key().map_err(failed)?;

@@ -44,7 +44,7 @@ pub(super) struct Progress {
 
 /// Starts a rotation to key `id`: step 1 of the module documentation.
 pub(super) fn begin(env: &Env, path: &Path, id: KeyId) -> Result<(), Error> {
-    let failed = |source| files::database_error("write", path, env.explain(source));
+    let failed = |source| files::write_error(path, source);
     let txn = env.read_txn().map_err(failed)?;
     let view = View { env, txn: &txn, path };
     let mut writer = Writer::begin(env).map_err(failed)?;
@@ -78,7 +78,7 @@ pub(super) fn step(env: &Env, path: &Path, progress: &mut Progress) -> Result<Re
     if Arc::strong_count(&env.pins) > 1 {
         return Ok(Rekeyed::Pinned);
     }
-    let failed = |source| files::database_error("write", path, env.explain(source));
+    let failed = |source| files::write_error(path, source);
     let mut writer = Writer::begin(env).map_err(failed)?;
     let Some(&bucket) = Bucket::ALL.get(progress.bucket) else {
         writer.description.key_ids.truncate(1);

@@ -33,9 +33,6 @@ pub(super) struct Reserve {
     end: Mutex<u64>,
 }
 
-/// A file that cannot grow by this many bytes counts as full.
-const PROBE_BYTES: u64 = 1 << 20;
-
 impl Reserve {
     /// `map_bytes`: the size of the memory map.
     pub(super) fn new(file: File, map_bytes: u64) -> Self {
@@ -45,16 +42,6 @@ impl Reserve {
 
     pub(super) fn file(&self) -> &File {
         &self.file
-    }
-
-    /// Whether the file cannot grow past its current end.
-    pub(super) fn is_exhausted(&self) -> bool {
-        let Ok(len) = self.file.metadata().map(|metadata| metadata.len()) else { return false };
-        let free = || sys::free_bytes_beside(&self.file).unwrap_or(u64::MAX);
-        len + PROBE_BYTES > self.size_max
-            || free() < PROBE_BYTES
-            || sys::allocate(&self.file, len, len + PROBE_BYTES, true)
-                .is_err_and(|error| is_shortage(&error))
     }
 
     /// Brings the reserve to its full size. Returns whether the file has that much space, free pages included.

@@ -19,7 +19,7 @@ use crate::encryption::{KeyId, Sealer};
 
 /// Writes a batch atomically. It is durable on return, unless the file was opened without syncs.
 pub(super) fn batch(env: &Env, path: &Path, batch: &Batch) -> Result<(), Error> {
-    let failed = |source| files::database_error("write", path, env.explain(source));
+    let failed = |source| files::write_error(path, source);
     if env.compresses {
         dictionaries::prepare_for(env, path, &batch.records)?;
     }
@@ -115,7 +115,7 @@ impl<'a> Writer<'a> {
             }
             Some(value) => self.put(bucket, &stored, Content::Plain(value)),
         };
-        changed.map_err(|source| files::database_error("write", path, self.env.explain(source)))
+        changed.map_err(|source| files::write_error(path, source))
     }
 
     /// Overwrites an existing entry, so the key sum does not change.
