@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { withoutPassword } from '../src/pages/access/limits';
 import { fromText, prefixRange } from '../src/api/bytes';
 import { explain, type Users } from '../src/pages/access/explain';
 
@@ -37,4 +38,9 @@ test('a range needs permission for all of it, which several roles may give', () 
   expect(explain(all, 'billing', 'WRITE', prefix('one'))[0]).toBe(false);
   expect(explain(all, 'shards', 'READ', prefix('job/'))).toEqual([true, 'the role low may read the range [a, job/5), and the role high may read all keys from job/5']);
   expect(explain(all, 'shards', 'READ', prefix(''))[0]).toBe(false);
+});
+
+test('a password in the name of a limit is hidden', () => {
+  const names = ['root:secret', 'billing:a:b', 'billing', 'billing:eu', 'system:node:a', '::1'];
+  expect(names.map((name) => withoutPassword(name, ['billing', 'billing:eu']))).toEqual(['root:...', 'billing:...', ...names.slice(2)]);
 });

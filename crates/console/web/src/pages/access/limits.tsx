@@ -3,7 +3,7 @@
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { visible } from '../../api/invisible';
-import { type Amounts, type Limits as Listed, number } from '../../api/messages';
+import { type Amounts, type Limits as Listed, number, type Reply } from '../../api/messages';
 import { KeyName } from '../../parts/name';
 import { Nothing, Problem } from '../../parts/notes';
 import { Table } from '../../parts/table';
@@ -18,8 +18,17 @@ const AMOUNTS: [keyof Amounts, string, (amount: number) => string][] = [
   ['bytes', 'stored', size],
 ];
 
+/** An earlier release may have stored `name:password` as the name of a limit. Like `etcdctl limit list`, this hides the password. */
+export function withoutPassword(name: string, users: string[]): string {
+  const [first = '', ...rest] = name.split(':');
+  return rest.length > 0 && !users.includes(name) && (first === 'root' || users.includes(first)) ? `${first}:...` : name;
+}
+
 export function Limits() {
   const { data, error } = useRead((signal) => call<Listed>('inspection/limits', {}, signal), [], { interval: 2000 });
+  const hasColon = data?.limits?.some(({ limit }) => limit.user?.includes(':'));
+  const readUsers = async (signal: AbortSignal) => (await call<Reply & { users?: string[] }>('auth/user/list', {}, signal)).users ?? [];
+  const users = useRead(async (signal) => (hasColon ? readUsers(signal).catch(() => []) : []), [hasColon]).data;
   return (
     <section aria-label="Limits">
       <h2>Limits</h2>
@@ -29,7 +38,7 @@ export function Limits() {
           There are no limits. <code>etcdctl limit set</code> creates one.
         </Nothing>
       )}
-      {data?.limits && (
+      {data?.limits && users && (
         <Table
           label="Limit usage"
           head={
@@ -44,7 +53,7 @@ export function Limits() {
             <tr key={`${limit.user} ${limit.prefix}`}>
               <th scope="row">
                 <span class="dim">{limit.user ? 'user' : limit.prefix ? 'prefix' : 'all keys'}</span>{' '}
-                {limit.user ? <bdi>{visible(limit.user)}</bdi> : <KeyName name={limit.prefix ?? ''} />}
+                {limit.user ? <bdi>{visible(withoutPassword(limit.user, users))}</bdi> : <KeyName name={limit.prefix ?? ''} />}
               </th>
               <td>
                 {AMOUNTS.filter(([name]) => limit.allowed[name]).map(([name, unit, text]) => {
