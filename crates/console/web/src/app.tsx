@@ -1,6 +1,6 @@
 // The frame around all pages: header, login, and trouble of the member that affects every page.
 
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { call, logOut, type Refused, whenLoginNeeded } from './api/client';
 import { useRead } from './api/hooks';
 import { visible } from './api/invisible';
@@ -19,7 +19,7 @@ export function App() {
   const [needsLogin, setNeedsLogin] = useState(false);
   // etcdctl has the credentials, so its console has no login form.
   const [denial, setDenial] = useState<Refused>();
-  useEffect(() => whenLoginNeeded(isEtcdctl ? setDenial : () => setNeedsLogin(true)), []);
+  useLayoutEffect(() => whenLoginNeeded(isEtcdctl ? setDenial : () => setNeedsLogin(true)), []);
   const status = useRead(
     // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
     (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
+import { compareNames } from '../src/api/overview';
 import { textColorOn } from '../src/parts/color';
 import { linesOf } from '../src/parts/differences';
 import { timeTicks, valueTicks } from '../src/parts/plot';
-import { count, duration, short, size } from '../src/parts/text';
+import { count, duration, listed, short, size } from '../src/parts/text';
 
 test('numbers are short', () => {
   // As in the test of the commands' format.
@@ -10,8 +11,13 @@ test('numbers are short', () => {
   expect(Object.keys(sizes).map(Number).map(size)).toEqual(Object.values(sizes));
   expect([0, 0.5, 12, 1234, 2_500_000].map(short)).toEqual(['0', '0.50', '12', '1.2k', '2.5M']);
   expect([0, 0.00025, 0.0042, 0.25, 7, 600, 90_000, 400_000].map(duration)).toEqual(['0', '250 µs', '4.2 ms', '250 ms', '7.0 s', '10 min', '25 h', '4 days']);
-  expect(count(1234567)).toBe('1\u202f234\u202f567');
+  expect([0, 999.4, 999.5, -123_456, 1_234_567].map(count)).toEqual(['0', '999', '1\u202f000', '-123\u202f456', '1\u202f234\u202f567']);
   expect(short(99.7)).toBe('100');
+});
+
+test('names are ordered and listed as people expect', () => {
+  expect(['m10', 'M3', 'm2', 'etcd-1-b', 'm', 'etcd-1-a'].sort(compareNames)).toEqual(['etcd-1-a', 'etcd-1-b', 'm', 'm2', 'M3', 'm10']);
+  expect([[], ['a'], ['a', 'b'], ['a', 'b', 'c']].map(listed)).toEqual(['', 'a', 'a and b', 'a, b and c']);
 });
 
 test('the axes of a chart have round labels', () => {

@@ -1,6 +1,6 @@
 // Hooks that read from the member.
 
-import { useCallback, useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { useCallback, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { Refused } from './client';
 
 export interface Read<T> {
@@ -29,7 +29,8 @@ export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: un
   const [round, setRound] = useState(0);
   const latest = useRef(read);
   latest.current = read;
-  useEffect(() => {
+  // `useEffect` would send the request only after the next paint.
+  useLayoutEffect(() => {
     const stop = new AbortController();
     let timer: number | undefined;
     const runAfter = (pause: number) => {

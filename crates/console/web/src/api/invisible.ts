@@ -10,9 +10,9 @@ export function visible(name: string): string {
 }
 
 /** Like `INVISIBLE`, but for what is usual in longer text: tabs, ends of lines, and the joiners within an emoji. */
-const ODD = new RegExp(`((?![\\t\\n]|\\r\\n|(?<=[\\p{Extended_Pictographic}\\p{Emoji_Modifier}]\\ufe0f?)(?:\\u200d|\\ufe0f))${INVISIBLE.source})`, 'u');
+const ODD = `((?![\\t\\n]|\\r\\n|(?<=[\\p{Extended_Pictographic}\\p{Emoji_Modifier}]\\ufe0f?)(?:\\u200d|\\ufe0f))${INVISIBLE.source})`;
 
 /** Splits a text at its invisible characters, which are at the odd positions of the result. */
 export function splitAtInvisible(text: string): string[] {
-  return text.split(ODD);
+  return text.split(new RegExp(ODD, 'u'));
 }

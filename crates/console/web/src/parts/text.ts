@@ -1,4 +1,4 @@
-// Numbers and lists as people read them.
+// Numbers and lists as people read them. `Intl` and the `toLocale` methods are avoided: each takes 30 ms when a browser first uses it.
 
 const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB'];
 
@@ -15,11 +15,11 @@ export function size(bytes: number): string {
 
 /** Names as in a sentence: "a, b and c". */
 export function listed(names: string[]): string {
-  return new Intl.ListFormat('en-GB').format(names);
+  return names.length < 2 ? names.join('') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`;
 }
 
 export function count(value: number): string {
-  return Math.round(value).toLocaleString('en').replaceAll(',', '\u202f');
+  return String(Math.round(value)).replace(/\B(?=(\d{3})+$)/g, '\u202f');
 }
 
 /** A number of things, such as "1 key" and "2 keys". */

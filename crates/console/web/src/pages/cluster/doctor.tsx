@@ -1,5 +1,6 @@
 // The findings of `etcdctl doctor`. Only etcdctl can collect them, since it checks the members as a client.
 
+import { useEffect, useState } from 'preact/hooks';
 import { callEtcdctl } from '../../api/client';
 import { type Read, useRead } from '../../api/hooks';
 import { visible } from '../../api/invisible';
@@ -15,12 +16,19 @@ export interface Report {
 
 /** An examination opens new connections to every client and peer URL, which members may log. */
 const INTERVAL_MS = 300_000;
+/** Its TLS handshakes would take the CPU from the browser while that paints the new state. */
+const DELAY_MS = 300;
 
 /** Examines the cluster once `state` is known, and whenever it changes. The findings of an earlier state are not shown meanwhile. */
 export function useDoctor(state: string | undefined): Read<Report | undefined> {
-  const isWanted = isEtcdctl && state !== undefined;
+  const [settled, setSettled] = useState<string>();
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(state), DELAY_MS);
+    return () => clearTimeout(timer);
+  }, [state]);
+  const isWanted = isEtcdctl && state !== undefined && state === settled;
   const examine = async (signal: AbortSignal) => (isWanted ? { ...(await callEtcdctl<Report>('doctor', signal)), time: Date.now() } : undefined);
-  return useRead(examine, [state], { interval: INTERVAL_MS });
+  return useRead(examine, [state, isWanted], { interval: INTERVAL_MS });
 }
 
 export const summaryOf = ({ findings }: Report) => `Doctor: ${findings.length > 0 ? things(findings.length, 'problem') : 'no problems'}`;
