@@ -35,7 +35,7 @@ test('tokens of any text are in order, and never split CR from LF', () => {
   }
 });
 
-test.for(['key: value\n', 'x', '1', ' ', 'x ', '- ', '[', '"', '\\"', "'", '\n', ' "\n', '! '])('a megabyte of %j is scanned in linear time', { timeout: 10_000 }, (piece) => {
+test.for(['key: value\n', 'x', '1', ' ', 'x ', '- ', '[', '"', '\\"', "'", '\n', ' "\n', '! '])('a megabyte of %j is scanned in linear time', (piece) => {
   for (const start of ['', 'a: ', 'a: "', 'a: [', 'a: |\n ']) {
     const text = start + piece.repeat(1_000_000 / piece.length);
     expect([...yamlTokens(text)].at(-1)?.end ?? 0).toBeLessThanOrEqual(text.length);
