@@ -677,14 +677,13 @@ pub(super) fn all(backend: &LmdbBackend, bucket: Bucket, from: &[u8]) -> Entries
 fn a_short_write_is_a_shortage_even_if_there_is_free_space_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
-    let reported =
-        || super::files::write_error(&path, std::io::Error::from_raw_os_error(libc::EIO).into());
+    let reported = || files::write_error(&path, io::Error::from_raw_os_error(libc::EIO).into());
     std::fs::metadata(&path).unwrap_err();
     assert!(reported().is_shortage());
 
     // Address 0 is not mapped, so this system call really fails with EIO.
     let mut memory = std::fs::File::open("/proc/self/mem").unwrap();
-    let failure = std::io::Read::read(&mut memory, &mut [0]).unwrap_err();
+    let failure = io::Read::read(&mut memory, &mut [0]).unwrap_err();
     assert_eq!(failure.raw_os_error(), Some(libc::EIO));
     assert!(!reported().is_shortage());
 }
