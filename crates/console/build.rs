@@ -11,7 +11,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .collect::<std::io::Result<Vec<_>>>()?;
     names.sort();
     let mut list = String::new();
-    for name in names.iter().filter_map(|name| name.to_str()).filter(|name| *name != "index.html") {
+    // File managers and editors leave hidden files, such as `.DS_Store`.
+    let is_asset = |name: &&str| *name != "index.html" && !name.starts_with('.');
+    for name in names.iter().filter_map(|name| name.to_str()).filter(is_asset) {
         writeln!(
             list,
             r#"("{name}", include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/dist/{name}"))),"#

@@ -19,7 +19,7 @@ fn of_repository() -> Option<String> {
     // Each commit and each checkout of another one adds a line to this file.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     println!("cargo:rerun-if-changed={log}");
-    git(&["log", "-1", "--abbrev=10", "--format=%h, %cs"])
+    git(&["log", "-1", "--no-show-signature", "--abbrev=10", "--format=%h, %cs"])
 }
 
 fn git(args: &[&str]) -> Option<String> {
