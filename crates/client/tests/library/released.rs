@@ -89,3 +89,10 @@ async fn the_first_release_is_kept() {
     session.close().await.unwrap();
     assert_eq!(client.range(Get::prefix("s/")).await.unwrap().count, 1);
 }
+
+#[test]
+fn a_builder_may_cross_catch_unwind() {
+    let builder = Client::builder(["no scheme://at all"]);
+    assert!(std::panic::catch_unwind(|| builder.clone().build().is_err()).unwrap());
+    assert!(std::panic::catch_unwind(move || builder.build().is_err()).unwrap());
+}
