@@ -14,6 +14,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 struct Process {
     threads: usize,
     descriptors: usize,
+    /// The open files without close-on-exec, which a child process would get.
+    inheritable: Vec<PathBuf>,
     mapped_databases: usize,
     /// Those that are ignored or caught.
     signals: Vec<u64>,
@@ -31,11 +33,26 @@ impl Process {
         Process {
             threads: count("task"),
             descriptors: count("fd"),
+            inheritable: inheritable_files(),
             mapped_databases: read("maps").lines().filter(|line| line.contains("/member/")).count(),
             signals: masks.map(|mask| u64::from_str_radix(mask.trim(), 16).unwrap()).collect(),
             limits: read("limits"),
         }
     }
+}
+
+fn inheritable_files() -> Vec<PathBuf> {
+    // The bit in the `flags` of `fdinfo`, which are octal.
+    const CLOSE_ON_EXEC: u32 = 0o2_000_000;
+    let numbers = std::fs::read_dir("/proc/self/fd").unwrap().map(|entry| entry.unwrap());
+    let inheritable = numbers.filter_map(|entry| {
+        let info = PathBuf::from("/proc/self/fdinfo").join(entry.file_name());
+        let info = std::fs::read_to_string(info).ok()?;
+        let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+        let flags = u32::from_str_radix(flags.trim(), 8).unwrap();
+        std::fs::read_link(entry.path()).ok().filter(|_| flags & CLOSE_ON_EXEC == 0)
+    });
+    inheritable.collect()
 }
 
 /// Panics when the storage thread logs, and when a commit loop logs a change of the members.
@@ -96,6 +113,9 @@ async fn nothing_stays_of_members_that_were_dropped() {
     let running = Process::now();
     assert!(running.threads > before.threads && running.mapped_databases > 0);
     assert_eq!((&running.signals, &running.limits), (&before.signals, &before.limits));
+    assert_eq!(running.inheritable, before.inheritable);
+    member.client().defragment().await.unwrap();
+    assert_eq!(Process::now().inheritable, before.inheritable);
 
     let [paused, failed, _] = cluster.members() else { unreachable!() };
     failed.fail_disk();

@@ -10,7 +10,7 @@
 //! `SO_KEEPALIVE`, which ends connections whose other side has vanished, and keeps quiet ones alive in load balancers.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream as StdUnixStream};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -65,7 +65,7 @@ pub fn bind(url: &Url, options: Options) -> Result<Bound, Error> {
         Some(path) => {
             remove_dead_socket(path, url)?;
             let listener = StdUnixListener::bind(path).map_err(failed)?;
-            BoundSocket::Unix(listener, SocketFile(path.to_owned()))
+            BoundSocket::Unix(listener, path.to_owned())
         }
         None => BoundSocket::Tcp(bind_tcp(url, options).map_err(failed)?),
     };
@@ -123,17 +123,6 @@ fn remove_dead_socket(path: &Path, url: &Url) -> Result<(), Error> {
     }
 }
 
-/// Removes the socket file with its listener.
-#[derive(Debug)]
-struct SocketFile(PathBuf);
-
-impl Drop for SocketFile {
-    fn drop(&mut self) {
-        // There is no caller to report to, and a file that stays is removed at the next start.
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
 /// A bound address: connections queue in the kernel until a [`Listener`] accepts them.
 #[derive(Debug)]
 pub struct Bound {
@@ -144,7 +133,7 @@ pub struct Bound {
 #[derive(Debug)]
 enum BoundSocket {
     Tcp(std::net::TcpListener),
-    Unix(StdUnixListener, SocketFile),
+    Unix(StdUnixListener, PathBuf),
     InProcess(Incoming),
 }
 
@@ -155,6 +144,18 @@ impl BoundSocket {
             Self::Unix(listener, _) => listener.set_nonblocking(true),
             Self::InProcess(_) => Ok(()),
         }
+    }
+}
+
+/// Releases the address. Errors are ignored: there is no caller to report to, and a socket file that stays is removed at the next start.
+impl Drop for BoundSocket {
+    fn drop(&mut self) {
+        let _ = match &*self {
+            // Closing is not enough: a child process that another thread starts shares the socket until it executes its program.
+            Self::Tcp(listener) => SockRef::from(listener).shutdown(Shutdown::Both),
+            Self::Unix(_, path) => std::fs::remove_file(path),
+            Self::InProcess(_) => Ok(()),
+        };
     }
 }
 
@@ -181,19 +182,13 @@ impl Bound {
     /// Registers with the runtime of the caller.
     ///
     /// # Errors
-    /// The reactor's.
+    /// The reactor's; too many open files.
     ///
     /// # Panics
     /// Outside of a tokio runtime with IO enabled.
     pub fn into_listener(self) -> io::Result<Listener> {
-        let inner = match self.socket {
-            BoundSocket::Tcp(listener) => Acceptor::Tcp(TcpListener::from_std(listener)?),
-            BoundSocket::Unix(listener, file) => {
-                Acceptor::Unix(UnixListener::from_std(listener)?, Some(file))
-            }
-            BoundSocket::InProcess(incoming) => Acceptor::InProcess(incoming),
-        };
-        Ok(Listener { url: self.url, inner })
+        let lent = self.lend()?;
+        Ok(Listener { _bound: Some(self.socket), ..lent })
     }
 
     /// The same for a while: the address stays bound when the listener is dropped.
@@ -206,11 +201,11 @@ impl Bound {
                 Acceptor::Tcp(TcpListener::from_std(listener.try_clone()?)?)
             }
             BoundSocket::Unix(listener, _) => {
-                Acceptor::Unix(UnixListener::from_std(listener.try_clone()?)?, None)
+                Acceptor::Unix(UnixListener::from_std(listener.try_clone()?)?)
             }
             BoundSocket::InProcess(incoming) => Acceptor::InProcess(incoming.clone()),
         };
-        Ok(Listener { url: self.url.clone(), inner })
+        Ok(Listener { url: self.url.clone(), inner, _bound: None })
     }
 }
 
@@ -219,15 +214,14 @@ impl Bound {
 pub struct Listener {
     url: Url,
     inner: Acceptor,
+    /// `None` if the address is only lent.
+    _bound: Option<BoundSocket>,
 }
 
 #[derive(Debug)]
 enum Acceptor {
     Tcp(TcpListener),
-    Unix(
-        UnixListener,
-        #[expect(dead_code, reason = "removes the file when dropped")] Option<SocketFile>,
-    ),
+    Unix(UnixListener),
     InProcess(Incoming),
 }
 
@@ -263,7 +257,7 @@ impl Listener {
                 SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
                 Ok(Socket::Tcp(stream.into_std()?, remote))
             }
-            Acceptor::Unix(listener, _) => {
+            Acceptor::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
                 Ok(Socket::Unix(stream.into_std()?))
             }
@@ -496,6 +490,17 @@ mod tests {
         assert!(error.to_string().starts_with(&format!("listen on {url}: ")), "{error}");
         let Error::Bind { source, .. } = error else { panic!("{error}") };
         assert_eq!(source.kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_port_is_released_although_a_child_process_shares_the_socket() {
+        let first = bound("http://127.0.0.1:0");
+        let address = first.local_addr().unwrap();
+        let BoundSocket::Tcp(socket) = &first.socket else { unreachable!() };
+        let _inherited = socket.try_clone().unwrap();
+        block_on(async { drop(first.into_listener().unwrap()) });
+        assert_eq!(bound(&format!("http://{address}")).local_addr(), Some(address));
     }
 
     #[test]

@@ -1,14 +1,17 @@
 //! System calls that std does not have: file locks, disk space, limits.
 //!
 //! JUSTIFICATION: the locks that Go etcd uses (open file description locks; std has only `flock`) have no safe
-//! interface in std, nor has ignoring a signal. Each unsafe call below is one line, takes borrowed handles or none, and
-//! changes no memory of ours.
+//! interface in std, nor have ignoring a signal and the flags of a library's descriptor. Each unsafe call below takes
+//! borrowed handles or none, and keeps no pointer.
 #![allow(unsafe_code, reason = "system calls without a safe interface in std")]
 
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
+
+/// Linux's default for the most descriptors that any process may have (`fs.nr_open`).
+const DESCRIPTORS_SEARCHED_MAX: libc::c_int = 1 << 20;
 
 /// Takes the exclusive lock of a log segment as etcd does, so that both never write the same log.
 ///
@@ -60,6 +63,27 @@ pub(crate) fn try_flock(file: &File) -> io::Result<bool> {
     // SAFETY: the descriptor is open for the time of the call; no memory is passed.
     let code = unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
     outcome(code)
+}
+
+/// Sets close-on-exec on the descriptor that `duplicate` was made from, for a library that does not disclose its number.
+///
+/// That descriptor was the lowest free one when the library opened the file, so the search ends early.
+pub(crate) fn close_original_on_exec(duplicate: &File) -> io::Result<()> {
+    let file = rustix::fs::fstat(duplicate)?;
+    let is_original = |&number: &libc::c_int| {
+        // SAFETY: both calls accept any number and change no descriptor. `found` is plain data that `fstat` fills.
+        unsafe {
+            let mut found: libc::stat = std::mem::zeroed();
+            libc::fcntl(number, libc::F_GETFD) == 0
+                && libc::fstat(number, &raw mut found) == 0
+                && (found.st_dev, found.st_ino) == (file.st_dev, file.st_ino)
+        }
+    };
+    if let Some(number) = (0..DESCRIPTORS_SEARCHED_MAX).find(is_original) {
+        // SAFETY: no memory is passed, and the flag does not affect the descriptor's use in this process.
+        outcome(unsafe { libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) })?;
+    }
+    Ok(())
 }
 
 /// Whether something is mounted at a directory. `false` if that is unknown.

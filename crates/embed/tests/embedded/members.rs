@@ -2,6 +2,8 @@
 
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use retcd::client::api::etcdserverpb::{
@@ -24,6 +26,20 @@ async fn members_of_one_process_have_data_of_their_own() {
     assert_eq!(value(&one.client(), "a").await.unwrap(), "1");
     assert_eq!(value(&other.client(), "a").await, None);
     assert!(one.endpoints().is_empty());
+}
+
+#[tokio::test]
+async fn a_member_restarts_while_another_thread_starts_child_processes() {
+    let member = start(Config::in_memory().on_free_port()).await;
+    let (_running, ended) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
+            Command::new("true").status().unwrap();
+        }
+    });
+    for _ in 0..20 {
+        in_time(member.restart()).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -457,7 +457,10 @@ fn open_mapped(
     // SAFETY: the map is read only, and the file under it is written by LMDB alone: the data dir's lock keeps other
     // processes away, and within this one heed refuses to open a path twice. A file whose name is given to another is
     // not changed by that, and stays mapped until its environment is closed.
-    unsafe { options.open(path) }
+    let env = unsafe { options.open(path) }?;
+    // LMDB leaves the database open across `exec`. A child process could then read and write it, and would keep a removed one on disk.
+    sys::close_original_on_exec(&env.try_clone_inner_file()?)?;
+    Ok(env)
 }
 
 fn error(operation: &'static str, path: &Path, source: heed::Error) -> Error {
