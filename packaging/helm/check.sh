@@ -4,43 +4,23 @@
 # usage: [PROGRAMS=target/release] packaging/helm/check.sh [quick | SCENARIO...]
 #
 # `quick` leaves out the walk, and needs neither the programs nor root. The walk needs root, for its namespaces and chroot.
-# Tools go into target/tools: Python's with pip, the others with micromamba. Without micromamba they must be on the PATH.
+# packaging/tools.sh installs the tools.
 # HELM_VERSION=3.19.0 chooses another Helm.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/chart")
 PROGRAMS=$(realpath -m "${PROGRAMS:-${CARGO_TARGET_DIR:-target}/release}")
 export PROGRAMS PYTHONDONTWRITEBYTECODE=1
 
-# provide PACKAGE=VERSION PROGRAM...: puts the programs on the PATH.
-provide() {
-  local package=$1 prefix=$tools/${1/=/-} program
-  shift
-  if [ ! -e "$prefix/installed" ] && command -v micromamba >/dev/null; then
-    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$package"
-    touch "$prefix/installed"
-  fi
-  PATH=$prefix/bin:$PATH
-  for program; do
-    command -v "$program" >/dev/null || { echo "$program is missing: put it on the PATH, or install micromamba, which fetches $package"; exit 1; }
-  done
-}
+# shellcheck source=packaging/tools.sh
+. packaging/tools.sh
+provide_checkers
+provide_helm
 
-python_tools=(kubernetes-validate==1.37.0 mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261223)
-if [ "$(cat "$tools/python/installed" 2>/dev/null)" != "${python_tools[*]}" ]; then
-  python3 -m venv "$tools/python"
-  "$tools/python/bin/pip" install --quiet --disable-pip-version-check "${python_tools[@]}"
-  echo "${python_tools[*]}" >"$tools/python/installed"
-fi
-provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm
-provide shellcheck=0.11.0 shellcheck
-PATH=$tools/python/bin:$PATH
-
+shellcheck --external-sources packaging/helm/check.sh
 cd packaging/helm
-shellcheck check.sh ../check-operator.sh
 ruff check --no-cache --quiet checks
 ruff format --no-cache --quiet --diff checks
-mypy --cache-dir "$tools/mypy" checks
+mypy --cache-dir "$provided/mypy" checks
 for values in checks/values/*.yaml; do
   report=$(helm lint --strict retcd --values "$values" 2>&1) || { echo "$report"; echo "helm lint fails with $values"; exit 1; }
 done
