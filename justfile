@@ -2,9 +2,13 @@
 check:
     .ci/run checks
 
-# Builds archives, packages and container images in target/packages; `just release amd64` for one processor.
+# Builds archives, packages, the container image and the chart in target/packages; `just release amd64` for one processor.
 release *ARCH:
     packaging/release.sh {{ARCH}}
+
+# Pushes the image and the chart of `just release` to a registry.
+push *ARGS:
+    packaging/push.sh {{ARGS}}
 
 # Tests of all crates, or of one: `just test -p retcd-storage`.
 test *ARGS="--workspace":

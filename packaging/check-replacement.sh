@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks that a member keeps its data, its name and its flags when the packages of release.sh take the place of Debian's etcd-server, of a
-# package with the files of Fedora's etcd, or of retcd 0.2.0; and that its data stays when packages are purged.
+# package with the files of Fedora's etcd, or of an earlier retcd; and that its data stays when packages are purged.
 #
 # Each case has a root of its own: an overlay over the one of this machine, which is not changed. Nothing is started by systemd, but the
 # member runs with the variables, arguments, user and directory that the unit defines. Needs root, and apt for etcd-server and rpm.
@@ -91,11 +91,14 @@ expect() {
 }
 member_name() { etcdctl member list | cut -d, -f3 | xargs; }
 arguments() { tr '\0' ' ' <"/proc/$server/cmdline"; }
+variables() { grep -z '^ETCD_' "/proc/$server/environ" | sort -z | tr '\0' ' '; }
+variable() { sed -zn "s/^$1=//p" "/proc/$server/environ" | tr -d '\0'; }
 
 # replace TITLE PACKAGE NAME SETTINGS [BEFORE]: PACKAGE has a member called NAME after the command SETTINGS has edited what is in /etc;
-# it is there again after the installation of retcd. The command BEFORE comes between the two.
+# it is there again after the installation of retcd. The command BEFORE comes between the two. After an RPM's upgrade,
+# the file with the settings, which $settings_file names, still takes effect.
 replace() {
-  local package=$2 name=$3 new arguments install purge
+  local package=$2 name=$3 new arguments variables install purge
   title=$1
   mount_root "${title//[^A-Za-z0-9]/-}" "$work/base/upper:/"
   mount --bind "$packages" "$root/packages"
@@ -116,7 +119,7 @@ replace() {
   cp "$work/programs/usr/bin/etcd" "$root/usr/bin/etcd"
   start "$name"
   expect "the name at first" "$name" member_name
-  arguments=$(arguments)
+  arguments=$(arguments) variables=$(variables)
   quietly etcdctl put greeting "$title"
   stop
 
@@ -131,10 +134,23 @@ replace() {
   expect "the value" "$title" etcdctl get greeting --print-value-only
   expect "the name" "$name" member_name
   expect "the command line" "$arguments" arguments
+  if [ "${package##*.}" = rpm ]; then
+    expect "the environment" "$variables" variables
+    # Only here is an rpm to unpack it. check.sh has checked those of the Debian package.
+    for notice in LICENSE licenses sbom.cdx.json; do quietly diff -r {"$work/programs","$root"}/usr/share/doc/retcd/$notice; done
+    stop
+    # The next upgrade changes nothing, either.
+    quietly chroot "$root" "${install[@]}" --replacepkgs "/packages/$new"
+    echo ETCD_MAX_TXN_OPS=333 >>"$root$settings_file"
+    start "$name"
+    expect "the value after another upgrade" "$title" etcdctl get greeting --print-value-only
+    expect "a new setting in $settings_file" 333 variable ETCD_MAX_TXN_OPS
+  fi
   stop
 
   quietly chroot "$root" "${purge[@]}" retcd
   [ -n "$(find "$root/var/lib/etcd" -path '*/member/snap/db')" ] || { echo "$title: purging retcd has removed the data"; exit 1; }
+  [ ! -e "$root/etc/systemd/system/etcd.service.d/00-retcd.conf" ] || { echo "$title: purging retcd has left its drop-in"; exit 1; }
   remove_root
   echo "in place of $title: name and data are there, also after a purge"
 }
@@ -157,6 +173,7 @@ printf 'ETCD_NAME=default\nETCD_DATA_DIR=/var/lib/etcd/default\n' >"$work/settin
 for format in deb rpm; do build $format retcd 0.2.0 /etc/default/etcd; done
 printf 'ETCD_NAME="default"\nETCD_DATA_DIR="/var/lib/etcd/default.etcd"\n' >"$work/settings"
 build rpm etcd 3.6.0 /etc/etcd/etcd.conf
+build rpm retcd 0.2.1 /etc/etcd/etcd.conf
 
 # Flags from `systemctl edit`, and no settings.
 flags='mkdir -p /etc/systemd/system/etcd.service.d
@@ -170,10 +187,23 @@ replace "retcd 0.2.0 (deb)" "$old.deb" default :
 replace "retcd 0.2.0 without settings (deb)" "$old.deb" default 'echo "#" >/etc/default/etcd'
 replace "retcd 0.2.0 with flags (deb)" "$old.deb" node-1 "$flags/etc/default/etcd"
 replace "retcd 0.2.0 that was removed (deb)" "$old.deb" default 'echo "#" >/etc/default/etcd' 'dpkg --remove retcd'
+
+# Settings in a file that the earlier package does not read.
+unread='mkdir -p /etc/etcd; printf "ETCD_NAME=other\nETCD_DATA_DIR=/var/lib/etcd/other\nETCD_SNAPSHOT_COUNT=77\n" >'
+settings_file=/etc/etcd/etcd.conf
 replace "Fedora's etcd" "$fedora" default :
 replace "Fedora's etcd with settings" "$fedora" node-1 \
   'printf "ETCD_NAME=node-1\nETCD_DATA_DIR=/var/lib/etcd/data\n" >/etc/etcd/etcd.conf'
 replace "Fedora's etcd without settings" "$fedora" default 'echo "#" >/etc/etcd/etcd.conf'
 replace "Fedora's etcd with flags" "$fedora" node-1 "$flags/etc/etcd/etcd.conf"
+replace "Fedora's etcd with an unread file" "$fedora" default "$unread/etc/default/etcd"
+previous=$work/packages/retcd-0.2.1.rpm
+replace "retcd 0.2.1 with settings (rpm)" "$previous" node-1 'echo ETCD_NAME=node-1 >/etc/etcd/etcd.conf'
+replace "retcd 0.2.1 with an unread file (rpm)" "$previous" default "$unread/etc/default/etcd"
+settings_file=/etc/default/etcd
+replace "retcd 0.2.1 (rpm)" "$previous" default :
 replace "retcd 0.2.0 (rpm)" "$old.rpm" default :
-replace "retcd 0.2.0 with settings (rpm)" "$old.rpm" node-1 'echo ETCD_NAME=node-1 >/etc/default/etcd'
+replace "retcd 0.2.0 with settings (rpm)" "$old.rpm" node-1 'printf "ETCD_NAME=node-1\nETCD_SNAPSHOT_COUNT=500\n" >/etc/default/etcd'
+replace "retcd 0.2.0 without settings (rpm)" "$old.rpm" default 'rm /etc/default/etcd'
+replace "retcd 0.2.0 with flags (rpm)" "$old.rpm" node-1 "$flags/etc/default/etcd"
+replace "retcd 0.2.0 with an unread file (rpm)" "$old.rpm" default "$unread/etc/etcd/etcd.conf"

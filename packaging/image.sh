@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Writes a container image with the programs of a directory, without a daemon: `docker load`, `podman load` and `crane push` read it.
-# usage: ARCH=amd64 VERSION=0.2.0 SOURCE_DATE_EPOCH=seconds CERTIFICATES=bundle.pem image.sh DIRECTORY IMAGE.tar
+# usage: ARCH=amd64 VERSION=0.2.0 SOURCE_DATE_EPOCH=seconds CERTIFICATES=bundle.pem NOTICES=directory image.sh DIRECTORY IMAGE.tar
 #
 # One layer, laid out as in etcd's own image: programs in /usr/local/bin, `etcd` as the command, /var/lib/etcd to work in. There is
-# no shell. Anyone may write into /var/lib/etcd, so a container can run as any user.
+# no shell. Anyone may write into /var/lib/etcd, so a container can run as any user. NOTICES, the SBOM and the license
+# texts, becomes /usr/share/doc/retcd.
 #
 # Installers take a tag for the version of etcd, so one of the tags begins with that: 3.7.4-retcd.0.2.0. See docs/installers.md.
 set -euo pipefail
@@ -14,8 +15,9 @@ etcd_version=$(sed -n 's/^pub const ETCD_VERSION: &str = "\(.*\)";$/\1/p' "$(dir
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
-mkdir -p "$root"/{etc/ssl/certs,usr/local/bin,var/etcd,var/lib/etcd,tmp} "$work/image"
+mkdir -p "$root"/{etc/ssl/certs,usr/local/bin,usr/share/doc,var/etcd,var/lib/etcd,tmp} "$work/image"
 cp "$programs"/{etcd,etcdctl,etcdutl} "$root/usr/local/bin"
+cp -r "$NOTICES" "$root/usr/share/doc/retcd"
 cp "$CERTIFICATES" "$root/etc/ssl/certs/ca-certificates.crt"
 printf 'root:x:0:0:root:/:/sbin/nologin\nnonroot:x:65532:65532:nonroot:/:/sbin/nologin\n' >"$root/etc/passwd"
 printf 'root:x:0:\nnonroot:x:65532:\n' >"$root/etc/group"

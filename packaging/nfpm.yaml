@@ -5,7 +5,7 @@ platform: linux
 version: ${VERSION}
 section: database
 priority: optional
-maintainer: The retcd authors <retcd@localhost>
+maintainer: The retcd authors
 license: Apache-2.0
 description: |-
   Distributed, consistent key-value store, compatible with etcd
@@ -35,6 +35,7 @@ contents:
   # For postinstall.sh.
   - {src: packaging/systemd/etcd.service, dst: /usr/share/retcd/etcd.service, packager: deb}
   - {src: packaging/etcd.conf, dst: /etc/etcd/etcd.conf, type: config|noreplace, packager: rpm}
+  - {src: packaging/etcd.default-rpm, dst: /etc/default/etcd, type: config|noreplace, packager: rpm}
   - {src: "${RPM_UNIT}", dst: /usr/lib/systemd/system/etcd.service, expand: true, packager: rpm}
   - {src: packaging/systemd/etcd-backup.service, dst: /usr/lib/systemd/system/etcd-backup.service}
   - {src: packaging/systemd/etcd-backup.timer, dst: /usr/lib/systemd/system/etcd-backup.timer}
@@ -46,6 +47,8 @@ contents:
   - {src: "${TREE}/completions/etcdutl.fish", dst: /usr/share/fish/vendor_completions.d/etcdutl.fish, expand: true}
   - {src: LICENSE, dst: /usr/share/doc/retcd/copyright}
   - {src: LICENSE, dst: /usr/share/doc/retcd/LICENSE}
+  - {src: "${TREE}/licenses", dst: /usr/share/doc/retcd/licenses, type: tree, expand: true}
+  - {src: "${TREE}/sbom.cdx.json", dst: /usr/share/doc/retcd/sbom.cdx.json, expand: true}
   - {src: "${TREE}/*.md", dst: /usr/share/doc/retcd, expand: true}
   - {src: "${TREE}/docs", dst: /usr/share/doc/retcd/docs, type: tree, expand: true}
   - {src: "${TREE}/interop", dst: /usr/share/doc/retcd/interop, type: tree, expand: true}

@@ -9,7 +9,9 @@ for dir in /var/lib/etcd /var/backups/etcd; do
 done
 
 # From preinstall.sh.
-if [ -e /etc/etcd/etcd.conf.kept ]; then mv /etc/etcd/etcd.conf.kept /etc/etcd/etcd.conf; fi
+for settings in /etc/default/etcd /etc/etcd/etcd.conf; do
+  [ ! -e $settings.kept ] || mv $settings.kept $settings
+done
 
 if [ "$1" = configure ]; then
   # The distribution's package has its unit in /lib, which is a link to /usr/lib. dpkg does not see that both are one file, and removes

@@ -5,10 +5,10 @@
 replicaCount: 3
 
 image:
-  # There is no published image: push the one that `just release` builds to your registry.
+  # No image is published yet. In the chart that packaging/push.sh pushes, this is the registry that got the image.
   registry: ""
   repository: retcd
-  # Empty: the chart's appVersion.
+  # Empty: the image of the chart's release, by digest. In a checkout, the chart's appVersion.
   tag: ""
   # sha256:..., instead of the tag.
   digest: ""

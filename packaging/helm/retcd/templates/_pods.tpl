@@ -30,7 +30,9 @@ imagePullSecrets:
 {{- define "retcd.containerBasics" -}}
 {{- $image := .Values.image -}}
 {{- $name := list (.Values.global.imageRegistry | default $image.registry) $image.repository | compact | join "/" -}}
-image: "{{ $name }}{{ if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}"
+{{- /* The chart of a release is pinned to its image. The pin is no value, so that a tag overrides it and --reuse-values does not keep it. */ -}}
+{{- $digest := $image.digest | default (empty $image.tag | ternary (index .Chart.Annotations "image-digest") "") -}}
+image: "{{ $name }}{{ if $digest }}@{{ $digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}"
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- include "retcd.securityContext" (list . .Values.containerSecurityContext) | nindent 2 }}
