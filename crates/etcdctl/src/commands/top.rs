@@ -48,7 +48,7 @@ pub(super) const COMMAND: Command = Command {
            there all changes are watched and all keys are read, page by page; --no-keys does without. The user must be \
            allowed to read all keys.\n\n\
            q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after the \
-           other. NO_COLOR turns colors off.",
+           other, and notes about alarms, errors and releases go to stderr. NO_COLOR turns colors off.",
     flags: &[
         Flag::duration("interval", "2s", "pause between two frames"),
         Flag::int("count", "frames to show (0 means until interrupted)"),
@@ -127,7 +127,11 @@ async fn show(
             return Err(failure::request(error));
         }
         let prefixes = keys.map(Keys::take);
-        screen.show(&view::frame(members, &limits, prefixes.as_ref(), screen.size()))?;
+        let frame = view::frame(members, &limits, prefixes.as_ref(), screen.size());
+        screen.show(&frame.lines)?;
+        for note in &frame.stderr {
+            eprintln!("{}", note.render(false));
+        }
         shown += 1;
         if frames == Some(shown) {
             return Ok(());

@@ -45,7 +45,7 @@ fn enable_auth(tool: &Tool) {
     }
 }
 
-/// Waits for frames that have `text`, and do not call the member down.
+/// Waits for frames that have `text`, and do not call the member down. Returns them with the notes on stderr.
 #[track_caller]
 fn shows(tool: &Tool, flags: &str, text: &str) -> String {
     let line = format!("{flags} top --count=2 --interval=100ms");
@@ -53,7 +53,8 @@ fn shows(tool: &Tool, flags: &str, text: &str) -> String {
         stdout.contains(text)
             && ![" down ", "none of", "missing"].iter().any(|it| stdout.contains(it))
     };
-    Printed::until(tool, &line, is_expected).stdout
+    let printed = Printed::until(tool, &line, is_expected);
+    printed.stdout + &printed.stderr
 }
 
 #[tokio::test]
@@ -66,14 +67,14 @@ async fn each_alarm_is_shown_once_with_its_member() {
             MaintenanceClient::new(cluster.channel(0)).alarm(request).await.unwrap();
         }
         let notes = [
-            format!("\n  alarm NOSPACE for {}: puts are refused", cluster.name(0)),
-            format!("\n  alarm CORRUPT for {}: writes are refused", cluster.name(1)),
+            format!("  alarm NOSPACE for {}: puts are refused", cluster.name(0)),
+            format!("  alarm CORRUPT for {}: writes are refused", cluster.name(1)),
         ];
         let printed = Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| {
             it.stdout.contains("2 of 2 members")
-                && notes.iter().all(|note| it.stdout.contains(note))
+                && notes.iter().all(|note| it.stderr.contains(note))
         });
-        assert_eq!(printed.stdout.matches("NOSPACE").count(), 1, "{printed:#?}");
+        assert_eq!(printed.stderr.matches("NOSPACE").count(), 1, "{printed:#?}");
     }
 }
 
@@ -81,8 +82,8 @@ async fn each_alarm_is_shown_once_with_its_member() {
 async fn errors_of_a_status_are_shown() {
     let mut cluster = Cluster::start(Plan::new(2)).await;
     cluster.kill(1);
-    let note = format!("\n  error at {}: no leader\n", cluster.name(0));
-    Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| it.stdout.contains(&note));
+    let note = format!("  error at {}: no leader\n", cluster.name(0));
+    Printed::until(&etcdctl(&cluster.endpoint(0)), "top --count=1", |it| it.stderr.contains(&note));
 }
 
 #[tokio::test]
@@ -155,7 +156,9 @@ fn unreadable_metrics_are_explained() {
         ["--listen-client-http-urls", &http.url()],
     ];
     let _member = Member::start(&server_binary(), flags.as_flattened());
-    shows(&etcdctl(&grpc.address()), "", "\n  no rates or memory for m1: cannot read /metrics (");
+    Printed::until(&etcdctl(&grpc.address()), "top --count=1", |it| {
+        it.stderr.contains("  no rates or memory for m1: cannot read /metrics (")
+    });
 }
 
 /// The names, key counts and sizes of the largest prefixes, once they are complete.

@@ -69,7 +69,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         )));
     }
     let from = way.from.map(|from| names[from].as_str());
+    let is_complete = lost.is_none() && recovered.missing.is_empty();
     write_out(conclude(from, &way, &recovered, lost).as_bytes())?;
+    if is_complete {
+        log::info("if these directories are older copies, later writes are missing", &[]);
+    }
     let Recovered { backend, revision, members, .. } = recovered;
     let former = former_member(&remains, &members);
     let made = make(invocation, &to, &*backend, revision, revision, former, &keys)?;
@@ -162,7 +166,7 @@ fn conclude(
     if let Some(lost) = lost {
         let _ = writeln!(text, "As accepted, {lost}.");
     } else if recovered.missing.is_empty() {
-        text += "Logs of a majority are whole, so nothing is missing that was acknowledged, unless these are older copies.\n";
+        text += "Logs of a majority are whole, so nothing is missing that was acknowledged.\n";
     } else {
         text += "There is no whole log of these members. What they had acknowledged last may be missing:\n";
         for member in &recovered.missing {

@@ -44,6 +44,8 @@ pub(super) struct Members {
     pub(super) states: Vec<State>,
     /// Who is missing, and what that means.
     pub(super) notes: Vec<String>,
+    /// What only the leader knows: who lags, and whom the cluster depends on.
+    pub(super) leader_notes: Vec<String>,
     /// The histories of members that report no overview, by endpoint.
     scraped: BTreeMap<String, Scraped>,
     /// The cluster's [`SUMMARY`], as the console shows it.
@@ -106,6 +108,7 @@ impl Members {
             names: BTreeMap::new(),
             states: Vec::new(),
             notes: Vec::new(),
+            leader_notes: Vec::new(),
             scraped: BTreeMap::new(),
             summary: Vec::new(),
         };
@@ -223,6 +226,7 @@ impl Members {
             survey.probes[position].view = view.unwrap_or_default().members;
             relayed = overview.unwrap_or_default().members;
         }
+        let without_leader = survey.notes();
         if let Some(position) = answering {
             // The leader answers by itself; another member would open a connection to it for each poll.
             let is_leader =
@@ -231,7 +235,9 @@ impl Members {
             survey.ask_leader(&self.endpoints[position].1).await;
         }
         // If none answers, it may be this machine that is cut off.
-        self.notes = if answering.is_some() { survey.notes() } else { Vec::new() };
+        let notes = if answering.is_some() { survey.notes() } else { Vec::new() };
+        (self.notes, self.leader_notes) =
+            notes.into_iter().partition(|note| without_leader.contains(note));
         let reference = self.reference().and_then(|status| status.header).unwrap_or_default();
         for member in survey.members() {
             let is_member = |state: &State| state.id == Some(member.id);

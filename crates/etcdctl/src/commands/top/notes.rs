@@ -1,6 +1,7 @@
 //! The notes below the table of members: alarms, errors, and why figures are missing.
 //!
-//! Scripts find a member's row by the name at its start, so the notes that are made here begin with a fixed word.
+//! Scripts find a member's row by the name at its start, so the notes that are made here begin with a fixed word. The lines
+//! in a pipe are those of 0.2.1: a new kind of note has [`Note::is_piped`] off.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +12,27 @@ use crate::print::color::Style;
 
 const STATUS_PERMISSION: &str = "this user may not read the status of members, which etcd may show only to root; pass another --user";
 
+#[derive(PartialEq)]
+pub(super) struct Note {
+    pub(super) style: Style,
+    pub(super) text: String,
+    /// Whether a frame in a pipe has it. Otherwise it goes to stderr.
+    pub(super) is_piped: bool,
+}
+
+impl Note {
+    /// Why figures of a member are missing from the table.
+    pub(super) fn absence(text: String) -> Self {
+        Note { style: Style::Warning, text, is_piped: true }
+    }
+
+    pub(super) fn extra(style: Style, text: String) -> Self {
+        Note { style, text, is_piped: false }
+    }
+}
+
 /// The most urgent first.
-pub(super) fn of(members: &Members) -> Vec<(Style, String)> {
+pub(super) fn of(members: &Members) -> Vec<Note> {
     let statuses = || members.states.iter().filter_map(|it| Some((it, it.status.as_ref().ok()?)));
     let alarms = alarms(statuses().map(|(_, status)| status), &members.names);
 
@@ -33,9 +53,12 @@ pub(super) fn of(members: &Members) -> Vec<(Style, String)> {
     });
 
     let missing = members.errors().chain(members.notes.iter().cloned());
-    let warnings = denials.chain(missing).chain(errors).chain(unread);
-    let alarms = alarms.into_iter().map(|note| (Style::Critical, note));
-    alarms.chain(warnings.map(|note| (Style::Warning, note))).collect()
+    let warnings = members.leader_notes.iter().cloned().chain(errors).chain(unread);
+    let alarms = alarms.into_iter().map(|text| Note::extra(Style::Critical, text));
+    alarms
+        .chain(denials.chain(missing).map(Note::absence))
+        .chain(warnings.map(|text| Note::extra(Style::Warning, text)))
+        .collect()
 }
 
 /// Which members run which release. Scripts read etcd's version from the table, so this is a line of its own.

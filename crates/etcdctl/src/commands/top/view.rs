@@ -6,7 +6,7 @@ use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
-use super::notes;
+use super::notes::{self, Note};
 use crate::print::color::{Line, Style};
 use crate::print::{limits, printable, size, without_controls};
 use retcd_go_format::duration;
@@ -37,13 +37,19 @@ const PREFIX_WIDTH_MIN: usize = 16;
 const KEYS_PERMISSION: &str =
     "this user may not read all keys, so prefixes are not shown; pass another --user, or --no-keys";
 
+pub(super) struct Frame {
+    pub(super) lines: Vec<Line>,
+    /// The notes that a pipe does not get.
+    pub(super) stderr: Vec<Line>,
+}
+
 /// Draws a frame. `columns_and_rows` is what it must fit into, if anything.
 pub(super) fn frame(
     members: &Members,
     limits: &[LimitUse],
     prefixes: Option<&Prefixes>,
     columns_and_rows: Option<(usize, usize)>,
-) -> Vec<Line> {
+) -> Frame {
     let columns = columns_and_rows.map(|(columns, _)| columns);
     let width = columns.unwrap_or(usize::MAX);
     let has_leader = members.reference().is_some_and(|status| status.leader != 0);
@@ -62,20 +68,23 @@ pub(super) fn frame(
     let shows_releases = is_terminal && table[0].render(false).contains("VERSION");
     lines.extend(table);
     let mut notes = notes::of(members);
-    notes.extend(
-        notes::releases(members).filter(|_| !shows_releases).map(|note| (Style::Plain, note)),
-    );
+    let releases = notes::releases(members).filter(|_| !shows_releases);
+    notes.extend(releases.map(|text| Note::extra(Style::Plain, text)));
     let denial = prefixes.and_then(|prefixes| prefixes.denial);
-    let denied = denial.map(|denial| (Style::Warning, denial.explain(KEYS_PERMISSION)));
+    let denied = denial.map(|denial| Note::absence(denial.explain(KEYS_PERMISSION)));
     notes.extend(denied.filter(|note| !notes.contains(note)));
     let overdue = prefixes.and_then(|prefixes| prefixes.overdue).filter(|_| denial.is_none());
     notes.extend(overdue.map(|age| {
-        (
+        Note::extra(
             Style::Warning,
             format!("prefixes are {} s old: --endpoints do not return them", age.as_secs()),
         )
     }));
-    lines.extend(notes.iter().flat_map(|(style, note)| wrapped(*style, note, width)));
+    let mut stderr = Vec::new();
+    for note in notes {
+        let destination = if is_terminal || note.is_piped { &mut lines } else { &mut stderr };
+        destination.extend(wrapped(note.style, &note.text, width));
+    }
     if !limits.is_empty() {
         lines.push(Line::default());
         lines.extend(limit_lines(limits.to_vec()));
@@ -93,7 +102,7 @@ pub(super) fn frame(
             line.cut(columns);
         }
     }
-    lines
+    Frame { lines, stderr }
 }
 
 fn limit_lines(mut all: Vec<LimitUse>) -> Vec<Line> {
