@@ -92,9 +92,9 @@ pub fn older_etcd() -> Option<PathBuf> {
 /// The directory with our last release, which `LAST_RELEASE` names. Without it the test is skipped.
 ///
 /// # Panics
-/// The directory lacks `etcd`.
+/// The directory lacks a program.
 pub fn last_release() -> Option<PathBuf> {
-    release("LAST_RELEASE", &["etcd"])
+    release("LAST_RELEASE", &["etcd", "etcdctl", "etcdutl"])
 }
 
 fn release(variable: &str, programs: &[&str]) -> Option<PathBuf> {

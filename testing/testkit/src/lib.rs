@@ -25,7 +25,7 @@
 //! | `ETCD_SERVER` | the server to test against, instead of this workspace's `etcd` |
 //! | `ETCD_REAL` | directory with `etcd`, `etcdctl` and `etcdutl` of etcd 3.7.4, the release that ours are compared with |
 //! | `ETCD_OLDER` | directory with `etcd` and `etcdctl` of a release before 3.7, from which people move |
-//! | `LAST_RELEASE` | directory with the `etcd` of our last release |
+//! | `LAST_RELEASE` | directory with the three programs of our last release |
 //! | `PROGRAMS_ARE_BUILT` | the programs of this workspace are up to date: tests need not ask Cargo, which may be busy |
 //! | `ETCDCTL_34` | an `etcdctl` of etcd 3.4, instead of the distribution's `/usr/bin/etcdctl` |
 //!

@@ -37,6 +37,7 @@ mod joining;
 mod kills;
 mod lagging_members;
 mod large_lists;
+mod last_release;
 mod limits;
 mod locks;
 mod losses;

@@ -1,0 +1,28 @@
+//! The intended differences from the last release. Only the correction of a wrong or unsafe result belongs here, and each one also
+//! stands in the changelog. An entry that no longer applies fails its test, so every release empties the table.
+
+/// The test that observes a difference.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Area {
+    Auth,
+    Files,
+    Flags,
+    Grpc,
+    Http,
+    Keys,
+    Members,
+    Outage,
+    Protobuf,
+    Tables,
+}
+
+pub(super) struct Intended {
+    pub(super) area: Area,
+    /// A regular expression for the command or request.
+    pub(super) subject: &'static str,
+    /// A regular expression for the lines that may differ, with their `-` or `+`.
+    pub(super) lines: &'static str,
+    pub(super) reason: &'static str,
+}
+
+pub(super) const INTENDED: &[Intended] = &[];
