@@ -8,16 +8,26 @@ use super::flags::commands;
 use super::release::Release;
 use super::scenario::SCRIPTS;
 
-/// Commands that no scenario runs to success in every output format, each with the reason.
+/// Commands that no scenario runs to success, each with the reason.
 const EXEMPT: &[(&str, &str)] = &[
     ("etcdctl check perf", "its lines and its exit code depend on the speed of the machine"),
-    ("etcdctl check datascale", "it takes seconds, so it runs in one format"),
+    ("etcdctl completion", "shells run its script; the scenario has what that script calls"),
+    ("etcdutl completion", "shells run its script; the scenario has what that script calls"),
     ("etcdctl make-mirror", "it prints its first line after 30 seconds"),
     ("etcdctl snapshot restore", "it only fails, and names etcdutl"),
     ("etcdctl snapshot status", "it only fails, and names etcdutl"),
     ("etcdctl help", "its text is for people; flags.rs compares what it lists"),
     ("etcdctl options", "its text is for people; flags.rs compares what it lists"),
     ("etcdutl help", "its text is for people; flags.rs compares what it lists"),
+];
+
+/// Commands that ignore `-w` and are too slow to repeat.
+const ONE_FORMAT: [&str; 5] = [
+    "etcdctl check datascale",
+    "etcdutl export",
+    "etcdutl recover",
+    "etcdutl restore",
+    "etcdutl snapshot restore",
 ];
 
 /// The lines of all scripts, without comments and steps that fail.
@@ -35,7 +45,8 @@ fn every_released_command_runs_in_every_format() {
     let steps = steps();
     let is_run = |name: &str| {
         let start = format!("{name} ");
-        steps.iter().any(|step| step.starts_with(&start) && step.contains(" -w {format}"))
+        let mut steps = steps.iter().filter(|step| format!("{step} ").starts_with(&start));
+        steps.any(|step| step.contains(" -w {format}") || ONE_FORMAT.contains(&name))
     };
     let all = ["etcdctl", "etcdutl"].into_iter().flat_map(|program| commands(&last, program));
     let leaves = all.filter(|(_, help)| help.subcommands.is_empty()).map(|(name, _)| name);

@@ -110,7 +110,7 @@ impl Flag {
 
 fn observe_command(release: &Release, name: &str, released: &Help) -> Observation {
     let help = Help::of(release, name);
-    let mut lines = Vec::from_iter(help.subcommands.iter().map(|it| Line::fact(it, "command")));
+    let mut lines: Vec<_> = help.subcommands.iter().map(|it| Line::fact(it, "command")).collect();
     for flag in &help.flags {
         let declaration = format!("{}, default {}", flag.kind, flag.default());
         lines.push(Line::fact(&flag.name, declaration));
@@ -177,7 +177,7 @@ fn observe_server(release: &Release, released: &BTreeMap<String, String>) -> Obs
     let flags = server_flags(release);
     let mut lines: Vec<_> = flags.iter().map(|(name, default)| Line::fact(name, default)).collect();
 
-    let examples = Vec::from_iter(released.iter().map(|(name, value)| format!("{name}={value}")));
+    let examples: Vec<_> = released.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let args: Vec<_> = examples.iter().map(String::as_str).chain(["--version"]).collect();
     lines.push(acceptance(release, &call(release, "etcd", &args)));
 

@@ -33,6 +33,14 @@ pub(super) fn structured(output: &[u8]) -> Vec<Line> {
     lines
 }
 
+/// The body of an HTTP response, in which a JSON document may span lines.
+pub(super) fn body(body: &[u8]) -> Vec<Line> {
+    let Ok(json) = serde_json::from_slice(body) else { return plain(body) };
+    let mut lines = Vec::new();
+    flatten("", &json, &mut lines);
+    lines
+}
+
 /// A line for each value, such as `kvs[].key = "YQ=="`. Each element of an array begins with a line of its own.
 fn flatten(path: &str, value: &Value, lines: &mut Vec<Line>) {
     match value {

@@ -8,12 +8,12 @@
 //! | `[NAME=value] etcdctl …`, `etcdutl …`, `etcd …` | records stdout and the exit code; the endpoint is `@m1` |
 //! | `< text` | a line of stdin for the next command |
 //! | `GET url`, `POST url body` | records status, content type and body |
-//! | `HEAD url` | a GET whose body is not recorded |
+//! | `STATUS url` | a GET whose body is not recorded |
 //! | `! step` | the step fails. Any other must succeed with the last release, so that a script cannot rot unnoticed |
 //! | `interrupt step` | ends the command with SIGTERM after its first line |
 //! | `until REGEX` | repeats the next step until it ends as expected and its output matches |
 //! | `let NAME REGEX` | `{NAME}` and `{NAME:decimal}` stand for the ID that the first group finds in the last output, which is masked |
-//! | `mask REGEX => TEXT` | replaces what varies between runs, in the outputs of the paragraph |
+//! | `mask REGEX => TEXT` | replaces what varies between runs, in this paragraph. Equal lines that end in `…` count as one |
 //! | `always mask …` | the same up to the end of the script |
 //! | `unordered` | the order of lines varies in this paragraph |
 //! | `start NAME FLAGS…` | starts a member at `@NAME` and `@NAME-peer`, or `etcd` with these arguments if the first is no flag |
@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use regex::bytes::Regex;
 use retcd_testkit::{Process, TIMEOUT};
@@ -38,6 +38,8 @@ pub(super) const SCRIPTS: &str =
 const FORMATS: [&str; 5] = ["simple", "json", "fields", "protobuf", "table"];
 /// The exit code for an output format that a command does not have. It has done its work by then.
 const UNSUPPORTED_FORMAT: i32 = 4;
+/// Between two attempts of `until`.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 struct Run<'a> {
     release: &'a Release,
@@ -131,7 +133,7 @@ impl Run<'_> {
         self.ids.insert(name.to_owned(), id);
     }
 
-    fn hide_what_varies(&self, lines: &mut [Line], own_masks: &[(Regex, String)]) {
+    fn hide_what_varies(&self, lines: &mut Vec<Line>, own_masks: &[(Regex, String)]) {
         let mut is_masked = false;
         for line in &mut *lines {
             let original = line.text.clone();
@@ -149,10 +151,12 @@ impl Run<'_> {
             }
             is_masked |= line.text != original;
         }
+        lines.dedup_by(|next, previous| next == previous && next.text.ends_with('…'));
         // The width of a column follows from the cells that were masked.
-        for line in lines.iter_mut().filter(|line| is_masked && line.text.starts_with(['|', '+'])) {
+        let is_table = |line: &Line| line.text.starts_with(['┌', '│', '├', '└']);
+        for line in lines.iter_mut().filter(|line| is_masked && is_table(line)) {
             let mut characters: Vec<char> = line.text.chars().collect();
-            characters.dedup_by(|next, previous| next == previous && matches!(next, ' ' | '-'));
+            characters.dedup_by(|next, previous| next == previous && matches!(next, ' ' | '─'));
             line.text = characters.into_iter().collect();
         }
     }
@@ -175,12 +179,13 @@ impl Run<'_> {
                 paragraph.observations.push(Observation { subject: step.to_owned(), lines });
                 return;
             }
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 
     fn perform(&self, step: &str, stdin: &str) -> Answer {
         let outcome = match first_word(step) {
-            (method @ ("GET" | "HEAD" | "POST"), rest) => return http(method, rest),
+            (method @ ("GET" | "STATUS" | "POST"), rest) => return http(method, rest),
             ("interrupt", line) => {
                 let mut process = Process::spawn(&mut self.command(line));
                 process.expect("", TIMEOUT);
@@ -227,7 +232,7 @@ impl Run<'_> {
         let (name, args) = first_word(definition);
         let line = if args.is_empty() || args.starts_with('-') {
             format!(
-                "etcd --name={name} --initial-cluster={name}=http://@{name}-peer \
+                "etcd --name={name} --unsafe-no-fsync --initial-cluster={name}=http://@{name}-peer \
                  --listen-client-urls=http://@{name} --advertise-client-urls=http://@{name} \
                  --listen-peer-urls=http://@{name}-peer \
                  --initial-advertise-peer-urls=http://@{name}-peer {args}"
@@ -255,15 +260,15 @@ impl Run<'_> {
 
 fn http(method: &str, arguments: &str) -> Answer {
     let (url, body) = first_word(arguments);
-    let response = request(if method == "HEAD" { "GET" } else { method }, url, body);
+    let response = request(if method == "STATUS" { "GET" } else { method }, url, body);
     let head = format!("status {}, {}", response.status, response.content_type);
     let mut lines = vec![Line::plain(head)];
     lines.extend(match method {
-        "HEAD" => Vec::new(),
+        "STATUS" => Vec::new(),
         _ if url.ends_with("/metrics") => {
             formats::metrics(&String::from_utf8_lossy(&response.body))
         }
-        _ => formats::structured(&response.body),
+        _ => formats::body(&response.body),
     });
     Answer { lines, is_success: response.status < 400, stderr: String::new() }
 }
