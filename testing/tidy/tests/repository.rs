@@ -47,7 +47,10 @@ fn concepts_have_the_words_of_the_field() {
 
 #[test]
 fn public_items_have_callers() {
-    check("no public item without a caller", callers::missing(&TREE, &["api", "client", "embed"]));
+    check(
+        "no public item without a caller",
+        callers::missing(&TREE, &["api", "client", "embed", "protobuf-build"]),
+    );
 }
 
 #[test]
