@@ -177,6 +177,8 @@ pub(super) fn check(
         bcrypt_cost,
         auth_token,
         auth_token_ttl: auth_token_ttl(&settings),
+        auth_file: optional_path(&settings, "auth-file"),
+        exclusive_dir: optional_path(&settings, "exclusive-dir"),
         feature_gates,
         extensive_metrics,
         log,
@@ -556,6 +558,10 @@ fn max_request_bytes(settings: &mut Settings) -> Result<usize, Error> {
         return Err(Error::TooLarge("max-request-bytes"));
     }
     size(settings, "max-request-bytes")
+}
+
+fn optional_path(settings: &Settings, flag: &'static str) -> Option<PathBuf> {
+    Some(settings.text(flag)).filter(|path| !path.is_empty()).map(Into::into)
 }
 
 /// 0 stands for the default, as in etcd.

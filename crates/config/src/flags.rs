@@ -185,6 +185,8 @@ pub static FLAGS: &[Flag] = &[
     flag("replace-after", "0s", Duration, Own, "replace-after", "while this member leads, a member that is gone for so long gives its place to one that joins; 0 = never"),
     flag("leader-priority", "0", Uint32, Own, "leader-priority", "the leadership goes to the member with the highest one, once that has kept up for a while"),
     flag("compress-values", "true", Bool, Own, "compress-values", "a database of more than 16 MiB stores values compressed, unless its quota is below 256 MiB"),
+    flag("auth-file", "", Text, Own, "auth-file", "file of `etcdctl auth apply`; while authentication is off, this member refuses clients, creates these users and enables it"),
+    flag("exclusive-dir", "", Text, Own, "exclusive-dir", "directory that contains data-dir, such as a volume's mount point; with data of etcd in it, this member exits and neither converts that data nor starts empty"),
     flag("access-log", "", Text, Own, "access-log", "file with one JSON line per call that changes something, rotated as --log-rotation-config-json says; or journal, stdout, stderr"),
     flag("access-log-reads", "false", Bool, Own, "access-log-reads", "the access log has reads and watches, too"),
     flag("access-log-prefixes", "", List, Own, "access-log-prefixes", "of the calls about keys, the access log has only those that concern these prefixes"),

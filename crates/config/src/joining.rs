@@ -34,10 +34,11 @@ impl std::fmt::Debug for Joining {
 }
 
 /// Pairs of flags that are refused together.
-const CONFLICTS: [(&str, &str); 15] = [
+const CONFLICTS: [(&str, &str); 17] = [
     ("arbiter", "observer"),
     ("arbiter", "force-new-cluster"),
     ("arbiter", "wal-dir"),
+    ("arbiter", "auth-file"),
     ("arbiter", "backup-url"),
     ("arbiter", "leader-priority"),
     ("observer", "leader-priority"),
@@ -45,6 +46,7 @@ const CONFLICTS: [(&str, &str); 15] = [
     ("shadow", "arbiter"),
     ("shadow", "observer"),
     ("shadow", "leader-priority"),
+    ("shadow", "auth-file"),
     ("shadow", "backup-url"),
     ("shadow", "hold-cluster-version"),
     ("join", "force-new-cluster"),

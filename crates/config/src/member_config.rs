@@ -54,6 +54,8 @@ pub struct Config {
     pub joining: Joining,
     pub access_log: Option<AccessLog>,
     pub encryption: Encryption,
+    /// A directory around the data directory that must not have data of etcd or of another member.
+    pub exclusive_dir: Option<PathBuf>,
     /// The member keeps the cluster version and the feature level from rising.
     pub holds_cluster_version: bool,
     /// It votes and holds no keys.
@@ -119,6 +121,8 @@ pub struct Config {
     pub auth_token: AuthToken,
     /// Life of a simple token; using it renews it.
     pub auth_token_ttl: Duration,
+    /// The users that the member creates if authentication is off. With it the member never serves without authentication.
+    pub auth_file: Option<PathBuf>,
 
     pub feature_gates: FeatureGates,
     /// Latency histograms per gRPC method (`--metrics=extensive`).

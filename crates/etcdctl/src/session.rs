@@ -302,7 +302,7 @@ fn log_in(
         runtime.block_on(limited.log_in_now()).map(|()| user)
     };
     // Kubernetes puts the file of a Secret into a variable as it is.
-    let line = password_in_file(&credentials.password);
+    let line = retcd_tokens::auth_file::password_in_file(&credentials.password);
     match log_in_with(&credentials.password) {
         Err(Error::Rpc(retcd_client::RpcError::AuthFailed)) if line != credentials.password => {
             log_in_with(line)
@@ -313,11 +313,6 @@ fn log_in(
 
 fn login_failure(error: &Error) -> Failure {
     failure::request_with(Exit::BadConnection, error)
-}
-
-/// The content of a password file, without a byte order mark and trailing line breaks.
-pub(crate) fn password_in_file(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
 /// Adds the environment to the flags. Giving a flag both ways is an error.

@@ -18,6 +18,7 @@ mod discovery;
 mod disk_space;
 mod encryption;
 mod etcd_members;
+mod exclusive_dir;
 pub mod host;
 mod lifeline;
 mod load;

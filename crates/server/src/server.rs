@@ -45,7 +45,7 @@ use crate::node::background_commit;
 use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
 use crate::services::peer_requests::PeerService;
-use crate::services::{Services, conditions, inspection, limits};
+use crate::services::{Services, conditions, inspection, limits, required_auth};
 use crate::storage_thread::Importer;
 use crate::waiting_ports::READY_TIMEOUT;
 use crate::{damage, encryption, etcd_members, replacement};
@@ -187,7 +187,10 @@ impl Member {
         // Liveness probes use these ports, and must succeed while the member waits for the others.
         accept(metrics, &ConnectionLimit::new("readers of metrics", shares.metrics))?;
         let serve = async {
-            let mut ready = std::pin::pin!(background::publish(node, reader, &self.config));
+            let mut ready = std::pin::pin!(async {
+                background::publish(node, reader, &self.config).await;
+                required_auth::enable(&self.services).await;
+            });
             // Publishing never completes without a quorum. Accept clients after a timeout, so that they get errors instead of hanging.
             let is_ready = tokio::time::timeout(READY_TIMEOUT, &mut ready).await.is_ok();
             if !is_ready {
@@ -200,7 +203,10 @@ impl Member {
             }
             tracing::info!("ready to serve client requests");
             self.supervisor.ready();
-            background::keep_rules_published(node, reader, &self.config).await;
+            tokio::join!(
+                background::keep_rules_published(node, reader, &self.config),
+                required_auth::keep_enabled(&self.services),
+            );
             std::future::pending().await
         };
         let reason = tokio::select! {

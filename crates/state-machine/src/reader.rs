@@ -602,6 +602,11 @@ impl Reader {
         self.metadata().auth.own_identity()
     }
 
+    /// Whether a user exists that was created without a password, and therefore cannot get one.
+    pub fn is_user_without_password(&self, user: &str) -> bool {
+        self.metadata().auth.password_hash(user) == Err(Rejection::NoPassword)
+    }
+
     /// The hash that a password is compared with at a login, and the auth revision at which it was read.
     pub fn password_hash(&self, user: &str) -> Result<(Bytes, u64), Rejection> {
         let auth = &self.metadata().auth;

@@ -1,10 +1,11 @@
-//! Authentication of users: auth tokens (`--auth-token`) and password hashes.
+//! Authentication of users: auth tokens (`--auth-token`), password hashes, and the [file](auth_file) that declares users.
 //!
 //! | token | stored |
 //! |---|---|
 //! | simple | on every member, by the log entry of the login: see the state machine's `auth` |
 //! | signed (JWT) | nowhere: the token contains the user, and its signature is verified |
 
+pub mod auth_file;
 mod auth_token;
 mod der;
 mod jwt;

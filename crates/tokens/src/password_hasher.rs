@@ -11,7 +11,7 @@ use retcd_api::error::{Code, RpcError};
 use tokio::sync::{Semaphore, oneshot};
 
 /// bcrypt uses only this many bytes of a password.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// Niceness, 0 to 19. With 5, a thread gets about a third of the CPU time of a normal one when both want to run.
 const NICE: i32 = 5;
 

@@ -1,7 +1,6 @@
 //! `auth`: turns authentication on and off.
 
 mod apply;
-mod plan;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{

@@ -151,7 +151,7 @@ fn revoke(invocation: &Invocation) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn permission_type(name: &str) -> Result<PermType, Failure> {
+fn permission_type(name: &str) -> Result<PermType, Failure> {
     PermType::from_str_name(&name.to_uppercase())
         .ok_or_else(|| Failure::bad_args(format!("invalid permission type: {name}")))
 }
@@ -161,7 +161,7 @@ fn permission_range(keys: &[Vec<u8>], flags: &Flags) -> Result<(Bytes, Bytes), F
 }
 
 /// The key and the end of a permission. There is no empty key, so an empty one stands for the first.
-pub(super) fn range_of(
+fn range_of(
     keys: &[Vec<u8>],
     is_prefix: bool,
     is_from_key: bool,

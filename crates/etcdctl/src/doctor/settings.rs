@@ -20,7 +20,7 @@ const WITH_VALUE: &str = "arbiter arbiter-log-bytes auth-token-ttl auto-compacti
     unsafe-no-fsync watch-progress-notify-interval";
 
 /// Flags of which only the presence is kept.
-const WITHOUT_VALUE: &str = "access-log auth-token backup-key-file backup-url cert-file client-crl-file config-file data-dir \
+const WITHOUT_VALUE: &str = "access-log auth-file auth-token backup-key-file backup-url cert-file client-crl-file config-file data-dir \
     discovery-endpoints discovery-srv encryption-key-command encryption-key-file join join-token listen-client-http-urls \
     listen-client-urls listen-metrics-urls listen-peer-urls peer-cert-file peer-crl-file peer-trusted-ca-file shadow-user \
     trusted-ca-file wal-dir";

@@ -58,6 +58,7 @@ pub(super) fn check_data_dir(
     keys: &Keys,
     report: &mut Report,
 ) -> Option<Migration> {
+    report.require(Topic::Data, crate::exclusive_dir::check(config));
     let layout = report.require(Topic::Data, MemberProfile::of(config))?.layout;
     let path = layout.backend_path();
     let is_converted = report.require(Topic::Data, is_lmdb(&path))?;

@@ -11,6 +11,7 @@ use retcd_tokens::Tokens;
 
 use super::{Report, Topic, check_writable, existing_ancestor};
 use crate::server::Error;
+use crate::services::required_auth;
 
 /// Returns the encryption keys; none if they cannot be read.
 pub(super) fn check(config: &Config, report: &mut Report) -> Keys {
@@ -27,6 +28,7 @@ pub(super) fn check(config: &Config, report: &mut Report) -> Keys {
     report.require(Topic::Settings, Shares::new(1 + config.client_threads()));
     let tokens = Tokens::load(&config.auth_token);
     report.require(Topic::Settings, tokens.map_err(|error| format!("--auth-token: {error}")));
+    report.require(Topic::Settings, required_auth::check_file(config));
     for output in config.log.outputs.iter().chain(config.access_log.iter().map(|log| &log.output)) {
         report.require(Topic::Settings, check_output(output));
     }

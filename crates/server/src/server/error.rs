@@ -9,7 +9,8 @@ use retcd_tokens as tokens;
 
 use crate::background::Inconsistent;
 use crate::lifeline::{Cancelled, Failed};
-use crate::{bootstrap, encryption, member_profile, replacement};
+use crate::services::required_auth;
+use crate::{bootstrap, encryption, exclusive_dir, member_profile, replacement};
 
 /// Why a member does not start, or could not go on.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +33,10 @@ pub enum Error {
     Inconsistent(#[from] Inconsistent),
     #[error(transparent)]
     Tokens(#[from] tokens::Error),
+    #[error(transparent)]
+    AuthFile(#[from] required_auth::InvalidFile),
+    #[error(transparent)]
+    ExclusiveDir(#[from] exclusive_dir::Error),
     #[error("--backup-url: {0}")]
     Backup(#[from] retcd_backup::Error),
     #[error(

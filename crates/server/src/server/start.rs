@@ -18,7 +18,6 @@ use super::{Error, Member, announced_urls, files, mounts};
 use crate::access_log::AccessLog;
 use crate::backup::Backup;
 use crate::bootstrap::{Boot, StartContext};
-use crate::damage;
 use crate::disk_space::DiskSpace;
 use crate::encryption::Encryption;
 use crate::host::Host;
@@ -27,10 +26,11 @@ use crate::member_profile::MemberProfile;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{NodeHandle, NodeSettings};
-use crate::services::Services;
+use crate::services::{Services, required_auth};
 use crate::shadow::Shadow;
 use crate::storage_thread::{self, Importer, StorageLoop};
 use crate::waiting_ports::WaitingPorts;
+use crate::{damage, exclusive_dir};
 
 /// See [`commit_loop::Settings`]. Both are batching delays that wait for no response, so they do not depend on the round-trip time.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
@@ -50,8 +50,10 @@ impl Member {
         let report_failure = Arc::new(move |failed| supervisor.failed(&failed));
         let lifeline = &Lifeline { report_failure, stop: stop.clone(), halt: halt.clone() };
         let tokens = Tokens::load(&config.auth_token)?;
+        required_auth::check_file(&config)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);
         lifeline.block_on(runtime, mounts::wait(&config, ports))?;
+        exclusive_dir::check(&config)?;
         let profile = Arc::new(MemberProfile::of(&config)?);
         let data_dir = files::lock(&profile.layout, files.waits_for_lock)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);

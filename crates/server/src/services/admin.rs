@@ -7,7 +7,7 @@ use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
 use retcd_replica::redundancy::Redundancy;
 use retcd_telemetry::metrics::{Metrics, Sources};
 
-use super::Services;
+use super::{Services, required_auth};
 use crate::access_log::AccessLog;
 
 impl HealthSource for Services {
@@ -35,6 +35,7 @@ impl HealthSource for Services {
 
     async fn linearizable_read(&self) -> Result<(), String> {
         self.node.read_barrier().await.map_err(|error| error.to_string())?;
+        required_auth::check(self).map_err(|error| error.to_string())?;
         self.read_probe_key()
     }
 

@@ -61,7 +61,8 @@ pub(super) fn admit(services: &Services, application: &JoinRequest) -> Result<()
     let peer = &services.config.peer_security.tls;
     let has_certificate = services.config.listen_peer_urls.iter().all(retcd_net::Url::is_tls)
         && (peer.client_cert_auth || !peer.trusted_ca_file.as_os_str().is_empty());
-    if services.reader.auth_is_enabled() && !has_certificate {
+    let has_users = services.reader.auth_is_enabled() || services.config.auth_file.is_some();
+    if has_users && !has_certificate {
         let token = application.token.as_ref().ok_or(Denial::NeedsToken)?;
         let end = services.join_tokens.0.lock().get(&hash(token)).copied();
         end.filter(|end| *end > services.node.now()).ok_or(Denial::InvalidToken)?;

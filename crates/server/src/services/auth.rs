@@ -14,7 +14,7 @@ use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::{Tokens, random_letters};
 
 use super::kv::encoded;
-use super::{Answer, Services, decode, guard};
+use super::{Answer, Services, decode, guard, required_auth};
 use crate::node::Request;
 
 /// Executes any call of this service.
@@ -31,7 +31,10 @@ pub(super) async fn unary(
         Rpc::UserAdd => call.user_add(decode(message)?).await,
         Rpc::UserChangePassword => call.user_change_password(decode(message)?).await,
         Rpc::AuthEnable => call.propose::<pb::AuthEnableRequest>(To::AuthEnable, message).await,
-        Rpc::AuthDisable => call.propose::<pb::AuthDisableRequest>(To::AuthDisable, message).await,
+        Rpc::AuthDisable => {
+            required_auth::check_disable(services)?;
+            call.propose::<pb::AuthDisableRequest>(To::AuthDisable, message).await
+        }
         Rpc::AuthStatus => call.propose::<pb::AuthStatusRequest>(To::AuthStatus, message).await,
         Rpc::UserGet => call.propose::<pb::AuthUserGetRequest>(To::AuthUserGet, message).await,
         Rpc::UserList => call.propose::<pb::AuthUserListRequest>(To::AuthUserList, message).await,
@@ -83,7 +86,8 @@ impl Call<'_> {
     async fn user_add(&self, mut request: pb::AuthUserAddRequest) -> Result<Answer, RpcError> {
         let caller = guard::authenticate(self.services, self.metadata).await?;
         if !request.options.is_some_and(|options| options.no_password) {
-            request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
+            request.hashed_password =
+                hash(self.services, std::mem::take(&mut request.password)).await?;
         }
         let node = &self.services.node;
         let pending = node.propose(Request::AuthUserAdd, &encoded(&request), caller.as_ref())?;
@@ -97,18 +101,19 @@ impl Call<'_> {
     ) -> Result<Answer, RpcError> {
         let caller = guard::authenticate(self.services, self.metadata).await?;
         if !request.password.is_empty() {
-            request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
+            request.hashed_password =
+                hash(self.services, std::mem::take(&mut request.password)).await?;
         }
         let node = &self.services.node;
         let message = encoded(&request);
         let pending = node.propose(Request::AuthUserChangePassword, &message, caller.as_ref())?;
         pending.await.map(Answer::from)
     }
+}
 
-    /// Hashes a password. The log has the hash in base64.
-    async fn hash(&self, password: String) -> Result<String, RpcError> {
-        Ok(BASE64_STANDARD.encode(self.services.password_hasher.hash(password).await?))
-    }
+/// Hashes a password. The log has the hash in base64.
+pub(super) async fn hash(services: &Services, password: String) -> Result<String, RpcError> {
+    Ok(BASE64_STANDARD.encode(services.password_hasher.hash(password).await?))
 }
 
 async fn authenticate(

@@ -16,7 +16,7 @@ use retcd_telemetry::rpc::{Effect, LimitedMember, Rpc};
 use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
-use super::Services;
+use super::{Services, required_auth};
 use crate::node::NodeHandle;
 
 /// Refuses a call that requires a leader when this member knows none, and does not learn of one soon.
@@ -30,8 +30,10 @@ pub(super) async fn require_leader(
     Ok(())
 }
 
-/// Refuses a call that this member does not serve because it is an arbiter, a learner or a shadow.
+/// Refuses a call that this member does not serve because it is an arbiter, a learner or a shadow, or waits for authentication to be
+/// enabled.
 pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
+    required_auth::check(services)?;
     if !services.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
         return Err(no_keys());
     }
@@ -193,7 +195,8 @@ pub(super) async fn authorize_with(
     action: Action<'_>,
 ) -> Result<Option<Identity>, RpcError> {
     if !services.reader.auth_is_enabled() {
-        return Ok(None);
+        // The stream may be older than an `auth disable`.
+        return required_auth::check(services).map(|()| None);
     }
     let caller = authenticate_with(services, credentials).await?;
     services

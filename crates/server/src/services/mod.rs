@@ -29,6 +29,7 @@ mod metering;
 mod migration;
 mod overview;
 pub(crate) mod peer_requests;
+pub(crate) mod required_auth;
 mod slow_calls;
 mod snapshot;
 mod values;

@@ -29,6 +29,7 @@ pub(super) struct Settings {
     setup: Choices,
     authority: Option<Authority>,
     backup_dir: PathBuf,
+    auth_file: Option<PathBuf>,
 }
 
 impl Settings {
@@ -41,7 +42,8 @@ impl Settings {
         }
         let backup_dir = dir.join("backup");
         std::fs::create_dir(&backup_dir).expect("a directory can be made");
-        Settings { setup: setup.clone(), authority, backup_dir }
+        let auth_file = setup.contains(&Choice::AuthFile).then(|| write_auth_file(dir));
+        Settings { setup: setup.clone(), authority, backup_dir, auth_file }
     }
 
     pub(super) fn has(&self, choice: Choice) -> bool {
@@ -161,7 +163,11 @@ impl Settings {
             (self.has(Choice::Backup) && host.kind != Kind::Arbiter && !host.is_shadow(), &backup),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
-        flags.chain(self.key_flag(&host.key_file())).collect()
+        let reads_users =
+            host.program == Program::Current && host.kind != Kind::Arbiter && !host.is_shadow();
+        let auth_file = self.auth_file.iter().filter(|_| reads_users);
+        let auth_file = auth_file.map(|path| format!("--auth-file={}", path.display()));
+        flags.chain(auth_file).chain(self.key_flag(&host.key_file())).collect()
     }
 
     /// The `etcdctl` of a program, with these endpoints and root's credentials.
@@ -212,6 +218,14 @@ impl Settings {
         let builder = builder.size_limits(MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX);
         builder.build().expect("the URL and the certificates are valid")
     }
+}
+
+fn write_auth_file(dir: &Path) -> PathBuf {
+    let path = dir.join("users.json");
+    let users = r#"{"users": [{"name": "root", "passwordFile": "root-password"}]}"#;
+    std::fs::write(dir.join("root-password"), ROOT_PASSWORD).expect("a file can be written");
+    std::fs::write(&path, users).expect("a file can be written");
+    path
 }
 
 fn bootstrap_flags(host: &Host, seeds: &str) -> Vec<String> {

@@ -23,6 +23,8 @@ words! {
 
         Mtls = "mtls",
         Auth = "auth",
+        /// Members of the programs under test have `--auth-file`, with the user root.
+        AuthFile = "auth-file",
         EqualKeys = "equal-keys",
         DifferentKeys = "different-keys",
         /// Encryption keys come from `--encryption-key-command` instead of a file.
@@ -131,6 +133,7 @@ const EXCLUSIVE: &[&[Choice]] = &[
     KEYS,
     &[Choice::SmallQuota, Choice::UnequalQuotas],
     &[Choice::OneMember, Choice::Mixed],
+    &[Choice::AuthFile, Choice::BeganOnLastRelease],
     &[Choice::V2Keys, Choice::Mixed],
     &[Choice::BeganOnEtcd34, Choice::Mixed],
     &[Choice::RefusedSettings, Choice::BeganOnLastRelease],
@@ -147,11 +150,12 @@ const EXCLUSIVE: &[&[Choice]] = &[
 
 /// What etcd does not have, so that no cluster of etcd begins with it.
 const NOT_ON_ETCD: &[Choice] =
-    &[Choice::TwoAndArbiter, Choice::Observer, Choice::Join, Choice::Limits];
+    &[Choice::TwoAndArbiter, Choice::Observer, Choice::Join, Choice::Limits, Choice::AuthFile];
 
 /// A choice that needs one of some others.
 const NEEDS: &[(Choice, &[Choice])] = &[
     (Choice::Mixed, ORIGINS),
+    (Choice::AuthFile, &[Choice::Auth]),
     (Choice::KeyCommand, KEYS),
     (Choice::RefusedSettings, ETCD_ORIGINS),
     (Choice::Shadow, MIXABLE_ORIGINS),

@@ -95,6 +95,10 @@ impl Focus {
         if origin(&setup.iter().chain(&drawn).copied().collect()).is_etcd() {
             drawn.extend(OF_MIGRATION.iter().filter(|_| rng.chance(MIGRATION_CHANCE)));
         }
+        // The Helm chart sets both.
+        if drawn.contains(&Choice::Auth) && drawn.contains(&Choice::Pinned) {
+            drawn.push(Choice::AuthFile);
+        }
         for choice in drawn {
             if self.without.contains(&choice) || setup.iter().any(|it| it.excludes(choice)) {
                 continue;

@@ -8,6 +8,7 @@
 mod access_log;
 mod arbiters;
 mod auth;
+mod auth_file;
 mod bad_input;
 mod cluster;
 mod commit_modes;
@@ -20,6 +21,7 @@ mod distance;
 mod elections;
 mod encryption;
 mod etcdctl_commands;
+mod exclusive_dir;
 mod faults;
 mod fixture;
 mod flags;

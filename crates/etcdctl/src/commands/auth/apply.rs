@@ -8,8 +8,8 @@ use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::etcdserverpb as pb;
 use retcd_client::{Client, Error, RpcError};
 use retcd_command_line::{Action, Command, Failure, Invocation};
+use retcd_tokens::auth_file::{AuthFile, Role, User};
 
-use super::plan::{Plan, Role, User};
 use super::{ROOT, enable_with_role};
 use crate::failure;
 use crate::print::write_out;
@@ -38,34 +38,21 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [path] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("auth apply command requires a file as its argument"));
     };
-    let mut plan = Plan::read(Path::new(OsStr::from_bytes(path)))?;
+    let plan = AuthFile::read(Path::new(OsStr::from_bytes(path)));
+    let mut plan = plan.map_err(|error| Failure::bad_args(error.to_string()))?;
     let session = Session::open(invocation)?;
     // A new password ends the caller's own login.
     plan.users.sort_by_key(|user| Some(user.name.as_str()) == session.user());
     let client = session.client_without_default_timeout();
     let roles = session.block_on(client.role_list(pb::AuthRoleListRequest {}));
     let roles = roles.map_err(|error| failure::request(&error))?.roles;
-    check_roles(&plan, &roles)?;
+    if let Some((user, role)) = plan.missing_role(&roles) {
+        return Err(Failure::bad_args(format!("user {user:?}: there is no role {role:?}")));
+    }
     let mut applier = Applier { client, report: String::new() };
     let applied = session.block_on(applier.apply(&plan, &roles));
     write_out(applier.report.as_bytes())?;
     applied.map_err(|error| failure::request(&error))
-}
-
-/// Checks that the roles of all users will exist.
-fn check_roles(plan: &Plan, existing: &[String]) -> Result<(), Failure> {
-    for user in &plan.users {
-        let is_known = |name: &&String| {
-            *name == ROOT
-                || existing.contains(name)
-                || plan.roles.iter().any(|role| role.name == **name)
-        };
-        if let Some(role) = user.roles.iter().find(|name| !is_known(name)) {
-            let name = &user.name;
-            return Err(Failure::bad_args(format!("user {name:?}: there is no role {role:?}")));
-        }
-    }
-    Ok(())
 }
 
 struct Applier {
@@ -75,7 +62,7 @@ struct Applier {
 }
 
 impl Applier {
-    async fn apply(&mut self, plan: &Plan, roles: &[String]) -> Result<(), Error> {
+    async fn apply(&mut self, plan: &AuthFile, roles: &[String]) -> Result<(), Error> {
         let mut is_enabled = self.client.auth_status(pb::AuthStatusRequest {}).await?.enabled;
         let needs_root = plan.users.iter().any(|user| user.roles.iter().any(|role| role == ROOT));
         let names =

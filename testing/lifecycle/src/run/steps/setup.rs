@@ -50,7 +50,9 @@ impl Run {
             () => &[Kind::Voter; 3],
         };
         // A host whose --join names only itself never bootstraps.
-        let (uses_join, is_mixed) = (has(Choice::Join) && kinds.len() > 1, has(Choice::Mixed));
+        // Where authentication is on from the start, the first hosts can join only with certificates.
+        let may_join = kinds.len() > 1 && (has(Choice::Mtls) || !has(Choice::AuthFile));
+        let (uses_join, is_mixed) = (has(Choice::Join) && may_join, has(Choice::Mixed));
         for (slot, &kind) in kinds.iter().enumerate() {
             self.create_host(kind, if is_mixed && slot == 0 { Program::Current } else { origin });
             self.hosts[slot].is_seed = slot < SEEDS_MAX;
@@ -95,8 +97,11 @@ impl Run {
             name: METERED_USER.to_owned(),
             permissions: vec![(METERED_PREFIX, "readwrite")],
         };
-        let mut commands =
-            vec![format!("user add root:{ROOT_PASSWORD}"), "user grant-role root root".to_owned()];
+        // With a file, the members have created root and enabled authentication.
+        let is_by_hand = !self.settings.has(Choice::AuthFile);
+        let root =
+            [format!("user add root:{ROOT_PASSWORD}"), "user grant-role root root".to_owned()];
+        let mut commands = if is_by_hand { root.to_vec() } else { Vec::new() };
         for User { name, permissions } in self.users.iter().chain([&metered]) {
             commands.extend([
                 format!("role add {name}"),
@@ -108,7 +113,7 @@ impl Run {
             };
             commands.extend(permissions.iter().map(grant));
         }
-        commands.push("auth enable".to_owned());
+        commands.extend(is_by_hand.then(|| "auth enable".to_owned()));
         for command in commands {
             let args: Vec<_> = command.split(' ').collect();
             self.until(PATIENCE, async |run| {

@@ -1,0 +1,205 @@
+//! `--auth-file`: a member that never serves without authentication.
+//!
+//! While authentication is off, the member refuses all calls and is not ready. It proposes the users and roles of the file, and enables
+//! authentication last. A crash in between leaves it off, so the next start repeats the work.
+//!
+//! Several members may do this at once. Each step can be repeated, and moves the state towards the file. The proposals have no user, so
+//! those that are applied after authentication was enabled are rejected: a slow member cannot undo what an administrator does later.
+
+use std::path::Path;
+
+use prost::Message;
+use retcd_api::authpb::{Permission, UserAddOptions};
+use retcd_api::error::{Code, RpcError};
+use retcd_api::etcdserverpb as pb;
+use retcd_config::Config;
+use retcd_state_machine::auth::{Identity, ROOT};
+use retcd_tokens::auth_file::{AuthFile, Role, User};
+
+use super::{Services, auth, decode};
+use crate::node::Request;
+use crate::reminder::Reminder;
+
+/// Why the file cannot enable authentication.
+#[derive(Debug, thiserror::Error)]
+#[error("--auth-file: {0}")]
+pub struct InvalidFile(String);
+
+/// Checks the file before the member starts.
+pub(crate) fn check_file(config: &Config) -> Result<(), InvalidFile> {
+    config.auth_file.as_deref().map(read).transpose().map(drop)
+}
+
+fn read(path: &Path) -> Result<AuthFile, InvalidFile> {
+    let file = AuthFile::read(path).map_err(|error| InvalidFile(error.to_string()))?;
+    let problem = if file.is_enabled == Some(false) {
+        "\"enabled\" must not be false".to_owned()
+    } else if file.users.iter().all(|user| user.name != ROOT) {
+        "authentication needs the user root".to_owned()
+    } else if let Some((user, role)) = file.missing_role(&[]) {
+        format!("user {user:?}: there is no role {role:?}")
+    } else {
+        return Ok(file);
+    };
+    Err(InvalidFile(format!("{}: {problem}", path.display())))
+}
+
+/// Refuses a call while authentication is required, but off. `Unavailable` makes clients try again.
+pub(super) fn check(services: &Services) -> Result<(), RpcError> {
+    if services.config.auth_file.is_none() || services.reader.auth_is_enabled() {
+        return Ok(());
+    }
+    let text = "etcdserver: this member serves only when authentication is enabled";
+    Err(RpcError::other(Code::Unavailable, text))
+}
+
+/// Refuses `auth disable`, which this member would undo.
+pub(super) fn check_disable(services: &Services) -> Result<(), RpcError> {
+    if services.config.auth_file.is_none() {
+        return Ok(());
+    }
+    let text = "etcdserver: authentication is required; to disable it, first restart all members without --auth-file";
+    Err(RpcError::other(Code::FailedPrecondition, text))
+}
+
+/// Enables authentication again if it was disabled through a member without the flag. Runs until it is dropped.
+pub(crate) async fn keep_enabled(services: &Services) {
+    while services.config.auth_file.is_some() {
+        tokio::time::sleep(services.config.election_timeout).await;
+        enable(services).await;
+    }
+}
+
+/// Returns when authentication is on, or at once if it is not required.
+pub(crate) async fn enable(services: &Services) {
+    let Some(path) = &services.config.auth_file else { return };
+    let mut warning = Reminder::default();
+    while !services.reader.auth_is_enabled() {
+        // The passwords may have changed since the start.
+        let outcome = match read(path) {
+            Ok(file) => apply(services, &file).await.map_err(|error| error.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+        match outcome {
+            Ok(()) => tracing::info!(path = %path.display(), "enabled authentication"),
+            // Another member was faster.
+            Err(_) if services.reader.auth_is_enabled() => {}
+            Err(error) => {
+                if warning.is_due() {
+                    tracing::warn!(error, "clients are refused until authentication is enabled");
+                }
+                tokio::time::sleep(services.config.heartbeat_interval).await;
+            }
+        }
+    }
+}
+
+async fn apply(services: &Services, file: &AuthFile) -> Result<(), RpcError> {
+    let proposer = Proposer { services, caller: None };
+    proposer.change(Request::AuthRoleAdd, &pb::AuthRoleAddRequest { name: ROOT.into() }).await?;
+    for role in &file.roles {
+        proposer.set_role(role).await?;
+    }
+    for user in &file.users {
+        proposer.set_user(user).await?;
+    }
+    proposer.change(Request::AuthEnable, &pb::AuthEnableRequest {}).await
+}
+
+struct Proposer<'a> {
+    services: &'a Services,
+    caller: Option<Identity>,
+}
+
+impl Proposer<'_> {
+    async fn set_role(&self, role: &Role) -> Result<(), RpcError> {
+        let name = || role.name.clone();
+        self.change(Request::AuthRoleAdd, &pb::AuthRoleAddRequest { name: name() }).await?;
+        let held: pb::AuthRoleGetResponse =
+            self.propose(Request::AuthRoleGet, &pb::AuthRoleGetRequest { role: name() }).await?;
+        for wanted in role.permissions.iter().filter(|wanted| !held.perm.contains(wanted)) {
+            let grant =
+                pb::AuthRoleGrantPermissionRequest { name: name(), perm: Some(wanted.clone()) };
+            self.change(Request::AuthRoleGrantPermission, &grant).await?;
+        }
+        for Permission { key, range_end, .. } in held.perm {
+            if !role.permissions.iter().any(|it| it.key == key && it.range_end == range_end) {
+                let revoke = pb::AuthRoleRevokePermissionRequest { role: name(), key, range_end };
+                self.change(Request::AuthRoleRevokePermission, &revoke).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_user(&self, user: &User) -> Result<(), RpcError> {
+        let name = || user.name.clone();
+        let hash = match user.password.clone() {
+            Some(password) => Some(auth::hash(self.services, password).await?),
+            None => None,
+        };
+        if hash.is_some() && self.services.reader.is_user_without_password(&user.name) {
+            // Such a user ignores a new password. Another member may enable authentication right after the deletion, so root adds it again.
+            self.change(Request::AuthUserDelete, &pb::AuthUserDeleteRequest { name: name() })
+                .await?;
+            let root =
+                Identity { user: ROOT.into(), revision: self.services.reader.auth_revision() };
+            Proposer { services: self.services, caller: Some(root) }.add_user(user, hash).await?;
+        } else {
+            self.add_user(user, hash.clone()).await?;
+            if let Some(hashed_password) = hash {
+                let change = pb::AuthUserChangePasswordRequest {
+                    name: name(),
+                    hashed_password,
+                    ..Default::default()
+                };
+                self.change(Request::AuthUserChangePassword, &change).await?;
+            }
+        }
+        let held: pb::AuthUserGetResponse =
+            self.propose(Request::AuthUserGet, &pb::AuthUserGetRequest { name: name() }).await?;
+        for role in held.roles.into_iter().filter(|role| !user.roles.contains(role)) {
+            let revoke = pb::AuthUserRevokeRoleRequest { name: name(), role };
+            self.change(Request::AuthUserRevokeRole, &revoke).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a user unless it exists, and grants its roles.
+    async fn add_user(&self, user: &User, hash: Option<String>) -> Result<(), RpcError> {
+        let add = pb::AuthUserAddRequest {
+            name: user.name.clone(),
+            options: Some(UserAddOptions { no_password: hash.is_none() }),
+            hashed_password: hash.unwrap_or_default(),
+            ..Default::default()
+        };
+        self.change(Request::AuthUserAdd, &add).await?;
+        for role in &user.roles {
+            let grant =
+                pb::AuthUserGrantRoleRequest { user: user.name.clone(), role: role.clone() };
+            self.change(Request::AuthUserGrantRole, &grant).await?;
+        }
+        Ok(())
+    }
+
+    /// Proposes a change. It is no error if the change has been made already.
+    async fn change(&self, request: Request, message: &impl Message) -> Result<(), RpcError> {
+        use RpcError::{PermissionNotGranted, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist};
+        match self.propose::<()>(request, message).await {
+            Err(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | PermissionNotGranted) => {
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn propose<R: Message + Default>(
+        &self,
+        request: Request,
+        message: &impl Message,
+    ) -> Result<R, RpcError> {
+        let node = &self.services.node;
+        let response =
+            node.propose(request, &message.encode_to_vec(), self.caller.as_ref())?.await?;
+        decode(response.body.into())
+    }
+}
