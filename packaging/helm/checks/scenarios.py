@@ -1,7 +1,8 @@
-"""The lives of five releases."""
+"""The lives of six releases."""
 
 import secrets
 import shutil
+import subprocess
 
 import steps
 from control_plane import Object, make_certificate
@@ -115,6 +116,13 @@ def mishaps(release: Release) -> None:
 
         release.refuses("cannot change", containerPorts={"peer": 2390})
         release.refuses("is not the one in the Secret", auth={"rbac": {"rootPassword": "another"}})
+        rejected: Object = {"persistence": {"size": "16Gi"}}
+        for change in (rejected, {"podLabels": {"a": "no label"}}):
+            release.refuses("an upgrade of its own", replicaCount=1, **change)
+        release.refuses("Forbidden", **rejected)
+        release.refuses("an upgrade of its own", replicaCount=1, **rejected)
+        release.settle()
+        release.passed("no member is removed together with a change that Kubernetes rejects")
         steps.scale(release, 1)
         steps.scale(release, 3)
     release.passed(writer.verify())
@@ -155,7 +163,15 @@ def defaults(release: Release) -> None:
     release.stop(0, 1, 2)
     release.resume(0, 1, 2)
     release.settle()
-    release.passed("without volumes, the pods found a cluster again")
+    assert "user name is empty" in release.pod(0).execute("etcdctl", "put", "new/a", "1")[1]
+    assert "OK" in release.pod(0).execute("etcdctl", "--user=bob:second", "--command-timeout=60s", "put", "new/a", "1")[1]
+    release.passed("without volumes, the pods found a cluster again, with its users")
+
+    password = release.secret(NAME)["etcd-root-password"].decode()
+    assert release.attempt("--no-hooks", "--wait", auth={"rbac": {"create": False}}).returncode == 0
+    release.pod(0).execute("etcdctl", f"--user=root:{password}", "--command-timeout=60s", "auth", "disable")
+    assert "OK" in release.pod(0).execute("etcdctl", "put", "a", "1")[1]
+    release.passed("authentication is switched off as the manual says")
 
 
 def migration(release: Release) -> None:
@@ -231,4 +247,34 @@ def maintenance(release: Release) -> None:
     release.passed(f"scaled to 0 and back: {writer.verify()}")
 
 
-ALL = {scenario.__name__: scenario for scenario in (life, mishaps, defaults, migration, maintenance)}
+def strangers(release: Release) -> None:
+    """The volume of another chart, and a client whose certificate has the members' authority."""
+    claim = f"data-{NAME}-0"
+    volume = release.add_claim(claim)
+    volume.joinpath("data").mkdir()
+    volume.joinpath("data/member_id").write_text("8e9e05c52164694d\n")
+    files = sorted(volume.rglob("*"))
+    release.refuses("belongs to another chart")
+    labels = {"metadata": {"labels": {"app.kubernetes.io/component": "member"}}}
+    release.api.call("PATCH", release.namespace, f"persistentvolumeclaims/{claim}", labels)
+    assert release.attempt("--no-hooks", replicaCount=1).returncode == 0
+    until("the pod refuses the volume", lambda: "member_id belongs to etcd" in release.pod(0).log.read_text())
+    assert sorted(volume.rglob("*")) == files, "the pod has written to the volume"
+    release.passed("the chart refuses the claim of another chart, and the pod its files")
+    release.uninstall()
+    release.delete_claims(0)
+
+    work = release.work
+    make_certificate(work / "cert.pem", work / "key.pem", f"DNS:*.{NAME}-headless.{release.namespace}.svc.cluster.local,IP:127.0.0.1")
+    authority = (work / "cert.pem").read_text()
+    release.add_secret("given", {"cert.pem": authority, "key.pem": (work / "key.pem").read_text(), "ca.crt": authority})
+    request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=walk", "-addext", "basicConstraints=CA:FALSE"]
+    issue = ["-CA", "cert.pem", "-CAkey", "key.pem", "-out", "client.pem", "-keyout", "client-key.pem"]
+    subprocess.run([*request, *issue], cwd=work, check=True, capture_output=True)
+    release.apply(replicaCount=1, auth={"peer": {"existingSecret": "given"}})
+    assert steps.peer_port_accepts(release.pod(0), work / "cert.pem", work / "key.pem")
+    assert not steps.peer_port_accepts(release.pod(0), work / "client.pem", work / "client-key.pem")
+    release.passed("the peer port refuses a client's certificate with the members' authority and common name")
+
+
+ALL = {scenario.__name__: scenario for scenario in (life, mishaps, defaults, migration, maintenance, strangers)}

@@ -1,8 +1,10 @@
 """Steps of the walk that check more than that the cluster settles."""
 
 import re
+import ssl
 import threading
 import urllib.request
+from pathlib import Path
 
 from control_plane import ApiError
 from pod import Pod
@@ -65,6 +67,17 @@ def may_evict(release: Release, ordinal: int) -> bool:
         if error.status == 429:
             return False
         raise
+    return True
+
+
+def peer_port_accepts(pod: Pod, certificate: Path, key: Path) -> bool:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    tls.load_cert_chain(certificate, key)
+    try:
+        urllib.request.urlopen(f"https://{pod.address}:2380/members", timeout=30, context=tls).close()
+    except OSError:
+        return False
     return True
 
 

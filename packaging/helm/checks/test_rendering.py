@@ -6,14 +6,11 @@ import subprocess
 import tempfile
 import tomllib
 import unittest
-from pathlib import Path
 
 import yaml
 from control_plane import Object
 from release import CHART
-
-VALUES = Path(__file__).parent / "values"
-REPOSITORY = CHART.parents[2]
+from rendering import REPOSITORY, VALUES, helm, member_pod, one, render, settings
 
 # Arguments of --set, and a part of the message.
 REFUSED = {
@@ -46,32 +43,11 @@ REFUSED = {
     "podManagementPolicy=OrderedReady": "must be Parallel",
     "extraEnvVars[0].name=ETCD_INITIAL_CLUSTER_STATE": "remove ETCD_INITIAL_CLUSTER_STATE",
     "image.repository=bitnamilegacy/etcd": "needs an image of retcd",
+    "image.registry=registry.k8s.io,image.repository=etcd": "needs an image of retcd",
+    "extraEnvVars[0].name=ETCD_AUTH_FILE": "remove ETCD_AUTH_FILE",
     "disasterRecovery.enabled=true": "set backup.url",
     "configuration=name: a": "use extraEnvVars",
 }
-
-
-def helm(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["helm", "template", "my", str(CHART), "--kube-version=1.34.0", *arguments], capture_output=True, text=True)
-
-
-def render(*arguments: str) -> list[Object]:
-    result = helm(*arguments)
-    assert result.returncode == 0, result.stderr
-    return [found for found in yaml.safe_load_all(result.stdout) if found]
-
-
-def one(objects: list[Object], kind: str, suffix: str = "") -> Object:
-    (found,) = (it for it in objects if it["kind"] == kind and it["metadata"]["name"].endswith(suffix))
-    return found
-
-
-def member_pod(objects: list[Object]) -> Object:
-    return dict(one(objects, "StatefulSet")["spec"]["template"])
-
-
-def settings(objects: list[Object]) -> list[tuple[str, str | None]]:
-    return [(variable["name"], variable.get("value")) for variable in member_pod(objects)["spec"]["containers"][0]["env"]]
 
 
 class Rendering(unittest.TestCase):
@@ -142,7 +118,7 @@ class Rendering(unittest.TestCase):
         self.assertIn("--to-revision=12345678901", one(objects, "Job", "-restore")["spec"]["template"]["spec"]["containers"][0]["args"])
 
     def test_applications_find_what_bitnamis_chart_gave_them(self) -> None:
-        objects = render(f"--values={VALUES}/from-bitnami.yaml", "--set=auth.rbac.create=true")
+        objects = render(f"--values={VALUES}/from-bitnami.yaml", "--set=auth.rbac.create=true,auth.rbac.enabled=true")
         self.assertEqual(one(objects, "Service", "my-etcd")["spec"]["ports"][0]["port"], 12379)
         self.assertIn("etcd-root-password", one(objects, "Secret", "my-etcd")["data"])
 
@@ -150,7 +126,7 @@ class Rendering(unittest.TestCase):
         objects = render(f"--values={VALUES}/cert-manager.yaml")
         issued = {it["spec"]["secretName"]: it["spec"] for it in objects if it["kind"] == "Certificate"}
         issuers = set()
-        for volume in member_pod(objects)["spec"]["volumes"]:
+        for volume in (it for it in member_pod(objects)["spec"]["volumes"] if "secret" in it):
             certificate = issued[volume["secret"]["secretName"]]
             self.assertIn("my-retcd-4.my-retcd-headless.default.svc.cluster.local", certificate["dnsNames"])
             issuers.add(one(objects, "Issuer", certificate["issuerRef"]["name"])["spec"]["ca"]["secretName"])

@@ -1,7 +1,7 @@
 # Values of the chart. docs/helm.md is its manual. Names are those of Bitnami's etcd chart where they mean the same.
 # Labels, annotations, names of Secrets and whole pieces of Kubernetes objects may contain templates.
 
-# Members: 1, 3 or 5. Change it with `helm upgrade`, not with `kubectl scale`.
+# Members: 1, 3 or 5. Change it with `helm upgrade`, not with `kubectl scale`. Lower it in an upgrade that changes nothing else.
 replicaCount: 3
 
 image:
@@ -34,7 +34,7 @@ extraDeploy: []
 
 auth:
   rbac:
-    # Creates the user root and enables authentication.
+    # Creates the user root and enables authentication. Members never serve without it.
     create: true
     # Empty: a random one, in the Secret with the chart's full name.
     rootPassword: ""
@@ -190,14 +190,14 @@ service:
     annotations: {}
 
 networkPolicy:
-  # Only members reach the peer port.
+  # Only members reach the peer port. The policies also allow what members and Jobs need in a namespace that denies all traffic.
   enabled: true
   # false: only pods with the label FULLNAME-client=true, and those selected below, reach the client and metrics ports.
   allowExternal: true
   ingressNSMatchLabels: {}
   ingressNSPodMatchLabels: {}
   extraIngress: []
-  # false: members reach only each other and DNS. A backup in an object store then needs `extraEgress`.
+  # false: members and Jobs reach only members and DNS. A backup in an object store then needs `extraEgress`.
   allowExternalEgress: true
   extraEgress: []
 

@@ -1,15 +1,14 @@
 {{/*
 The certificates that have to be issued, by the chart or by cert-manager, as a map: side -> suffix of the Secret -> certificate.
 
-Clients and peers have different authorities, so that no client can pose as a member. Names cover five pods at every size.
+Clients and peers have different authorities, unless the values name an issuer. Names cover five pods at every size.
 */}}
 {{- define "retcd.certificates" -}}
-{{- $fullname := include "retcd.fullname" . }}{{ $domain := include "retcd.podDomain" . }}{{ $namespace := .Release.Namespace -}}
-{{- $pods := list -}}
-{{- range until 5 }}{{ $pods = append $pods (printf "%s-%d.%s" $fullname . $domain) }}{{ end -}}
+{{- $fullname := include "retcd.fullname" . }}{{ $namespace := .Release.Namespace -}}
+{{- $pods := include "retcd.podHosts" . | splitList "," -}}
 {{- with .Values.auth.peer }}{{ if and .secureTransport (not .existingSecret) }}
 peer:
-  peer-tls: {commonName: {{ $fullname }}-peer, dnsNames: {{ toJson $pods }}, ipAddresses: []}
+  peer-tls: {commonName: {{ $fullname }}-peer, dnsNames: {{ include "retcd.allowedPeerNames" $ | append $pods | compact | toJson }}, ipAddresses: []}
 {{- end }}{{ end }}
 {{- with .Values.auth.client }}{{ if and .secureTransport (not .existingSecret) }}
 {{- $names := append $pods "localhost" }}{{ $addresses := list "127.0.0.1" }}
@@ -26,4 +25,21 @@ client:
   cert-{{ . }}: {commonName: {{ quote . }}, dnsNames: [], ipAddresses: []}
   {{- end }}
 {{- end }}{{ end }}
+{{- end }}
+
+{{/* The host names of all five possible pods, with commas. */}}
+{{- define "retcd.podHosts" -}}
+{{- range until 5 }}{{ if . }},{{ end }}{{ include "retcd.fullname" $ }}-{{ . }}.{{ include "retcd.podDomain" $ }}{{ end -}}
+{{- end }}
+
+{{/*
+The names of which a peer's certificate must have one, with commas. Empty if its authority signs for members only.
+
+These are host names, since a common name is that of a user, and the same in every namespace. A certificate that the chart requests gets a
+name that the server certificate for clients lacks.
+*/}}
+{{- define "retcd.allowedPeerNames" -}}
+{{- if .Values.auth.peer.existingSecret }}{{ include "retcd.podHosts" . }}
+{{- else if and .Values.certManager.enabled .Values.certManager.issuerRef }}peer.{{ include "retcd.podDomain" . }}
+{{- end -}}
 {{- end }}

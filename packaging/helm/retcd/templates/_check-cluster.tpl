@@ -18,7 +18,11 @@
 {{- with lookup "v1" "PersistentVolumeClaim" $namespace $name -}}
 {{- $hasClaims = true -}}
 {{- $peerUrls = append $peerUrls (dig "metadata" "annotations" "retcd/peer-url" "" .) -}}
-{{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "etcd" }}{{ fail (printf "the claim %s %s" $name $foreign) }}{{ end -}}
+{{- /* An installed release asks only about the claims that it begins to use. */ -}}
+{{- $isNew := or (not (get $record "retcd/size")) (and (ge $ordinal $oldSize) (lt $ordinal $size)) -}}
+{{- if and $isNew (not (include "retcd.isOwnClaim" .)) -}}
+{{- fail (printf "the claim %s %s. If you have made the claim for this release, label it app.kubernetes.io/component=member" $name $foreign) -}}
+{{- end -}}
 {{- /* That of pod 0 may be left from a restore that has failed. etcdutl refuses it if it has data. */ -}}
 {{- if and $source $.Release.IsInstall (gt $ordinal 0) -}}
 {{- fail (printf "a restore needs new volumes, but the claim %s exists: choose another name for the release, or delete the old claims" $name) -}}
@@ -45,6 +49,11 @@
 {{- end -}}
 {{- if and (lt $size $oldSize) (not .Values.preUpgradeJob.enabled) -}}
 {{- fail "scaling down needs preUpgradeJob.enabled=true, which removes the members" -}}
+{{- end -}}
+{{- /* After an upgrade that failed, the StatefulSet may still have its earlier size. */ -}}
+{{- $isShrinking := and (lt $size $oldSize) (lt $size (dig "spec" "replicas" $oldSize $set | default $oldSize | int)) -}}
+{{- if and $isShrinking (ne (dig "metadata" "annotations" "retcd/values-checksum" "" $set) (include "retcd.valuesChecksum" .)) -}}
+{{- fail (printf "scale down in an upgrade of its own: members are removed before Kubernetes can reject other changes. First upgrade with replicaCount=%d, then change only that value" $oldSize) -}}
 {{- end -}}
 
 {{- $admin := include "retcd.users" . | fromYamlArray | first -}}

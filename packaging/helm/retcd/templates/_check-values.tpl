@@ -75,9 +75,9 @@
 {{- fail "choose one of metrics.podMonitor and serviceMonitor: both would count each member twice" -}}
 {{- end -}}
 
-{{- $reserved := "^ETCD_(NAME|DATA_DIR|JOIN|CONFIG_FILE|FORCE_NEW_CLUSTER|ROOT_PASSWORD|DISCOVERY.*|INITIAL_CLUSTER(_STATE)?|INITIAL_ADVERTISE_PEER_URLS)$" -}}
+{{- $reserved := "^ETCD_(NAME|DATA_DIR|EXCLUSIVE_DIR|AUTH_FILE|ARBITER|JOIN|CONFIG_FILE|FORCE_NEW_CLUSTER|ROOT_PASSWORD|DISCOVERY.*|INITIAL_CLUSTER(_STATE)?|INITIAL_ADVERTISE_PEER_URLS)$" -}}
 {{- range .Values.extraEnvVars }}{{ if regexMatch $reserved .name -}}
-{{- fail (printf "extraEnvVars: remove %s. The chart decides on membership, data directory and root's password" .name) -}}
+{{- fail (printf "extraEnvVars: remove %s. The chart decides on membership, data directory and users" .name) -}}
 {{- end }}{{ end -}}
 {{- end }}
 

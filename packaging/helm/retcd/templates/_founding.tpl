@@ -39,6 +39,11 @@ ETCD_CLUSTER_ID: any
 data-{{ include "retcd.fullname" (first .) }}-{{ last . }}
 {{- end }}
 
+{{/* (CLAIM): not empty if this chart has made the claim, or the user has labeled it as a member's. */}}
+{{- define "retcd.isOwnClaim" -}}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/component" "" .) "member" }}true{{ end -}}
+{{- end }}
+
 {{- define "retcd.claimMetadata" -}}
 labels: {{- include "retcd.merged" (list . (include "retcd.selector" . | fromYaml) .Values.persistence.labels) | nindent 2 }}
 annotations:

@@ -20,6 +20,19 @@ affinity:
 {{- end }}
 {{- end }}
 
+{{- define "retcd.jobResources" -}}
+{{- .Values.jobs.resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson -}}
+{{- end }}
+
+{{/* The first container of each pod. etcd's tools would run some of the commands, and report success for others that they do not have. */}}
+{{- define "retcd.checkImage" -}}
+name: image-must-be-retcd
+{{ include "retcd.containerBasics" . }}
+command: [etcd]
+args: [{{ include "retcd.ownFlag" . }}, --version]
+resources: {{ include "retcd.jobResources" . }}
+{{- end }}
+
 {{/* The spec of a Job, with the arguments of "retcd.etcdctlPod". */}}
 {{- define "retcd.etcdctlJob" -}}
 backoffLimit: 6
@@ -38,8 +51,10 @@ With "needsUsers" it mounts users and passwords. With "isEarly" it starts althou
 {{- $hasTls := $root.Values.auth.client.secureTransport -}}
 {{ include "retcd.jobPodBasics" $root }}
 {{- range $kind, $commands := dict "initContainers" (initial .commands) "containers" (list (last .commands)) }}
-{{- if $commands }}
 {{ $kind }}:
+  {{- if eq $kind "initContainers" }}
+  - {{- include "retcd.checkImage" $root | nindent 4 }}
+  {{- end }}
   {{- range $commands }}
   - name: {{ .name }}
     {{- include "retcd.containerBasics" $root | nindent 4 }}
@@ -62,7 +77,7 @@ With "needsUsers" it mounts users and passwords. With "isEarly" it starts althou
         valueFrom:
           secretKeyRef: {name: {{ quote (first $users).secret }}, key: {{ quote (first $users).key }}, optional: {{ $isEarly }}}
       {{- end }}
-    resources: {{ $root.Values.jobs.resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson }}
+    resources: {{ include "retcd.jobResources" $root }}
     {{- if or $hasTls $.needsUsers }}
     volumeMounts:
       {{- if $hasTls }}
@@ -74,7 +89,6 @@ With "needsUsers" it mounts users and passwords. With "isEarly" it starts althou
     {{- end }}
   {{- end }}
 {{- end }}
-{{- end }}
 {{- if or $hasTls .needsUsers }}
 volumes:
   {{- if $hasTls }}
@@ -85,14 +99,7 @@ volumes:
   {{- end }}
   {{- if .needsUsers }}
   - name: users
-    projected:
-      sources:
-        - configMap: {name: {{ include "retcd.fullname" $root }}-users}
-        {{- range $index, $user := $users }}
-        {{- if $user.secret }}
-        - secret: {name: {{ quote $user.secret }}, items: [{key: {{ quote $user.key }}, path: password-{{ $index }}}]}
-        {{- end }}
-        {{- end }}
+    {{- include "retcd.usersVolume" $root | nindent 4 }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -4,6 +4,10 @@
 {{- define "retcd.settings" -}}
 {{- $auth := .Values.auth }}{{ $ports := .Values.containerPorts -}}
 ETCD_DATA_DIR: /var/lib/etcd/data
+ETCD_EXCLUSIVE_DIR: /var/lib/etcd
+{{- if include "retcd.hasAuth" . }}
+ETCD_AUTH_FILE: /etc/retcd/users/users.json
+{{- end }}
 ETCD_LISTEN_CLIENT_URLS: {{ $auth.client.secureTransport | ternary "https" "http" }}://0.0.0.0:{{ $ports.client }}
 ETCD_LISTEN_PEER_URLS: {{ $auth.peer.secureTransport | ternary "https" "http" }}://0.0.0.0:{{ $ports.peer }}
 ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:{{ $ports.metrics }}
@@ -25,7 +29,9 @@ ETCD_PEER_CERT_FILE: /etc/retcd/peer/tls.crt
 ETCD_PEER_KEY_FILE: /etc/retcd/peer/tls.key
 ETCD_PEER_TRUSTED_CA_FILE: /etc/retcd/peer/ca.crt
 ETCD_PEER_CLIENT_CERT_AUTH: "true"
-{{- if not (or $auth.peer.existingSecret (and .Values.certManager.enabled .Values.certManager.issuerRef)) }}
+{{- with include "retcd.allowedPeerNames" . }}
+ETCD_PEER_CERT_ALLOWED_HOSTNAME: {{ . }}
+{{- else }}
 {{- /* This authority signs for members only, so a peer need not wait until DNS has its new address. */}}
 ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION: "true"
 {{- end }}
@@ -74,6 +80,7 @@ encryption-key: {secretName: {{ include "retcd.render" (list $ .) | quote }}}
 {{- $selector := include "retcd.selector" . | fromYaml -}}
 {{- $secrets := include "retcd.memberSecrets" . | fromYaml -}}
 {{- $hasBackupClaim := and .Values.backup.url .Values.backup.existingClaim -}}
+{{- $hasAuth := include "retcd.hasAuth" . -}}
 {{- $scrape := dict -}}
 {{- if .Values.metrics.enabled -}}
 {{- $scrape = .Values.metrics.podAnnotations | default (dict "prometheus.io/scrape" "true" "prometheus.io/port" .Values.containerPorts.metrics) -}}
@@ -102,6 +109,7 @@ spec:
     - name: etcd
       {{- include "retcd.containerBasics" . | nindent 6 }}
       command: [etcd]
+      args: [{{ include "retcd.ownFlag" . }}]
       envFrom:
         {{- with include "retcd.extraEnvFrom" (list . .Values.backup.credentialsSecret) | trim }}
         {{- . | nindent 8 }}
@@ -113,7 +121,14 @@ spec:
           valueFrom:
             fieldRef: {fieldPath: metadata.name}
         {{- $settings := include "retcd.settings" . | fromYaml }}
-        {{- range .Values.extraEnvVars }}{{ $_ := unset $settings .name }}{{ end }}
+        {{- range .Values.extraEnvVars }}
+        {{- $_ := unset $settings .name }}
+        {{- if and (eq .name "ETCD_PEER_CERT_ALLOWED_CN") (or .value .valueFrom) }}{{ $_ := unset $settings "ETCD_PEER_CERT_ALLOWED_HOSTNAME" }}{{ end }}
+        {{- end }}
+        {{- if and $settings.ETCD_PEER_CERT_ALLOWED_HOSTNAME (or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret) }}
+        {{- /* A member does not start with both lists. */}}
+        - {name: ETCD_PEER_CERT_ALLOWED_CN, value: ""}
+        {{- end }}
         {{- range $name, $value := $settings }}
         {{- if $value }}
         - {name: {{ $name }}, value: {{ quote $value }}}
@@ -148,6 +163,9 @@ spec:
         {{- range $name, $_ := $secrets }}
         - {name: {{ $name }}, mountPath: /etc/retcd/{{ $name }}, readOnly: true}
         {{- end }}
+        {{- if $hasAuth }}
+        - {name: retcd-users, mountPath: /etc/retcd/users, readOnly: true}
+        {{- end }}
         {{- if $hasBackupClaim }}
         - {name: backup, mountPath: /backup}
         {{- end }}
@@ -157,13 +175,17 @@ spec:
     {{- with .Values.sidecars }}
     {{- include "retcd.render" (list $ .) | nindent 4 }}
     {{- end }}
-  {{- if or $secrets $hasBackupClaim .Values.extraVolumes (not .Values.persistence.enabled) }}
+  {{- if or $secrets $hasAuth $hasBackupClaim .Values.extraVolumes (not .Values.persistence.enabled) }}
   volumes:
     {{- if not .Values.persistence.enabled }}
     - {name: data, emptyDir: {}}
     {{- end }}
     {{- range $name, $secret := $secrets }}
     - {name: {{ $name }}, secret: {{ toJson $secret }}}
+    {{- end }}
+    {{- if $hasAuth }}
+    - name: retcd-users
+      {{- include "retcd.usersVolume" . | nindent 6 }}
     {{- end }}
     {{- if $hasBackupClaim }}
     - {name: backup, persistentVolumeClaim: {claimName: {{ include "retcd.render" (list . .Values.backup.existingClaim) | quote }}}}

@@ -89,3 +89,14 @@ annotations: {{- include "retcd.merged" (list $root .annotations $root.Values.co
 {{- define "retcd.servicePort" -}}
 {{- .Values.service.port | default .Values.service.ports.client -}}
 {{- end }}
+
+{{/*
+APISIX finds the Secret with root's password by this template of Bitnami's library chart. All charts of a release share their templates,
+so it must give Bitnami's result for any chart.
+*/}}
+{{- define "common.names.fullname" -}}
+{{- $name := .Values.nameOverride | default .Chart.Name -}}
+{{- $release := regexReplaceAll "(-?[^a-z0-9-])+-?" (lower .Release.Name) "-" -}}
+{{- $joined := contains $name $release | ternary $release (printf "%s-%s" $release $name) -}}
+{{- .Values.fullnameOverride | default $joined | trunc 63 | trimSuffix "-" -}}
+{{- end }}

@@ -38,6 +38,14 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- include "retcd.securityContext" (list . .Values.containerSecurityContext) | nindent 2 }}
 {{- end }}
 
+{{/*
+A flag that changes nothing, and that only retcd has. With it etcd exits at once. Otherwise etcd would ignore the variables that it does
+not know, and each pod would start a cluster of its own.
+*/}}
+{{- define "retcd.ownFlag" -}}
+--arbiter=false
+{{- end }}
+
 {{- define "retcd.memberResources" -}}
 {{- .Values.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toYaml -}}
 {{- end }}

@@ -29,7 +29,7 @@ and then the `password` from the values.
 {{- end }}
 {{- end }}
 
-{{/* The file for `etcdctl auth apply`. */}}
+{{/* The file for `etcdctl auth apply` and for the members' --auth-file. */}}
 {{- define "retcd.authFile" -}}
 {{- $users := list -}}
 {{- range $index, $user := include "retcd.users" . | fromYamlArray -}}
@@ -38,4 +38,16 @@ and then the `password` from the values.
 {{- $users = append $users $entry -}}
 {{- end -}}
 {{- dict "enabled" true "roles" .Values.auth.rbac.roles "users" $users | toPrettyJson -}}
+{{- end }}
+
+{{/* The source of a volume with that file and the passwords. */}}
+{{- define "retcd.usersVolume" -}}
+projected:
+  sources:
+    - configMap: {name: {{ include "retcd.fullname" . }}-users}
+    {{- range $index, $user := include "retcd.users" . | fromYamlArray }}
+    {{- if $user.secret }}
+    - secret: {name: {{ quote $user.secret }}, items: [{key: {{ quote $user.key }}, path: password-{{ $index }}}]}
+    {{- end }}
+    {{- end }}
 {{- end }}

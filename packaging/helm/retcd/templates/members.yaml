@@ -19,3 +19,12 @@ data:
   {{- range list 1 3 }}
   MEMBERS_BEYOND_{{ . }}: {{ include "retcd.urls" (list $ "peer" (untilStep . $size 1 | reverse)) | quote }}
   {{- end }}
+  {{- /* What the hook of that release reports, unless the next ConfigMap overrides it. See _shrinking.tpl. */}}
+  {{- range list 1 3 }}
+  REFUSAL_FOR_{{ . }}: {{ gt $size . | ternary "scale-down-in-an-upgrade-that-changes-only-replicaCount" "" | quote }}
+  {{- end }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "retcd.metadata" (dict "root" . "suffix" (printf "values-%s" (include "retcd.valuesChecksum" .))) | nindent 2 }}
+data: {REFUSAL_FOR_1: "", REFUSAL_FOR_3: ""}

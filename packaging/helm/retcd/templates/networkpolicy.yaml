@@ -32,16 +32,7 @@ spec:
     {{- with $policy.extraIngress }}
     {{- include "retcd.render" (list $ .) | nindent 4 }}
     {{- end }}
-  egress:
-    {{- if $policy.allowExternalEgress }}
-    - {}
-    {{- else }}
-    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
-    - ports: [{port: {{ $ports.peer }}}, {port: {{ $ports.client }}}]
-      to:
-        - {{ $members }}
-    {{- with $policy.extraEgress }}
-    {{- include "retcd.render" (list $ .) | nindent 4 }}
-    {{- end }}
-    {{- end }}
+  egress: {{- include "retcd.egress" (list . (list $ports.peer $ports.client) $policy.allowExternalEgress) | nindent 4 }}
+---
+{{ include "retcd.jobPolicy" (dict "root" . "suffix" "jobs" "isOpen" $policy.allowExternalEgress) }}
 {{- end }}

@@ -2,9 +2,10 @@
 {{- include "retcd.checkForeignValues" . -}}
 {{- include "retcd.checkCluster" . -}}
 {{- $pod := include "retcd.memberPod" . -}}
+{{- $checksums := dict "retcd/pod-checksum" (sha256sum $pod) "retcd/values-checksum" (include "retcd.valuesChecksum" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{- include "retcd.metadata" (dict "root" . "annotations" (dict "retcd/pod-checksum" (sha256sum $pod))) | nindent 2 }}
+metadata: {{- include "retcd.metadata" (dict "root" . "annotations" $checksums) | nindent 2 }}
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "retcd.fullname" . }}-headless

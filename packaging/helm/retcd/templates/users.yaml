@@ -20,8 +20,9 @@ data:
 {{- end }}
 {{- if .Release.IsInstall }}
 {{- /*
-The hook in hooks/finish.yaml does the same, and reports failures. But `helm install --wait` runs hooks only when all pods are ready,
-and an application in the same release may not be ready before it can log in.
+Members create the users only if authentication is off, so a restored cluster or old volumes may lack some. The hook in hooks/finish.yaml
+adds them, too. But `helm install --wait` runs hooks only when all pods are ready, and an application in the same release may not be ready
+before it can log in.
 */}}
 {{- $spec := include "retcd.etcdctlJob" (dict "root" . "commands" (list (include "retcd.applyUsers" . | fromYaml)) "needsUsers" true) }}
 {{- $checksum := print (include "retcd.authFile" .) $spec | sha256sum | trunc 8 }}

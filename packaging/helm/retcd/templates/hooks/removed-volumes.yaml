@@ -6,7 +6,7 @@ is deleted. The StatefulSet's own `whenScaled: Delete` would also delete all dat
 {{- $hook := include "retcd.hook" (list "post-upgrade" 2) | fromYaml }}
 {{- range untilStep (int .Values.replicaCount) 5 1 }}
 {{- $name := include "retcd.claimName" (list $ .) }}
-{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $name }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $name | include "retcd.isOwnClaim" }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

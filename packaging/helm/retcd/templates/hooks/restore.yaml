@@ -39,6 +39,8 @@ spec:
       {{- with $restore.serviceAccountName | default (.Values.serviceAccount.create | ternary "" .Values.serviceAccount.name) }}
       serviceAccountName: {{ quote . }}
       {{- end }}
+      initContainers:
+        - {{- include "retcd.checkImage" . | nindent 10 }}
       containers:
         - name: restore
           {{- include "retcd.containerBasics" . | nindent 10 }}

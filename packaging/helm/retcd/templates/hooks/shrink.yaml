@@ -13,6 +13,7 @@ metadata:
   {{- include "retcd.metadata" (dict "root" . "suffix" "shrink" "annotations" (include "retcd.hook" (list $events 0) | fromYaml)) | nindent 2 }}
 data:
   MEMBERS_BEYOND_{{ $size }}: ""
+  REFUSAL_FOR_{{ $size }}: ""
 ---
 apiVersion: batch/v1
 kind: Job
@@ -23,5 +24,12 @@ spec:
     (dict "configMapRef" (dict "name" (printf "%s-shrink" $fullname) "optional" true))
     (dict "configMapRef" (dict "name" (printf "%s-members" $fullname) "optional" true)) }}
   {{- $remove := dict "name" "remove-members" "args" (list "member" "remove" (printf "--peer-urls=$(MEMBERS_BEYOND_%d)" $size)) "envFrom" $lists }}
-  {{- include "retcd.etcdctlJob" (dict "root" . "commands" (list $remove) "isEarly" true) | nindent 2 }}
+  {{- $commands := list $remove }}
+  {{- if not (include "retcd.canLookUp" .) }}
+  {{- /* etcdctl accepts an empty list, and fails with any text that is no URL. See _shrinking.tpl. */}}
+  {{- $same := dict "configMapRef" (dict "name" (printf "%s-values-%s" $fullname (include "retcd.valuesChecksum" .)) "optional" true) }}
+  {{- $arguments := list "member" "remove" (printf "--peer-urls=$(REFUSAL_FOR_%d)" $size) }}
+  {{- $commands = prepend $commands (dict "name" "check-values" "args" $arguments "envFrom" (append $lists $same)) }}
+  {{- end }}
+  {{- include "retcd.etcdctlJob" (dict "root" . "commands" $commands "isEarly" true) | nindent 2 }}
 {{- end }}
