@@ -232,6 +232,10 @@ settings! {
     leader_priority(u32) = "leader-priority";
     /// `--compress-values`: a database of more than 16 MiB stores values compressed, unless its quota is below 256 MiB. Default: `true`.
     compress_values(bool) = "compress-values";
+    /// `--auth-file`: file of `etcdctl auth apply`; while authentication is off, this member refuses clients, creates these users and enables it.
+    auth_file(path) = "auth-file";
+    /// `--exclusive-dir`: directory that contains data-dir, such as a volume's mount point; with data of etcd in it, this member exits and neither converts that data nor starts empty.
+    exclusive_dir(path) = "exclusive-dir";
     /// `--access-log`: file with one JSON line per call that changes something, rotated as --log-rotation-config-json says; or journal, stdout, stderr.
     access_log(path) = "access-log";
     /// `--access-log-reads`: the access log has reads and watches, too. Default: `false`.
