@@ -10,6 +10,9 @@ from release import NAME, Release
 from waiting import until
 from writer import Writer
 
+# A member checks passwords at a low priority, which takes long on a busy machine.
+PATIENT = ("--dial-timeout=60s", "--command-timeout=60s")
+
 
 def secured(release: Release, size: int) -> Writer:
     """Installs a cluster with everything on, and returns its application."""
@@ -135,13 +138,13 @@ def defaults(release: Release) -> None:
     password = release.secret(NAME)["etcd-root-password"].decode()
     writer = Writer(release, "http", f"--user=root:{password}")
     with writer.running():
-        assert "user name is empty" in release.pod(0).execute("etcdctl", "get", "app/1")[1]
+        assert "user name is empty" in release.pod(0).execute("etcdctl", *PATIENT, "get", "app/1")[1]
         for prefix, secret in (("old/", "first"), ("new/", "second")):
             role = {"name": "app", "permissions": [{"type": "write", "key": prefix, "prefix": True}]}
             rbac: Object = {"roles": [role], "users": [{"name": "bob", "password": secret, "roles": ["app"]}]}
             release.apply(auth={"rbac": rbac})
         for login, key, answer in (("second", "new/a", "OK"), ("second", "old/a", "permission denied"), ("first", "new/a", "failed")):
-            output = release.pod(0).execute("etcdctl", f"--user=bob:{login}", "--command-timeout=60s", "put", key, "1")[1]
+            output = release.pod(0).execute("etcdctl", f"--user=bob:{login}", *PATIENT, "put", key, "1")[1]
             assert answer in output, f"a put of {key} with the {login} password: {output}"
         release.passed("upgrades change passwords and permissions")
     steps.upgrade(release, auth={"rbac": rbac, "client": {"secureTransport": True}})
@@ -163,14 +166,14 @@ def defaults(release: Release) -> None:
     release.stop(0, 1, 2)
     release.resume(0, 1, 2)
     release.settle()
-    assert "user name is empty" in release.pod(0).execute("etcdctl", "put", "new/a", "1")[1]
-    assert "OK" in release.pod(0).execute("etcdctl", "--user=bob:second", "--command-timeout=60s", "put", "new/a", "1")[1]
+    assert "user name is empty" in release.pod(0).execute("etcdctl", *PATIENT, "put", "new/a", "1")[1]
+    assert "OK" in release.pod(0).execute("etcdctl", "--user=bob:second", *PATIENT, "put", "new/a", "1")[1]
     release.passed("without volumes, the pods found a cluster again, with its users")
 
     password = release.secret(NAME)["etcd-root-password"].decode()
     assert release.attempt("--no-hooks", "--wait", auth={"rbac": {"create": False}}).returncode == 0
-    release.pod(0).execute("etcdctl", f"--user=root:{password}", "--command-timeout=60s", "auth", "disable")
-    assert "OK" in release.pod(0).execute("etcdctl", "put", "a", "1")[1]
+    release.pod(0).execute("etcdctl", f"--user=root:{password}", *PATIENT, "auth", "disable")
+    assert "OK" in release.pod(0).execute("etcdctl", *PATIENT, "put", "a", "1")[1]
     release.passed("authentication is switched off as the manual says")
 
 
@@ -213,7 +216,7 @@ def maintenance(release: Release) -> None:
     release.apply(replicaCount=5)
     writer = Writer(release, "http", "--user=root:new")
     login = "--user=root:" + release.secret(NAME)["etcd-root-password"].decode()
-    release.pod(0).execute("etcdctl", login, "--command-timeout=60s", "user", "passwd", "root", "--interactive=false", stdin=b"new\n")
+    release.pod(0).execute("etcdctl", login, *PATIENT, "user", "passwd", "root", "--interactive=false", stdin=b"new\n")
     for name in (NAME, f"{NAME}-peer-tls"):
         api.call("DELETE", namespace, f"secrets/{name}")
     with writer.running():
