@@ -80,9 +80,19 @@ async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_clu
     open.with_env("ETCDCTL_USER", "root:root-secret").expect(&["auth", "disable"]);
     cluster.process(2).expect("clients are refused until", TIMEOUT);
     let guarded = etcdctl_of(&cluster, 2);
-    for line in ["put a 1", "get other --consistency=s", "member list", "user add me:mine"] {
-        let said = refusal(&guarded, &format!("--command-timeout=1s {line}"));
-        assert!(said.contains("only when authentication is enabled"), "{line}: {said}");
+    assert!(refusal(&guarded, "put a 1").contains("only when authentication is enabled"));
+    // etcdctl would repeat reads until its timeout.
+    for (path, body) in [
+        ("kv/range", r#"{"key": "YQ==", "serializable": true}"#),
+        ("watch", r#"{"create_request": {"key": "YQ=="}}"#),
+        ("cluster/member/list", "{}"),
+        ("auth/user/add", r#"{"name": "me"}"#),
+    ] {
+        let url = format!("http://{}/v3/{path}", cluster.endpoint(2));
+        let curl = ["--silent", "--noproxy", "*", "--max-time", "30", "--data", body, &url];
+        let said = Command::new("curl").args(curl).output().unwrap().stdout;
+        let said = String::from_utf8_lossy(&said);
+        assert!(said.contains("only when authentication is enabled"), "{path}: {said}");
     }
     assert!(get(&cluster.endpoint(2), "/readyz").0.contains("503"));
     assert!(get(&cluster.endpoint(2), "/livez").0.contains("200"));

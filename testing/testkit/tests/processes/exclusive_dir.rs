@@ -43,7 +43,10 @@ fn a_volume_with_data_of_etcd_is_refused_and_stays_as_it_is() {
         let mut etcd = start(volume.path(), &ports);
         etcd.expect(&format!("{name} belongs to etcd"), TIMEOUT);
         assert_eq!(etcd.wait(TIMEOUT).code(), Some(1));
-        assert_eq!(files_with(volume.path(), &[""]), [volume.path().join(name).display().to_string()]);
+        assert_eq!(
+            files_with(volume.path(), &[""]),
+            [volume.path().join(name).display().to_string()]
+        );
         assert_eq!(std::fs::read(volume.path().join(name)).unwrap(), database);
     }
 }
