@@ -134,6 +134,7 @@ const EXCLUSIVE: &[&[Choice]] = &[
     &[Choice::SmallQuota, Choice::UnequalQuotas],
     &[Choice::OneMember, Choice::Mixed],
     &[Choice::AuthFile, Choice::BeganOnLastRelease],
+    &[Choice::AuthFile, Choice::Mixed],
     &[Choice::V2Keys, Choice::Mixed],
     &[Choice::BeganOnEtcd34, Choice::Mixed],
     &[Choice::RefusedSettings, Choice::BeganOnLastRelease],
