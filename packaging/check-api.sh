@@ -61,8 +61,10 @@ for file in "$old"/json/*.json; do
     failed+=("$crate breaks semantic versioning")
   # cargo-semver-checks does not compare the types of arguments, results and fields.
   differences=$(cargo-public-api --omit blanket-impls diff "$file" "$new/$crate.json")
-  # A type may gain an auto trait, and so lose its negative implementation.
-  if grep '^-' <<<"$differences" | grep -vE '^-impl(<.*>)? !'; then failed+=("$crate has changed or lost the signatures above"); fi
+  # A type may gain an auto trait, and so lose its negative implementation. Programs cannot name `Freeze`.
+  if grep '^-' <<<"$differences" | grep -vE '^-impl(<.*>)? (!|core::marker::Freeze )'; then
+    failed+=("$crate has changed or lost the signatures above")
+  fi
   if sed -n '/^Added items/,$p' <<<"$differences" | grep -E '^\+(#\[[^]]*\] )*pub (struct|enum) ' | grep -vF '#[non_exhaustive]'; then
     failed+=("$crate has new types that are not #[non_exhaustive]")
   fi
