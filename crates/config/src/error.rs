@@ -78,7 +78,7 @@ pub enum Error {
     #[error("--{0} and --{1} cannot be used together")]
     Conflict(&'static str, &'static str),
     #[error(
-        "--{0} would be ignored, because a configuration file overrides all flags and variables: add `{0}: true` to the file"
+        "--{0} would be ignored, because a configuration file overrides all flags and variables: set `{0}` in the file"
     )]
     IgnoredSafeguard(&'static str),
     #[error("--{0} needs --{1}")]

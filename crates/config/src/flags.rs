@@ -79,7 +79,7 @@ pub static FLAGS: &[Flag] = &[
     flag("enable-grpc-gateway", "true", Bool, Member, "enable-grpc-gateway", "serve the JSON gateway under /v3/"),
     flag("raft-read-timeout", "5s", Duration, Member, "", "how long nothing may come from another member; lower values are raised to 5s"),
     flag("raft-write-timeout", "5s", Duration, Member, "", "how long another member may take no data; lower values are raised to 5s"),
-    flag("feature-gates", "", Gates, Member, "feature-gates", "feature gates to switch, such as FastLeaseKeepAlive=false; unknown names are an error"),
+    flag("feature-gates", "", Gates, Member, "feature-gates", "feature gates to switch, such as FastLeaseKeepAlive=false; unknown names are logged and ignored"),
     flag("initial-advertise-peer-urls", "http://localhost:2380", Urls, Clustering, "initial-advertise-peer-urls", "peer URLs told to the other members"),
     flag("initial-cluster", "default=http://localhost:2380", Text, Clustering, "initial-cluster", "bootstrap membership; a name may repeat for several URLs. Default is built from name and initial-advertise-peer-urls; cleared when discovery is used"),
     flag("initial-cluster-state", "new", OneOf(&["new", "existing"]), Clustering, "initial-cluster-state", "new = bootstrap, existing = join; ignored once a WAL exists"),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::check::{self, Origin};
 use super::error::Error;
-use super::flags::Known;
+use super::flags::{Flag, Known};
 use super::member_config::Config;
 use super::settings::{Refusal, Settings};
 use super::value::ValueType;
@@ -14,7 +14,7 @@ use super::warnings::Warning;
 use super::{command_line, environment, file, help, host};
 
 /// Flags that a configuration file must not override silently, because the effect cannot be undone.
-const SAFEGUARDS: [&str; 2] = ["hold-cluster-version", "shadow"];
+const SAFEGUARDS: [&str; 4] = ["auth-file", "exclusive-dir", "hold-cluster-version", "shadow"];
 
 /// What the program is to do.
 #[derive(Debug)]
@@ -87,7 +87,10 @@ pub(super) fn read(sources: &Sources<'_>, errors: &mut Vec<Error>) -> Result<Rea
         let bytes = (sources.read_file)(&path)
             .map_err(|source| Error::FileUnreadable { path: path.clone(), source })?;
         file::read(&path, &bytes, &mut settings, errors)?;
-        let lost = SAFEGUARDS.into_iter().filter(|flag| ignored.bool(flag) && !settings.bool(flag));
+        let lost = SAFEGUARDS.into_iter().filter(|name| {
+            let flag = Flag::named(name);
+            ignored.changes_default(flag) && !settings.changes_default(flag)
+        });
         errors.extend(lost.map(Error::IgnoredSafeguard));
         settings.warnings.push(Warning::FileLoaded(path));
         return Ok(Read::Settings(settings, Origin::File));

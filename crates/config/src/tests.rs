@@ -843,8 +843,12 @@ fn only_the_default_batch_interval_is_extended_under_light_load() {
 
 #[test]
 fn a_file_does_not_override_a_safeguard_silently() {
-    for (flag, variables) in [("--shadow", &[][..]), ("", &[("ETCD_HOLD_CLUSTER_VERSION", "true")])]
-    {
+    for (flag, variables) in [
+        ("--shadow", &[][..]),
+        ("--auth-file=users.json", &[]),
+        ("", &[("ETCD_HOLD_CLUSTER_VERSION", "true")]),
+        ("", &[("ETCD_EXCLUSIVE_DIR", "volume")]),
+    ] {
         let loaded = load_from(&format!("--config-file etcd.yaml {flag}"), variables, "name: a");
         assert!(matches!(loaded, Err(Error::IgnoredSafeguard(_))), "{loaded:?}");
     }

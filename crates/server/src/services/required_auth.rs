@@ -27,17 +27,23 @@ pub struct InvalidFile(String);
 
 /// Checks the file before the member starts.
 pub(crate) fn check_file(config: &Config) -> Result<(), InvalidFile> {
-    config.auth_file.as_deref().map(read).transpose().map(drop)
+    config.auth_file.as_deref().map(|path| read(path, config)).transpose().map(drop)
 }
 
-fn read(path: &Path) -> Result<AuthFile, InvalidFile> {
+fn read(path: &Path, config: &Config) -> Result<AuthFile, InvalidFile> {
     let file = AuthFile::read(path).map_err(|error| InvalidFile(error.to_string()))?;
+    let is_root = |user: &&User| user.roles.iter().any(|role| role == ROOT);
+    let can_administer = config.client_security.tls.client_cert_auth
+        || file.users.iter().filter(is_root).any(|user| user.password.is_some());
     let problem = if file.is_enabled == Some(false) {
         "\"enabled\" must not be false".to_owned()
     } else if file.users.iter().all(|user| user.name != ROOT) {
         "authentication needs the user root".to_owned()
     } else if let Some((user, role)) = file.missing_role(&[]) {
         format!("user {user:?}: there is no role {role:?}")
+    } else if !can_administer {
+        "no administrator could log in: give root a \"passwordFile\", or use --client-cert-auth"
+            .to_owned()
     } else {
         return Ok(file);
     };
@@ -76,7 +82,7 @@ pub(crate) async fn enable(services: &Services) {
     let mut warning = Reminder::default();
     while !services.reader.auth_is_enabled() {
         // The passwords may have changed since the start.
-        let outcome = match read(path) {
+        let outcome = match read(path, &services.config) {
             Ok(file) => apply(services, &file).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };

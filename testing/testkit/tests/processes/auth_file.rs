@@ -108,6 +108,7 @@ fn a_file_that_cannot_enable_authentication_fails_the_start() {
         (r#"{"users": [{"name": "web"}]}"#, "needs the user root"),
         (r#"{"enabled": false, "users": [{"name": "root"}]}"#, "must not be false"),
         (r#"{"users": [{"name": "root", "roles": ["app"]}]}"#, "there is no role"),
+        (r#"{"users": [{"name": "root"}]}"#, "no administrator could log in"),
         (r#"{"users": [{"name": "root", "passwordFile": "lost"}]}"#, "No such file"),
     ] {
         let (dir, flag) = auth_file(users);
