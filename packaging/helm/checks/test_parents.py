@@ -54,7 +54,7 @@ class Parents(unittest.TestCase):
     def test_milvus_gets_neither_etcd_nor_users_that_it_does_not_know(self) -> None:
         chart = self.parent(MILVUS)
         self.assertIn("needs an image of retcd", helm(chart=chart).stderr)
-        self.assertIn("give both the same value", helm(RETCD, chart=chart).stderr)
+        self.assertIn("set auth.rbac.create=false", helm(RETCD, chart=chart).stderr)
         objects = render(RETCD, "--set=etcd.auth.rbac.create=false", chart=chart)
         self.assertNotIn("ETCD_AUTH_FILE", dict(settings(objects)))
         self.assertEqual(one(objects, "Service", "my-etcd")["spec"]["ports"][0]["port"], 2379)

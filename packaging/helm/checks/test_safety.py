@@ -44,6 +44,8 @@ class Safety(unittest.TestCase):
         allowed = str(dict(settings(objects))["ETCD_PEER_CERT_ALLOWED_HOSTNAME"]).split(",")
         certificates = [it["spec"] for it in objects + render(values, "--namespace=other") if it["kind"] == "Certificate"]
         self.assertEqual([it["secretName"] for it in certificates if set(allowed) & set(it.get("dnsNames", []))], ["my-retcd-peer-tls"])
+        # A wildcard stands for the first label only.
+        self.assertNotIn("my-retcd-headless.default.svc.cluster.local", [name.partition(".")[2] for name in allowed])
 
     def test_a_member_never_gets_two_lists_of_allowed_peers(self) -> None:
         given = "extraEnvVars[0].name=ETCD_PEER_CERT_ALLOWED_CN,extraEnvVars[0].value=mine"

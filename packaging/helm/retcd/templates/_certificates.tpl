@@ -36,10 +36,10 @@ client:
 The names of which a peer's certificate must have one, with commas. Empty if its authority signs for members only.
 
 These are host names, since a common name is that of a user, and the same in every namespace. A certificate that the chart requests gets a
-name that the server certificate for clients lacks.
+name that the server certificate for clients lacks, with two labels so that no wildcard for the pods covers it.
 */}}
 {{- define "retcd.allowedPeerNames" -}}
 {{- if .Values.auth.peer.existingSecret }}{{ include "retcd.podHosts" . }}
-{{- else if and .Values.certManager.enabled .Values.certManager.issuerRef }}peer.{{ include "retcd.podDomain" . }}
+{{- else if and .Values.certManager.enabled .Values.certManager.issuerRef }}member.peer.{{ include "retcd.podDomain" . }}
 {{- end -}}
 {{- end }}

@@ -20,7 +20,7 @@
 {{- /* Milvus sets only the older name, and then has no password. A release that has users already keeps them. */ -}}
 {{- if and (eq (toString $auth.rbac.enabled) "false") $auth.rbac.create -}}
 {{- if not (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-users" (include "retcd.fullname" .))) -}}
-{{- fail "auth.rbac.enabled is false, but auth.rbac.create is true, as it is by default: give both the same value" -}}
+{{- fail "auth.rbac.enabled is false, but auth.rbac.create is true, as it is by default: for a cluster without users, set auth.rbac.create=false" -}}
 {{- end -}}
 {{- end -}}
 {{- if and (dig "tls" "enabled" false $auth) (not $auth.client.secureTransport) -}}
