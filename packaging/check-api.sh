@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Compares the API of the public crates with that of a release, by default the last one. Fails if a program that was written for the
 # release may no longer compile, or if a new public type is not `#[non_exhaustive]`.
-# usage: packaging/check-api.sh [tools | COMMIT]
+# usage: packaging/check-api.sh [COMMIT]
 #
-# `tools` only compiles the two tools, into target/tools/api. Both read rustdoc's JSON, whose format changes with the compiler: after
+# The first run compiles two tools into target/tools/api. Both read rustdoc's JSON, whose format changes with the compiler: after
 # an update of Rust, they may need newer versions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,7 +19,6 @@ if [ "$(cat "$tools/installed" 2>/dev/null)" != "${TOOLS[*]}" ]; then
   rm -r "$tools/build"
   echo "${TOOLS[*]}" >"$tools/installed"
 fi
-[ "${1:-}" != tools ] || exit 0
 PATH=$tools/bin:$PATH
 release=$(git rev-parse --verify "${1:-$(cat packaging/last-release)}^{commit}")
 
