@@ -87,7 +87,10 @@ impl Terminal {
             if left.is_zero() {
                 let all = String::from_utf8_lossy(&bytes).into_owned();
                 drop(bytes);
-                panic!("no {text:?} on the screen, which has had:\n{all:?}");
+                let exit = self.child.try_wait();
+                panic!(
+                    "no {text:?} on the screen (exit status: {exit:?}), which has had:\n{all:?}"
+                );
             }
             bytes = self
                 .output
@@ -156,8 +159,9 @@ impl Drop for Terminal {
 impl Output {
     fn collect(&self, mut from: impl Read) {
         let mut piece = [0; 4096];
-        // Reading fails when no process has the terminal open any more.
-        while let Ok(read @ 1..) = from.read(&mut piece) {
+        // A read fails once no process has the terminal open. Linux checks that after it has checked for output, so output from between
+        // the two checks is left for the next read.
+        while let Ok(read @ 1..) = from.read(&mut piece).or_else(|_| from.read(&mut piece)) {
             self.lock().extend_from_slice(&piece[..read]);
             self.changed.notify_all();
         }
