@@ -75,7 +75,8 @@ fn replay(etcdctl: &Path, script: &Path) -> Result<(), String> {
 fn start(server: &Path, etcdctl: &Path, flags: &[&str]) -> Member {
     let members = (0..64).map(|token: u32| {
         let token = token.to_string();
-        Member::start(server, &[&["--initial-cluster-token", token.as_str()], flags].concat())
+        let own_flags = ["--initial-cluster-token", token.as_str(), "--bcrypt-cost=4"];
+        Member::start(server, &[&own_flags, flags].concat())
     });
     let has_long_ids = |member: &Member| {
         let ids = Ids::of(&Tool::new(etcdctl, &member.endpoint()));

@@ -76,7 +76,7 @@ async fn token_of(client: &Client, name: &str) -> String {
 
 #[tokio::test]
 async fn calls_need_an_authenticated_user_with_permission() {
-    let member = Member::start(&server_binary(), &[]);
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
     let open = client(&member.endpoint());
     let login = AuthenticateRequest { name: "root".into(), password: "x".into() };
     assert_refused(open.authenticate(login).await, &RpcError::AuthNotEnabled);
@@ -122,7 +122,7 @@ async fn calls_need_an_authenticated_user_with_permission() {
 
 #[tokio::test]
 async fn a_watch_needs_permission_only_when_it_is_created() {
-    let member = Member::start(&server_binary(), &[]);
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
     let (root, alice) = enable_auth(&client(&member.endpoint())).await;
     let mut watch = alice.watcher();
     let create = |key: &str, end: &str| WatchCreateRequest {
@@ -210,7 +210,7 @@ fn etcdctls() -> Vec<PathBuf> {
 #[test]
 fn every_etcdctl_manages_users_and_roles() {
     for binary in etcdctls() {
-        let member = Member::start(&server_binary(), &[]);
+        let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
         let open = Tool::new(&binary, &member.endpoint()).with_env("ETCDCTL_API", "3");
         for args in [
             &["user", "add", "root:secret"][..],
@@ -253,7 +253,7 @@ fn curl(url: &str, token: &str, body: &str) -> String {
 
 #[tokio::test]
 async fn the_gateway_accepts_tokens() {
-    let member = Member::start(&server_binary(), &[]);
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
     enable_auth(&client(&member.endpoint())).await;
     let url = |path: &str| format!("http://{}{path}", member.endpoint());
     let login = r#"{"name":"alice","password":"alice's"}"#;
@@ -315,6 +315,7 @@ async fn the_common_name_of_a_certificate_is_the_user() {
     let member = Member::start(
         &server_binary(),
         &[
+            "--bcrypt-cost=4",
             "--client-cert-auth",
             "--listen-client-urls",
             &url,

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::fixture::get;
 
 fn start(extra_args: &[&str]) -> (Member, GrpcProxy) {
-    let member = Member::start(&server_binary(), &[]);
+    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
     let proxy = GrpcProxy::start(&binary("etcd"), &[member.endpoint()], extra_args);
     (member, proxy)
 }

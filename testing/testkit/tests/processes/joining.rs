@@ -243,7 +243,7 @@ async fn a_single_member_without_its_log_does_not_bootstrap() {
 
 #[tokio::test]
 async fn a_cluster_with_authentication_and_no_certificates_asks_for_a_token() {
-    let mut cluster = Cluster::start(Plan::new(1)).await;
+    let mut cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
     let etcdctl = etcdctl_of(&cluster, 0);
     etcdctl.expect(&["user", "add", "root:secret"]);
     etcdctl.expect(&["auth", "enable"]);
