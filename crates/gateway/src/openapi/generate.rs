@@ -149,6 +149,10 @@ impl Messages {
             Kind::Uint32 | Kind::Fixed32 => {
                 json!({"type": "integer", "minimum": 0, "maximum": u32::MAX})
             }
+            // Protobuf's JSON mapping writes NaN as a string. Only curves use it, for an unknown value.
+            Kind::Double if field.parent_message().full_name() == "retcdpb.Curve" => {
+                json!({"oneOf": [{"type": "number"}, {"type": "string", "enum": ["NaN"]}]})
+            }
             Kind::Float | Kind::Double => json!({"type": "number"}),
         };
         if field.is_map() {
