@@ -1,4 +1,4 @@
-# Three members on this machine: `just cluster`, `goreman start` or `honcho start`; the tour is docs/local-cluster.md.
+# Three members on this machine: `just cluster`, `goreman start` or `honcho start`; the tour is docs/start/local-cluster.md.
 # `etcd` is target/release/etcd if that was built, or else the one in PATH. Data goes to infra1.etcd and so on, here.
 
 etcd1: exec env PATH=target/release:$PATH etcd --name infra1 --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:12380 --initial-advertise-peer-urls http://127.0.0.1:12380 --initial-cluster-token etcd-cluster-1 --initial-cluster infra1=http://127.0.0.1:12380,infra2=http://127.0.0.1:22380,infra3=http://127.0.0.1:32380 --initial-cluster-state new

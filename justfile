@@ -28,18 +28,18 @@ console:
 run *ARGS:
     cargo run --release --locked --bin etcd -- {{ARGS}}
 
-# Runs the three members of the Procfile; Ctrl-C stops them. docs/local-cluster.md is a tour.
+# Runs the three members of the Procfile; Ctrl-C stops them. docs/start/local-cluster.md is a tour.
 cluster:
     cargo build --release --locked --bin etcd --bin etcdctl
     if command -v goreman >/dev/null; then exec goreman start; fi; \
     pids=; trap 'kill $pids 2>/dev/null; wait' EXIT; trap exit INT TERM; \
     for member in etcd1 etcd2 etcd3; do sh -c "$(sed -n "s/^$member: //p" Procfile)" & pids="$pids $!"; done; wait
 
-# Runs the load generator. `just bench compare --help` explains how to compare two servers, as in docs/performance.md.
+# Runs the load generator. `just bench compare --help` explains how to compare two servers, as in docs/reference/performance.md.
 bench *ARGS:
     cargo run --profile dist --locked --bin etcd-bench -- {{ARGS}}
 
-# Measures the CPU time per call of the client library and of another one, as in docs/performance.md. Needs `protoc`.
+# Measures the CPU time per call of the client library and of another one, as in docs/reference/performance.md. Needs `protoc`.
 client-cost:
     cargo build --profile dist --locked --bin etcd
     cd interop/client-cost && cargo build --release --locked
@@ -48,7 +48,7 @@ client-cost:
     sleep 1; interop/client-cost/target/release/client-cost 127.0.0.1:2379; \
     kill $server; wait $server; rm -r "$dir"
 
-# Tests whole lifetimes of clusters against a release build: `just lifecycle run --for 10m`. docs/lifecycle.md is the manual.
+# Tests whole lifetimes of clusters against a release build: `just lifecycle run --for 10m`. docs/internals/lifecycle.md is the manual.
 lifecycle *ARGS:
     cargo build --release --locked --bins
     eval "$(interop/programs.sh all)" && target/release/etcd-lifecycle {{ARGS}}

@@ -6,7 +6,7 @@
 # no shell. Anyone may write into /var/lib/etcd, so a container can run as any user. NOTICES, the SBOM and the license
 # texts, becomes /usr/share/doc/retcd.
 #
-# Installers take a tag for the version of etcd, so one of the tags begins with that: 3.7.4-retcd.0.2.0. See docs/installers.md.
+# Installers take a tag for the version of etcd, so one of the tags begins with that: 3.7.4-retcd.0.2.0. See docs/deploy/installers.md.
 set -euo pipefail
 programs=$1 image=$2
 # From the source, because the programs may be for another processor.

@@ -2,7 +2,7 @@
 # Pushes the image and the chart that release.sh has built:
 #
 #     REGISTRY/retcd:VERSION                 the image
-#     REGISTRY/etcd:3.7.4-retcd.VERSION      the same image, with the name and the tag that installers need (docs/installers.md)
+#     REGISTRY/etcd:3.7.4-retcd.VERSION      the same image, with the name and the tag that installers need (docs/deploy/installers.md)
 #     REGISTRY/charts/retcd:VERSION          the chart, with REGISTRY as its default for image.registry
 #
 # usage: packaging/push.sh [--plain-http] REGISTRY [DIRECTORY]

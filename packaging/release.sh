@@ -87,8 +87,9 @@ for ARCH in "${architectures[@]}"; do
     done
   done
   # The documents, and what they link to except source code.
-  cp -r --parents ./*.md Procfile docs/*.* docs/cookbook docs/decisions interop/README.md packaging/compose.yaml \
+  cp -r --parents ./*.md Procfile docs interop/README.md packaging/compose.yaml \
     packaging/kubernetes packaging/helm/retcd "$tree"
+  rm -r "$tree/docs/man"
   for directory in "$tree" "$debug"; do cp -r "$notices/programs/." "$directory"; done
   pack "$packages/$name.tar.gz" "$tree"
   pack "$packages/$name-debug.tar.gz" "$debug"

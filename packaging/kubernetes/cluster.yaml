@@ -1,5 +1,5 @@
 # Three members for applications in a cluster: `kubectl apply -f packaging/kubernetes/cluster.yaml`. Clients use http://etcd-client:2379.
-# Members are on different nodes, and an eviction takes one at a time. docs/tls.md says how to encrypt it.
+# Members are on different nodes, and an eviction takes one at a time. docs/secure/tls.md says how to encrypt it.
 apiVersion: v1
 kind: Service
 metadata:

@@ -41,7 +41,7 @@
 //! See also: [`Client::watch`] for events, [`concurrency::Session`] for a lease that is kept alive, [`concurrency`] for
 //! locks, elections and queues, [`naming`] for services by name, [`Client::namespaced`], [`Client::ordered`],
 //! [`Leasing`], [`Mirror`] and [`CachedMirror`] for other views of the keys, [`Client::get_json`] for values as types. Each
-//! has a runnable program in `examples/`, and `docs/cookbook` has recipes.
+//! has a runnable program in `examples/`, and `docs/develop/cookbook` has recipes.
 //!
 //! # Features
 //!
@@ -159,5 +159,5 @@ pub use tonic;
 
 /// The code of the cookbook, so that it compiles.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/client.md")]
+#[doc = include_str!("../../../docs/develop/client.md")]
 pub struct Cookbook;

@@ -1,6 +1,6 @@
 //! Every flag of the server, in one table.
 //!
-//! Command line, environment, configuration file, `--help` and docs/configuration.md are all read from
+//! Command line, environment, configuration file, `--help` and docs/reference/configuration.md are all read from
 //! [`FLAGS`]. Names, defaults and file keys are those of etcd 3.7; the last rows are our own. Behind it stand the
 //! names that older releases used ([`OLD_NAMES`]) and those that etcd accepts without meaning ([`IGNORED`]).
 

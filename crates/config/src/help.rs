@@ -74,7 +74,7 @@ pub(super) fn help() -> String {
     text
 }
 
-/// The body of docs/configuration.md: one table per heading.
+/// The body of docs/reference/configuration.md: one table per heading.
 pub fn markdown() -> String {
     let mut text = String::new();
     for (category, flags) in by_category() {
@@ -137,6 +137,6 @@ mod tests {
     #[test]
     fn the_document_agrees_with_the_table() {
         const MARK: &str = "<!-- the rest is written by a test of config/help.rs -->\n";
-        retcd_testkit::generated_end("configuration.md", MARK, &markdown());
+        retcd_testkit::generated_end("reference/configuration.md", MARK, &markdown());
     }
 }

@@ -57,5 +57,5 @@ pub use retcd_client as client;
 
 /// The code of the manual, so that it compiles.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/embedding.md")]
+#[doc = include_str!("../../../docs/develop/embedding.md")]
 pub struct Manual;

@@ -20,7 +20,7 @@ const GRPC_PROXY: Command = Command {
 
 const START: Command = Command {
     short: "start the grpc proxy",
-    long: "Starts the proxy. docs/grpc-proxy.md has an example, and says what clients notice.",
+    long: "Starts the proxy. docs/develop/proxies.md has an example, and says what clients notice.",
     flags: &[
         Flag::text("listen-addr", "127.0.0.1:23790", "where clients connect"),
         Flag::text("metrics-addr", "", "a URL for health and metrics alone"),

@@ -18,7 +18,7 @@
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 metrics.rs  log.rs  failure.rs
-//!   manual.rs      docs/etcdctl.md and the man pages
+//!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!
 //! The command line itself (commands, flags, help, completion, progress bars) is the crate `command-line`, which

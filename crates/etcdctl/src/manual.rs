@@ -1,4 +1,4 @@
-//! `docs/etcdctl.md` and the man pages. `UPDATE_DOCS=1 cargo test -p retcd-etcdctl` writes them.
+//! `docs/reference/etcdctl.md` and the man pages. `UPDATE_DOCS=1 cargo test -p retcd-etcdctl` writes them.
 
 use retcd_api::ETCD_VERSION;
 use retcd_testkit::{Manual, generated_document, generated_man_pages};
@@ -32,6 +32,6 @@ fn the_manual_is_up_to_date() {
          etcdctl.\n\n\
          This document is generated from the program's own definitions; `crates/etcdctl/src/manual.rs` says how.\n",
     );
-    generated_document("etcdctl.md", &manual.markdown(&introduction));
+    generated_document("reference/etcdctl.md", &manual.markdown(&introduction));
     generated_man_pages("etcdctl", &manual.man_pages());
 }

@@ -83,7 +83,7 @@ class Rendering(unittest.TestCase):
         check(yaml.safe_load((CHART / "values.yaml").read_text()), json.loads((CHART / "values.schema.json").read_text()))
 
     def test_the_examples_of_the_manual_render(self) -> None:
-        examples = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/helm.md").read_text(), re.DOTALL)
+        examples = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/deploy/helm.md").read_text(), re.DOTALL)
         self.assertTrue(examples)
         for example in examples:
             with self.subTest(example), tempfile.NamedTemporaryFile("w") as file:

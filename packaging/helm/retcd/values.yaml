@@ -1,4 +1,4 @@
-# Values of the chart. docs/helm.md is its manual. Names are those of Bitnami's etcd chart where they mean the same.
+# Values of the chart. docs/deploy/helm.md is its manual. Names are those of Bitnami's etcd chart where they mean the same.
 # Labels, annotations, names of Secrets and whole pieces of Kubernetes objects may contain templates.
 
 # Members: 1, 3 or 5. Change it with `helm upgrade`, not with `kubectl scale`. Lower it in an upgrade that changes nothing else.
@@ -139,7 +139,7 @@ initialClusterState: ""
 autoCompactionMode: ""
 autoCompactionRetention: ""
 logLevel: info
-# Any other setting of docs/configuration.md, such as {name: ETCD_QUOTA_BACKEND_BYTES, value: "8589934592"}.
+# Any other setting of docs/reference/configuration.md, such as {name: ETCD_QUOTA_BACKEND_BYTES, value: "8589934592"}.
 extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
@@ -226,7 +226,7 @@ metrics:
     enabled: false
     namespace: ""
     additionalLabels: {}
-    # The alerts of docs/operating.md.
+    # The alerts of docs/start/install.md.
     defaultRules: true
     rules: []
 

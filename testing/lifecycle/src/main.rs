@@ -8,7 +8,7 @@
 //!                     checks/   after each step
 //! ```
 //!
-//! `docs/lifecycle.md` is the manual, and says how to add a step or a setting.
+//! `docs/internals/lifecycle.md` is the manual, and says how to add a step or a setting.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 

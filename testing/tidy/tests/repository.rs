@@ -18,7 +18,7 @@ const OTHER_WORDS: &[(&str, &str)] = &[
 fn documents_name_what_exists() {
     let mut documents = vec!["ARCHITECTURE.md", "CONTRIBUTING.md"];
     let paths = TREE.texts.iter().map(|file| file.path.as_str());
-    documents.extend(paths.filter(|path| path.starts_with("docs/decisions/")));
+    documents.extend(paths.filter(|path| path.starts_with("docs/internals/decisions/")));
     check("code in backquotes exists", references::missing_names(&TREE, &documents));
 }
 

@@ -8,7 +8,7 @@ fn root() -> PathBuf {
 
 /// The pages of the cookbook, but for the one that the crate `retcd` tests.
 fn cookbook() -> impl Iterator<Item = PathBuf> {
-    let pages = std::fs::read_dir(root().join("docs/cookbook")).unwrap();
+    let pages = std::fs::read_dir(root().join("docs/develop/cookbook")).unwrap();
     pages.map(|page| page.unwrap().path()).filter(|path| !path.ends_with("tests.md"))
 }
 
@@ -46,7 +46,7 @@ fn the_cookbook_shows_the_examples() {
 #[test]
 fn programs_need_no_more_than_the_dependencies_that_are_shown() {
     let mut count = 0;
-    for path in cookbook().chain([root().join("docs/client.md")]) {
+    for path in cookbook().chain([root().join("docs/develop/client.md")]) {
         let page = std::fs::read_to_string(&path).unwrap();
         for program in programs(&page) {
             assert!(program.contains("async fn main()"), "no whole program:\n{program}");

@@ -1,4 +1,4 @@
-//! [`Report`]: the result of a pre-flight check. Its fields are those of the JSON output, which `docs/check.md` describes.
+//! [`Report`]: the result of a pre-flight check. Its fields are those of the JSON output, which `docs/migrate/check.md` describes.
 
 use std::fmt::Display;
 

@@ -1,4 +1,4 @@
-//! Tests that `docs/metrics.md` and the Grafana dashboard agree with the table of metrics.
+//! Tests that `docs/reference/metrics.md` and the Grafana dashboard agree with the table of metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -58,7 +58,7 @@ fn buckets(bounds: &[f64]) -> String {
 /// `UPDATE_DOCS=1 cargo test -p retcd-telemetry` rewrites the table after the mark.
 #[test]
 fn the_documented_metrics_agree_with_the_table() {
-    retcd_testkit::generated_end("metrics.md", MARK, &table());
+    retcd_testkit::generated_end("reference/metrics.md", MARK, &table());
     for (start, _) in ALWAYS_ZERO {
         assert!(table().contains(&format!("`{start}")), "{start} names nothing");
     }

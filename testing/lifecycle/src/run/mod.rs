@@ -207,7 +207,7 @@ fn needs_links(step: &Step) -> bool {
 fn require_program(program: Program) -> Outcome {
     let lack = || {
         Stop::Lacks(format!(
-            "{program} in the variable {}, as docs/lifecycle.md says",
+            "{program} in the variable {}, as docs/internals/lifecycle.md says",
             programs::variable(program)
         ))
     };

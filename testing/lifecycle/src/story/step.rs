@@ -156,7 +156,7 @@ impl Program {
 }
 
 words! {
-    /// The methods of `docs/moving.md`.
+    /// The methods of `docs/migrate/checklist.md`.
     Route {
         DataDir = "data-dir",
         Members = "members",

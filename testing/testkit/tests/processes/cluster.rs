@@ -1,4 +1,4 @@
-//! Clusters of real servers: the commands of `docs/local-cluster.md`, lost members, and changes of the membership.
+//! Clusters of real servers: the commands of `docs/start/local-cluster.md`, lost members, and changes of the membership.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use retcd_testkit::{
 use tempfile::TempDir;
 
 const PROCFILE: &str = include_str!("../../../../Procfile");
-const TOUR: &str = include_str!("../../../../docs/local-cluster.md");
+const TOUR: &str = include_str!("../../../../docs/start/local-cluster.md");
 /// etcd's log message when it accepts clients.
 const READY: &str = "ready to serve client requests";
 

@@ -6,7 +6,7 @@ mod partition;
 
 #[test]
 fn the_page_shows_them_as_they_are() {
-    let page = include_str!("../../../../../docs/cookbook/tests.md");
+    let page = include_str!("../../../../../docs/develop/cookbook/tests.md");
     let shown: Vec<_> =
         page.split("```rust\n").skip(1).filter_map(|block| block.split("```").next()).collect();
     assert_eq!(

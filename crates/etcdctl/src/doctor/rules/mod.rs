@@ -1,4 +1,4 @@
-//! The rules: pure functions from facts to findings. `docs/doctor.md` lists the findings and their thresholds.
+//! The rules: pure functions from facts to findings. `docs/operate/doctor.md` lists the findings and their thresholds.
 
 mod availability;
 mod consistency;

@@ -95,7 +95,7 @@ fn found(facts: &Facts) -> String {
     let lines = report.findings().into_iter().map(|it| {
         assert!(!it.fix.commands.is_empty(), "{it:?}");
         assert!(
-            include_str!("../../../../../docs/doctor.md").contains(&format!("`{}`", it.id)),
+            include_str!("../../../../../docs/operate/doctor.md").contains(&format!("`{}`", it.id)),
             "{it:?}"
         );
         format!("{:?} {} {}", it.severity, it.id, it.member.as_deref().unwrap_or("-"))

@@ -1,4 +1,4 @@
-//! Limits, as in `docs/shared-clusters.md`. After setting one, a client tries to exceed it in each way that it has.
+//! Limits, as in `docs/secure/limits.md`. After setting one, a client tries to exceed it in each way that it has.
 //!
 //! Rates are limited for a user if there are users, and otherwise for a prefix.
 

@@ -1,4 +1,4 @@
-//! Recovery, as in `docs/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
+//! Recovery, as in `docs/operate/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

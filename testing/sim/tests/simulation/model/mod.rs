@@ -1,4 +1,4 @@
-//! Has etcd's TLA+ model of Raft judge traces of the simulation: see docs/reliability.md.
+//! Has etcd's TLA+ model of Raft judge traces of the simulation: see docs/internals/testing.md.
 //!
 //! `MODEL_TRACES` is the number of traces, from seed `MODEL_FIRST` on. With it, each mistake is looked for from seed 0 on,
 //! or only the one that `SIM_MUTANT` names. `MODEL_KEEP` names a directory in which the file of the last traces stays.

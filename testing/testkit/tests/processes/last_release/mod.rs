@@ -69,15 +69,15 @@ fn routes_and_metrics_answer_the_same() {
 fn the_tables_of_flags_and_metrics_keep_their_rows() {
     let Some(releases) = Release::both() else { return };
     let [old, new] = releases.map(|release| {
-        ["docs/configuration.md", "docs/metrics.md"].map(|path| {
-            let document = String::from_utf8(release.source_file(path)).unwrap();
+        ["configuration.md", "metrics.md"].map(|page| {
+            let document = release.reference_page(page);
             let (_, tables) = document.split_once("<!-- the rest is written by a test").unwrap();
             let rows = tables.lines().filter(|row| row.starts_with("| `")).map(|row| {
                 // The fifth cell is the description.
                 let cells: Vec<_> = row.split('|').skip(1).take(4).map(str::trim).collect();
                 Line::keyed(cells[0], cells.join(" | "))
             });
-            Observation::of_set(path, rows.collect())
+            Observation::of_set(page, rows.collect())
         })
     });
     difference::check(Area::Tables, &old, &new);
