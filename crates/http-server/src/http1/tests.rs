@@ -306,6 +306,24 @@ async fn continue_is_sent_only_if_the_body_is_read() {
     assert!(answer.contains("Connection: close\r\n") && answer.ends_with("here"), "{answer}");
 }
 
+/// Like TLS, `BufWriter` accepts data while the socket is full.
+#[tokio::test]
+async fn a_buffered_continue_is_flushed_when_the_socket_drains() {
+    let (mut here, there) = duplex(4);
+    tokio::spawn(async move {
+        let head =
+            "POST / HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n";
+        let call = |request: Request<RequestBody<_>>| async {
+            let _ = request.into_body().collect().await;
+            Response::new(Answer::Whole(Bytes::new()))
+        };
+        serve(tokio::io::BufWriter::new(there), head.into(), call, &CancellationToken::new()).await;
+    });
+    let mut interim = [0; 25];
+    within(here.read_exact(&mut interim)).await.unwrap();
+    assert_eq!(&interim, b"HTTP/1.1 100 Continue\r\n\r\n");
+}
+
 #[tokio::test]
 async fn a_short_rest_of_a_body_is_discarded_to_keep_the_connection() {
     let mut client = Client::connect();

@@ -31,6 +31,8 @@ pub(super) struct Wire<IO> {
     body: Decoder,
     /// The unsent rest of the interim response that the client waits for before it sends the body.
     interim: &'static [u8],
+    /// False while the TLS layer may still hold the interim response.
+    is_interim_flushed: bool,
     discarded: usize,
 }
 
@@ -43,6 +45,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Wire<IO> {
             scanned: 0,
             body: Decoder::NONE,
             interim: &[],
+            is_interim_flushed: true,
             discarded: 0,
         }
     }
@@ -106,9 +109,11 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> Wire<IO> {
                     return Poll::Ready(Some(Err(io::ErrorKind::WriteZero.into())));
                 }
                 self.interim = &self.interim[written..];
-                if self.interim.is_empty() {
-                    ready!(Pin::new(&mut self.io).poll_flush(context))?;
-                }
+                self.is_interim_flushed = false;
+            }
+            if !self.is_interim_flushed {
+                ready!(Pin::new(&mut self.io).poll_flush(context))?;
+                self.is_interim_flushed = true;
             }
             if ready!(self.poll_fill(context))? == 0 {
                 self.body = Decoder::Broken;

@@ -58,6 +58,7 @@ where
     Waker::from(SlotWaker::new(STOP, &wakeups)).wake();
     Task {
         io,
+        is_flushed: true,
         connection: Connection::new(service, options.streams_max, &wakeups),
         partial: Vec::new(),
         timer: None,
@@ -91,6 +92,8 @@ thread_local! {
 
 struct Task<IO, S: Service> {
     io: IO,
+    /// False while the TLS layer may hold records that the socket has not accepted. Only a write or a flush sends them.
+    is_flushed: bool,
     connection: Connection<S>,
     /// The begin of a frame.
     partial: Vec<u8>,
@@ -214,9 +217,10 @@ where
     /// Writes what it can. Returns whether that was all.
     fn write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let output = &mut self.connection.output;
-        if output.is_empty() {
+        if output.is_empty() && self.is_flushed {
             return Ok(true);
         }
+        self.is_flushed = false;
         while !output.is_empty() {
             let io = Pin::new(&mut self.io);
             let written = match output.only_slice() {
@@ -229,10 +233,8 @@ where
                 Poll::Ready(written) => output.advance(written?),
             }
         }
-        match Pin::new(&mut self.io).poll_flush(context) {
-            Poll::Pending => Ok(false),
-            Poll::Ready(flushed) => flushed.map(|()| true),
-        }
+        self.is_flushed = Pin::new(&mut self.io).poll_flush(context)?.is_ready();
+        Ok(self.is_flushed)
     }
 
     fn count_memory(&mut self) {

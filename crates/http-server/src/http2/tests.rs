@@ -10,7 +10,7 @@ use h2::client::SendRequest;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use retcd_api::error::{Code, RpcError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -234,6 +234,20 @@ async fn calls_of_all_sizes_are_answered_through_windows_of_all_sizes() {
         }
         assert_eq!(server.running.load(Ordering::Relaxed), 0);
     }
+}
+
+/// Like TLS, `BufWriter` accepts data while the socket is full.
+#[tokio::test]
+async fn a_buffered_response_is_flushed_when_the_socket_drains() {
+    let (io, mut server) = tokio::io::duplex(100);
+    tokio::spawn(async move {
+        server.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+        let service = Echo { running: Arc::default() };
+        serve(BufWriter::new(server), service, options(), CancellationToken::new()).await;
+    });
+    let sent = message(4_000, 1);
+    let answer = call(connect(io, 65_535).await, "/echo", None, vec![sent.clone()]);
+    assert_eq!(tokio::time::timeout(TIMEOUT, answer).await.unwrap().unwrap().data, sent);
 }
 
 #[tokio::test]
