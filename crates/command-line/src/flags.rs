@@ -34,7 +34,7 @@ pub struct Flag {
 }
 
 /// Every command has it without declaring it.
-pub static HELP: Flag = Flag::bool("help", "print this text").short('h');
+pub static HELP: Flag = Flag::bool("help", "print this help").short('h');
 
 impl Flag {
     const fn new(

@@ -24,14 +24,14 @@ const START_USAGE: &str = "Usage:
   etcd gateway start [flags]
 
 Flags:
-      --discovery-srv string        DNS domain used to bootstrap initial cluster
-      --discovery-srv-name string   service name to query when using DNS discovery
-      --endpoints strings           comma separated etcd cluster endpoints (default [127.0.0.1:2379])
+      --discovery-srv string        DNS domain used to bootstrap initial cluster; its SRV records _etcd-client-ssl._tcp and _etcd-client._tcp replace --endpoints
+      --discovery-srv-name string   service name to query when using DNS discovery, appended as -NAME
+      --endpoints strings           comma separated etcd cluster endpoints, as host:port or URLs (default [127.0.0.1:2379])
   -h, --help                        help for start
-      --insecure-discovery          accept insecure SRV records
+      --insecure-discovery          accept insecure SRV records, without checking for TLS or a valid certificate
       --listen-addr string          listen address (default \"127.0.0.1:23790\")
       --retry-delay duration        duration of delay before retrying failed endpoints (default 1m0s)
-      --trusted-ca-file string      path to the client server TLS CA file for verifying the discovered endpoints when discovery-srv is provided.
+      --trusted-ca-file string      path to the client server TLS CA file for verifying the discovered endpoints when discovery-srv is provided. Without it, the system's trust store is used.
 ";
 
 /// What the command line requests.

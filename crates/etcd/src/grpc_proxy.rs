@@ -13,78 +13,124 @@ static ETCD: Command =
 
 const GRPC_PROXY: Command = Command {
     short: "grpc-proxy related command",
-    long: "A proxy that gathers the watches, leases and reads of many clients into few streams to the cluster.",
+    long: "A proxy that coalesces the watches, leases and reads of many clients into a few streams to the cluster.",
     subcommands: &[START],
     ..Command::new("grpc-proxy", "", Action::Group)
 };
 
 const START: Command = Command {
     short: "start the grpc proxy",
-    long: "Starts the proxy. docs/develop/proxies.md has an example, and says what clients notice.",
+    long: "Starts the gRPC proxy. See docs/develop/proxies.md for an example and its effects on clients.",
     flags: &[
-        Flag::text("listen-addr", "127.0.0.1:23790", "where clients connect"),
-        Flag::text("metrics-addr", "", "a URL for health and metrics alone"),
-        Flag::list("endpoints", "127.0.0.1:2379", "members of the cluster"),
+        Flag::text("listen-addr", "127.0.0.1:23790", "address to listen on"),
+        Flag::text("metrics-addr", "", "additional URL that serves only health and metrics"),
+        Flag::list("endpoints", "127.0.0.1:2379", "comma-separated endpoints of the members"),
         Flag::duration(
             "endpoints-auto-sync-interval",
             "0s",
-            "how often to ask the cluster for its members; 0 never does",
+            "how often to update the endpoints from the member list (0 means never)",
         ),
-        Flag::text("discovery-srv", "", "the domain whose SRV records name the members"),
-        Flag::text("discovery-srv-name", "", "the service name in these records"),
-        Flag::bool("insecure-discovery", "use records of members without a valid certificate, too"),
+        Flag::text(
+            "discovery-srv",
+            "",
+            "domain whose SRV records _etcd-client-ssl._tcp and _etcd-client._tcp list the members; replaces --endpoints",
+        ),
+        Flag::text("discovery-srv-name", "", "suffix -NAME of the SRV service names"),
+        Flag::bool(
+            "insecure-discovery",
+            "accept SRV records of members without TLS or a valid certificate",
+        ),
         Flag::text(
             "advertise-client-url",
             "127.0.0.1:23790",
-            "where clients reach this proxy; empty: `member list` shows the cluster",
+            "address that `member list` shows for this proxy; if empty, it shows the cluster's members",
         ),
-        Flag::text("resolver-prefix", "", "register under this key, with others that use the same"),
-        Flag::int("resolver-ttl", "time to live of the registration, in seconds"),
-        Flag::text("namespace", "", "the prefix of all keys in the cluster"),
+        Flag::text(
+            "resolver-prefix",
+            "",
+            "key prefix to register this proxy under; `member list` shows all proxies with that prefix, and clients can \
+             discover them by it",
+        ),
+        Flag::int("resolver-ttl", "TTL of the registration's lease, in seconds"),
+        Flag::text(
+            "namespace",
+            "",
+            "prefix that is added to all keys in the cluster and hidden from clients",
+        ),
         Flag::text(
             "experimental-leasing-prefix",
             "",
-            "cache keys that this proxy owns by a key with this prefix",
+            "serve linearizable reads from memory for keys that this proxy owns, and record ownership under this prefix. \
+             All writers of these keys must use the same prefix. Reads with a token always go to the cluster, which \
+             checks permissions",
         ),
         Flag::bool(
             "experimental-serializable-ordering",
-            "no read is older than what was read before",
+            "never return a read older than one that any client of this proxy has seen",
         ),
-        Flag::text("cacert", "", "the CAs for the members' certificates"),
-        Flag::text("cert", "", "the certificate shown to members"),
-        Flag::text("key", "", "its key"),
+        Flag::text("cacert", "", "CA file to verify the members' certificates"),
+        Flag::text(
+            "cert",
+            "",
+            "client certificate for connections to members; one with a common name is refused, since all clients would \
+             act as that user",
+        ),
+        Flag::text("key", "", "private key of --cert"),
         Flag::bool(
             "insecure-skip-tls-verify",
-            "accept any certificate of a member; for tests only",
+            "do not verify the members' certificates (for tests only)",
         ),
-        Flag::text("cert-file", "", "the certificate shown to clients"),
-        Flag::text("key-file", "", "its key"),
-        Flag::text("trusted-ca-file", "", "the CAs for certificates, which clients must show then"),
-        Flag::text("client-crl-file", "", "the list of revoked client certificates"),
-        Flag::bool("auto-tls", "make the certificate shown to clients"),
-        Flag::uint_of("self-signed-cert-validity", "1", "for how many years it is valid"),
-        Flag::text("data-dir", "default.proxy", "where it is kept"),
-        Flag::list("listen-cipher-suites", "", "cipher suites for TLS 1.2"),
-        Flag::text("tls-min-version", "TLS1.2", "the oldest version of TLS")
+        Flag::text("cert-file", "", "server certificate for client connections"),
+        Flag::text("key-file", "", "private key of --cert-file"),
+        Flag::text(
+            "trusted-ca-file",
+            "",
+            "CA file to verify clients, which must then present a certificate (mTLS)",
+        ),
+        Flag::text("client-crl-file", "", "certificate revocation list (CRL) for clients"),
+        Flag::bool("auto-tls", "generate a self-signed server certificate"),
+        Flag::uint_of(
+            "self-signed-cert-validity",
+            "1",
+            "validity of the --auto-tls certificate, in years",
+        ),
+        Flag::text("data-dir", "default.proxy", "directory for the --auto-tls certificate"),
+        Flag::list(
+            "listen-cipher-suites",
+            "",
+            "TLS 1.2 cipher suites for clients, like a member's --cipher-suites",
+        ),
+        Flag::text("tls-min-version", "TLS1.2", "minimum TLS version for clients")
             .one_of(&["TLS1.2", "TLS1.3"]),
-        Flag::text("tls-max-version", "", "the newest version of TLS")
+        Flag::text("tls-max-version", "", "maximum TLS version for clients")
             .one_of(&["TLS1.2", "TLS1.3"]),
-        Flag::int_of("max-send-bytes", "1572864", "the size of the largest request to a member"),
-        Flag::int_of("max-recv-bytes", "2147483647", "the size of the largest answer of a member"),
-        Flag::uint_of("max-concurrent-streams", "4294967295", "calls at a time of one connection"),
+        Flag::int_of("max-send-bytes", "1572864", "maximum size of a request to a member"),
+        Flag::int_of("max-recv-bytes", "2147483647", "maximum size of a response from a member"),
+        Flag::uint_of(
+            "max-concurrent-streams",
+            "4294967295",
+            "maximum number of concurrent calls per client connection",
+        ),
         Flag::duration(
             "dial-keepalive-time",
             "0s",
-            "ping a member after this time of silence; at least 10s",
+            "ping a member after this idle time; 0 and values below 10s mean 10s",
         ),
-        Flag::duration("dial-keepalive-timeout", "20s", "how long it has to answer"),
-        Flag::bool("permit-without-stream", "ping members also while there are no calls"),
-        Flag::duration("grpc-keepalive-min-time", "5s", "accepted: clients may ping at any time"),
-        Flag::duration("grpc-keepalive-interval", "2h", "ping a client after this time of silence"),
-        Flag::duration("grpc-keepalive-timeout", "20s", "how long it has to answer"),
-        Flag::bool("enable-pprof", "serve profiles below /debug/pprof/"),
-        Flag::bool("debug", "log more"),
-        Flag::bool("experimental-enable-grpc-logging", "log all requests and answers"),
+        Flag::duration("dial-keepalive-timeout", "20s", "timeout for a ping to a member"),
+        Flag::bool("permit-without-stream", "ping members even when there are no calls"),
+        Flag::duration(
+            "grpc-keepalive-min-time",
+            "5s",
+            "accepted and ignored: client pings are not rate-limited",
+        ),
+        Flag::duration("grpc-keepalive-interval", "2h", "ping a client after this idle time"),
+        Flag::duration("grpc-keepalive-timeout", "20s", "timeout for a ping to a client"),
+        Flag::bool("enable-pprof", "serve profiles under /debug/pprof/"),
+        Flag::bool("debug", "enable debug logging"),
+        Flag::bool(
+            "experimental-enable-grpc-logging",
+            "log every request and response, without passwords and tokens",
+        ),
     ],
     ..Command::new("start", "", Action::Run(start))
 };

@@ -20,7 +20,7 @@ const SYNOPSIS: &str = "\
 .B etcd grpc\\-proxy start
 .RI [ flags ]
 .SH DESCRIPTION
-Runs a member of an etcd cluster until SIGTERM or SIGINT ends it. Without flags it is a cluster of one member on
+Runs a member of an etcd cluster until SIGTERM or SIGINT stops it. Without flags it is a cluster of one member on
 localhost:2379, with its data in default.etcd in the working directory.
 .PP
 .B gateway
@@ -36,13 +36,13 @@ const END: &str = "\
 .SH EXIT STATUS
 .TP
 .B 0
-a signal ended the member
+a signal stopped the member
 .TP
 .B 1
 it could not start, or it failed; the last line of the log has the reason
 .TP
 .B 2
-the command line cannot be read
+the command line is invalid
 .SH FILES
 .TP
 .I member/wal

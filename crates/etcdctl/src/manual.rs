@@ -7,13 +7,13 @@ use crate::commands::ROOT;
 
 const EXIT_CODES: [(&str, &str); 10] = [
     ("0", "success"),
-    ("1", "the request failed, or the command line cannot be read"),
-    ("2", "no connection, or a failed request about a lease"),
+    ("1", "the request failed, or the command line is invalid"),
+    ("2", "no connection, or a lease request failed"),
     ("3", "invalid standard input"),
-    ("4", "a value of a flag, or an output format, that is not supported"),
-    ("5", "the server ended a watch, or a snapshot could not be saved"),
-    ("6", "`doctor` has found warnings"),
-    ("7", "`doctor` has found a critical problem"),
+    ("4", "unsupported flag value or output format"),
+    ("5", "the server canceled a watch, or a snapshot could not be saved"),
+    ("6", "`doctor` found warnings"),
+    ("7", "`doctor` found a critical problem"),
     ("128", "invalid arguments"),
     ("other", "exit code of the command that `lock` has run"),
 ];

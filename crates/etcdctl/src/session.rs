@@ -20,32 +20,36 @@ const PREFIX: &str = "ETCDCTL_";
 
 /// The flags of every command.
 pub(crate) static GLOBAL_FLAGS: [Flag; 21] = [
-    Flag::list("endpoints", "127.0.0.1:2379", "addresses of the members to talk to"),
+    Flag::list("endpoints", "127.0.0.1:2379", "comma-separated client endpoints of the members"),
     Flag::bool("debug", "print the global flags before doing anything"),
-    Flag::text(
-        "write-out",
-        "simple",
-        "how to write results (fields, json, protobuf, simple, table)",
-    )
-    .short('w')
-    .one_of(&["fields", "json", "protobuf", "simple", "table"]),
+    Flag::text("write-out", "simple", "output format (fields, json, protobuf, simple, table)")
+        .short('w')
+        .one_of(&["fields", "json", "protobuf", "simple", "table"]),
     Flag::bool("hex", "write bytes as hexadecimal escapes"),
-    Flag::duration("dial-timeout", "2s", "how long connecting to a member may take"),
-    Flag::duration("command-timeout", "5s", "how long a short command may take once connected"),
-    Flag::duration("keepalive-time", "2s", "silence after which a busy connection is probed"),
-    Flag::duration("keepalive-timeout", "6s", "how long the answer to a probe may take"),
+    Flag::duration("dial-timeout", "2s", "timeout for connecting to a member"),
+    Flag::duration(
+        "command-timeout",
+        "5s",
+        "timeout for a short command, excluding the dial timeout",
+    ),
+    Flag::duration(
+        "keepalive-time",
+        "2s",
+        "idle time before a keepalive ping on a connection with open calls",
+    ),
+    Flag::duration("keepalive-timeout", "6s", "timeout for a keepalive ping"),
     Flag::int("max-request-bytes", "largest request to send (0 means 2 MiB)"),
-    Flag::int("max-recv-bytes", "largest answer to accept (0 means 2147483647)"),
-    Flag::on("insecure-transport", "talk without TLS"),
+    Flag::int("max-recv-bytes", "largest response to accept (0 means 2147483647)"),
+    Flag::on("insecure-transport", "connect without TLS"),
     Flag::on("insecure-discovery", "accept SRV records of members without TLS"),
     Flag::bool(
         "insecure-skip-tls-verify",
         "do not verify the certificates of members (for tests only)",
     ),
-    Flag::text("cert", "", "file with the certificate to show to members"),
-    Flag::text("key", "", "file with the key of that certificate"),
-    Flag::text("cacert", "", "file with the authorities that may certify members"),
-    Flag::text("user", "", "name[:password] to authenticate with (asks for a missing password)"),
+    Flag::text("cert", "", "client certificate file (mTLS)"),
+    Flag::text("key", "", "private key file of the client certificate"),
+    Flag::text("cacert", "", "CA file to verify the members' certificates"),
+    Flag::text("user", "", "name[:password] to authenticate with (prompts for a missing password)"),
     Flag::text("password", "", "password to authenticate with (then --user holds the name only)"),
     Flag::text("auth-jwt-token", "", "token to authenticate with, instead of a user and password"),
     Flag::text("discovery-srv", "", "domain whose SRV records name the members").short('d'),

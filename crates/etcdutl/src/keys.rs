@@ -10,10 +10,10 @@ use retcd_storage::wal;
 pub(crate) const KEY_FILE: Flag = Flag::text(
     "encryption-key-file",
     "",
-    "the keys of encrypted data directories; the first one encrypts a new one",
+    "file with the keys for encryption at rest; the first encrypts a new data directory",
 );
 pub(crate) const KEY_COMMAND: Flag =
-    Flag::text("encryption-key-command", "", "a command that prints these keys");
+    Flag::text("encryption-key-command", "", "command that prints the keys for encryption at rest");
 
 /// None without these flags.
 pub(crate) fn read(invocation: &Invocation) -> Result<Keys, Failure> {

@@ -13,8 +13,8 @@ fn the_man_pages_are_up_to_date() {
         variables: "",
         exit_codes: &[
             ("0", "success"),
-            ("1", "the command failed, or the command line cannot be read"),
-            ("4", "an output format that is not supported"),
+            ("1", "the command failed, a check did not pass, or the command line is invalid"),
+            ("4", "unsupported output format"),
             ("128", "invalid arguments"),
         ],
     };

@@ -66,7 +66,7 @@ macro_rules! metrics {
 }
 
 metrics! {
-    cluster_version: GaugeVec<1> = by(["cluster_version"]), "etcd_cluster_version", "Value 1 for the present cluster version (X.Y).";
+    cluster_version: GaugeVec<1> = by(["cluster_version"]), "etcd_cluster_version", "Value 1 for the current cluster version (X.Y).";
     auth_revision: Gauge = one(), "etcd_debugging_auth_revision", "Revision of the auth store.";
     disk_backend_commit_rebalance_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_disk_backend_commit_rebalance_duration_seconds", "B-tree rebalance part of a backend commit.";
     disk_backend_commit_spill_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_disk_backend_commit_spill_duration_seconds", "Page spill part of a backend commit.";
@@ -76,7 +76,7 @@ metrics! {
     lease_revoked_total: Counter = one(), "etcd_debugging_lease_revoked_total", "Leases revoked.";
     lease_ttl_total: Histogram = exp(1.0, 2.0, 24), "etcd_debugging_lease_ttl_total", "TTLs (seconds) of granted leases.";
     mvcc_compact_revision: Gauge = one(), "etcd_debugging_mvcc_compact_revision", "Last compacted revision.";
-    mvcc_current_revision: Gauge = one(), "etcd_debugging_mvcc_current_revision", "Present store revision.";
+    mvcc_current_revision: Gauge = one(), "etcd_debugging_mvcc_current_revision", "Current store revision.";
     mvcc_db_compaction_keys_total: Counter = one(), "etcd_debugging_mvcc_db_compaction_keys_total", "Backend entries removed by compaction.";
     mvcc_db_compaction_last: Gauge = one(), "etcd_debugging_mvcc_db_compaction_last", "Unix time of the last finished compaction, 0 after start.";
     mvcc_db_compaction_pause_duration_milliseconds: Histogram = exp(1.0, 2.0, 13), "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", "Time one compaction batch held the backend.";
@@ -90,11 +90,11 @@ metrics! {
     mvcc_watch_stream_total: Gauge = one(), "etcd_debugging_mvcc_watch_stream_total", "Open watch streams.";
     mvcc_watcher_total: Gauge = one(), "etcd_debugging_mvcc_watcher_total", "Watchers on all streams.";
     server_alarms: GaugeVec<2> = by(["server_id", "alarm_type"]), "etcd_debugging_server_alarms", "1 per active alarm and member (member id in hex, alarm name).";
-    server_lease_expired_total: Counter = one(), "etcd_debugging_server_lease_expired_total", "Leases that ran out.";
-    server_watch_send_loop_control_stream_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", "Time to send one watch control answer.";
+    server_lease_expired_total: Counter = one(), "etcd_debugging_server_lease_expired_total", "Expired leases.";
+    server_watch_send_loop_control_stream_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", "Time to send one watch control response.";
     server_watch_send_loop_progress_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_progress_duration_seconds", "Time of one progress round.";
-    server_watch_send_loop_watch_stream_duration_per_event_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Send time divided by the events in the answer.";
-    server_watch_send_loop_watch_stream_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Time to send one event answer.";
+    server_watch_send_loop_watch_stream_duration_per_event_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Send time divided by the events in the response.";
+    server_watch_send_loop_watch_stream_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Time to send one event response.";
     snap_save_marshalling_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_snap_save_marshalling_duration_seconds", "Encoding part of writing a .snap file.";
     snap_save_total_duration_seconds: Histogram = exp(0.001, 2.0, 14), "etcd_debugging_snap_save_total_duration_seconds", "Whole time of writing a .snap file.";
     store_expires_total: Counter = one(), "etcd_debugging_store_expires_total", "Legacy v2 store: expired keys.";
@@ -128,7 +128,7 @@ metrics! {
     mvcc_txn_total: Counter = one(), "etcd_mvcc_txn_total", "Store transactions (read or write) with more than one op.";
     network_active_peers: GaugeVec<2> = by(["Local", "Remote"]), "etcd_network_active_peers", "Peer connections that are up.";
     network_client_grpc_received_bytes_total: Counter = one(), "etcd_network_client_grpc_received_bytes_total", "Bytes of gRPC requests from clients.";
-    network_client_grpc_sent_bytes_total: Counter = one(), "etcd_network_client_grpc_sent_bytes_total", "Bytes of gRPC answers to clients.";
+    network_client_grpc_sent_bytes_total: Counter = one(), "etcd_network_client_grpc_sent_bytes_total", "Bytes of gRPC responses to clients.";
     network_disconnected_peers_total: CounterVec<2> = by(["Local", "Remote"]), "etcd_network_disconnected_peers_total", "Peer disconnects.";
     network_known_peers: GaugeVec<2> = by(["Local", "Remote"]), "etcd_network_known_peers", "1 per member that is known, this one included.";
     network_peer_received_bytes_total: CounterVec<1> = by(["From"]), "etcd_network_peer_received_bytes_total", "Bytes from a peer.";
@@ -150,8 +150,8 @@ metrics! {
     server_feature_enabled: GaugeVec<2> = by(["name", "stage"]), "etcd_server_feature_enabled", "1 or 0 per feature gate (stage ALPHA/BETA).";
     server_go_version: GaugeVec<1> = by(["server_go_version"]), "etcd_server_go_version", "Value 1 for the Go toolchain version.";
     server_has_leader: Gauge = one(), "etcd_server_has_leader", "1 when a leader is known.";
-    server_health_failures: Counter = one(), "etcd_server_health_failures", "Failed /health answers.";
-    server_health_success: Counter = one(), "etcd_server_health_success", "Good /health answers.";
+    server_health_failures: Counter = one(), "etcd_server_health_failures", "Failed /health responses.";
+    server_health_success: Counter = one(), "etcd_server_health_success", "Successful /health responses.";
     server_healthcheck: GaugeVec<2> = by(["type", "name"]), "etcd_server_healthcheck", "Last result 1/0 per check (type livez/readyz).";
     server_healthchecks_total: CounterVec<3> = by(["type", "name", "status"]), "etcd_server_healthchecks_total", "Check runs per result (status success/error).";
     server_heartbeat_send_failures_total: Counter = one(), "etcd_server_heartbeat_send_failures_total", "Leader heartbeats sent late.";
@@ -170,7 +170,7 @@ metrics! {
     server_read_indexes_failed_total: Counter = one(), "etcd_server_read_indexes_failed_total", "Failed read-index requests.";
     server_request_duration_seconds: HistogramVec<2> = exp_by(["type", "success"], 0.001, 2.0, 14), "etcd_server_request_duration_seconds", "Whole request time per kind (type = Put, Range, Txn, ReadonlyTxn, LeaseGrant, ...).";
     server_slow_apply_total: Counter = one(), "etcd_server_slow_apply_total", "Applies over the warning limit.";
-    server_slow_read_indexes_total: Counter = one(), "etcd_server_slow_read_indexes_total", "Late or timed-out read-index answers.";
+    server_slow_read_indexes_total: Counter = one(), "etcd_server_slow_read_indexes_total", "Late or timed-out read-index responses.";
     server_snapshot_apply_in_progress_total: Gauge = one(), "etcd_server_snapshot_apply_in_progress_total", "1 while applying a received snapshot.";
     server_version: GaugeVec<1> = by(["server_version"]), "etcd_server_version", "Value 1 for the server version.";
     commit_hop_duration_seconds: HistogramVec<1> = exp_by(["hop"], 0.00001, 2.0, 20), "retcd_commit_hop_duration_seconds", "Time that a batch of writes spent at a hop of the write path: queue (wait of its oldest request), log (write and fsync), apply.";
@@ -180,25 +180,25 @@ metrics! {
     mvcc_cached_value_bytes: Gauge = one(), "retcd_mvcc_cached_value_bytes", "Bytes of current values that are cached in memory.";
     mvcc_versions: GaugeVec<1> = by(["state"]), "retcd_mvcc_versions", "Stored versions of keys: live (the newest version of each existing key) and historic (older versions and tombstones, until they are compacted).";
     mvcc_version_bytes: GaugeVec<1> = by(["state"]), "retcd_mvcc_version_bytes", "Encoded bytes of the stored versions of keys, live and historic.";
-    watch_lag_revisions: Gauge = one(), "retcd_watch_lag_revisions", "Revisions that the slowest watcher is behind the current one.";
+    watch_lag_revisions: Gauge = one(), "retcd_watch_lag_revisions", "Lag of the slowest watcher, in revisions.";
     mvcc_history_revisions: Gauge = one(), "retcd_mvcc_history_revisions", "Revisions since the last compaction, which can still be read.";
     queue_depth: GaugeVec<1> = by(["queue"]), "retcd_queue_depth", "Length of a queue: proposals (for the log), watch_events (for watch streams), peer_messages (for other members).";
     queue_bytes: GaugeVec<1> = by(["queue"]), "retcd_queue_bytes", "Bytes in a queue: backend (applied but not yet written to the database file), peer_messages (for other members).";
-    request_memory_bytes: GaugeVec<1> = by(["use"]), "retcd_request_memory_bytes", "RAM that requests make the member hold, of the budget --experimental-request-memory-bytes: answers, requests, proposals (not committed yet), unwritten (applied changes that the database file does not have), watches, snapshots.";
-    disk_shortage: GaugeVec<1> = by(["file"]), "retcd_disk_shortage", "1 while the disk has no room for a file to grow, log or database: writes that take room are refused.";
+    request_memory_bytes: GaugeVec<1> = by(["use"]), "retcd_request_memory_bytes", "Memory held for requests, out of the budget --experimental-request-memory-bytes: answers, requests, proposals (not committed yet), unwritten (applied changes that the database file does not have), watches, snapshots.";
+    disk_shortage: GaugeVec<1> = by(["file"]), "retcd_disk_shortage", "1 while the log or the database cannot grow for lack of disk space. Writes that need space are refused.";
     backup_is_writing: Gauge = one(), "retcd_backup_is_writing", "1 while this member writes the backup.";
-    backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that a restore would not have. A member that does not write it looks every 5 seconds.";
-    backup_last_copy_timestamp_seconds: Gauge = one(), "retcd_backup_last_copy_timestamp_seconds", "When the database was last copied to the backup, on the member that writes it.";
-    backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports an error of the backup.";
-    backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or look at the backup; each is repeated.";
+    backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that is not in the backup. Members that do not write the backup check every 5 seconds.";
+    backup_last_copy_timestamp_seconds: Gauge = one(), "retcd_backup_last_copy_timestamp_seconds", "Time of the last full copy in the backup, on the member that writes it.";
+    backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports a backup error.";
+    backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or inspect the backup; each is retried.";
     backup_written_bytes_total: Counter = one(), "retcd_backup_written_bytes_total", "Bytes of the log that this member has written to the backup, compressed.";
-    access_log_dropped_total: Counter = one(), "retcd_access_log_dropped_total", "Lines of the access log that could not be written.";
-    encryption_key: GaugeVec<2> = by(["key_id", "state"]), "retcd_encryption_key", "1 for the current key, and for each former key that files may still need; `none` stands for no encryption.";
-    limit_allowed: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_allowed", "What the limit of a user or a prefix allows: writes, reads, throughput, watches, keys or bytes.";
-    limit_used: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_used", "How much of that is used, as this member sees it.";
+    access_log_dropped_total: Counter = one(), "retcd_access_log_dropped_total", "Audit log (--access-log) lines that could not be written.";
+    encryption_key: GaugeVec<2> = by(["key_id", "state"]), "retcd_encryption_key", "1 for the current encryption key, and for each former key that files may still need; `none` stands for no encryption.";
+    limit_allowed: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_allowed", "Configured limit of a user or a prefix: writes, reads, throughput, watches, keys or bytes.";
+    limit_used: GaugeVec<3> = by(["scope", "name", "amount"]), "retcd_limit_used", "Usage of a limit, as seen by this member.";
     limit_refused_total: CounterVec<2> = by(["scope", "name"]), "retcd_limit_refused_total", "Calls that this member has refused because of a limit.";
-    data_copies: GaugeVec<0> = by([]), "retcd_data_copies", "Voters that answer and have all data, alone or with an arbiter's log. Only the leader has it.";
-    member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader has it.";
+    data_copies: GaugeVec<0> = by([]), "retcd_data_copies", "Reachable voters that have all data, alone or with an arbiter's log. Only the leader reports it.";
+    member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader reports it.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     build_info: GaugeVec<1> = by(["version"]), "retcd_build_info", "1 for the retcd release of this member. etcd does not have this metric.";
@@ -207,7 +207,7 @@ metrics! {
     shadow_differences_total: CounterVec<0> = by([]), "retcd_shadow_differences_total", "Voters whose keys have differed from the shadow's. A restart does not reset it.";
     shadow_first_differing_revision: GaugeVec<0> = by([]), "retcd_shadow_first_differing_revision", "Lowest revision at which the shadow is known to differ from a voter; 0 without a difference.";
     shadow_last_match_timestamp_seconds: GaugeVec<0> = by([]), "retcd_shadow_last_match_timestamp_seconds", "When the shadow's keys last matched a voter's.";
-    shadow_member_usage: GaugeVec<2> = by(["member_id", "resource"]), "retcd_shadow_member_usage", "What the shadow and each voter use: cpu_cores, memory_bytes and database_bytes.";
+    shadow_member_usage: GaugeVec<2> = by(["member_id", "resource"]), "retcd_shadow_member_usage", "Resource usage of the shadow and each voter: cpu_cores, memory_bytes and database_bytes.";
     shadow_unwatched_voters: GaugeVec<0> = by([]), "retcd_shadow_unwatched_voters", "Voters that the shadow cannot watch, and compares only by hashes.";
     shadow_verified_revision: GaugeVec<0> = by([]), "retcd_shadow_verified_revision", "Newest revision at which the shadow matched a voter.";
     replacements_total: Counter = one(), "retcd_replacements_total", "Times that this member was replaced because its files were damaged.";

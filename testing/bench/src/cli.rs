@@ -56,7 +56,7 @@ pub(crate) enum Output {
 pub(crate) enum Command {
     #[command(flatten)]
     Measure(Measure),
-    /// Measure two servers in turns and compare them
+    /// Measure two servers alternately and compare them
     Compare(Compare),
     /// Inject a delay; started by `compare`
     #[command(subcommand, hide = true)]
@@ -101,9 +101,9 @@ pub(crate) enum Measure {
     Compact(Timed<Compact>),
     /// Read large lists, and measure how long other clients wait meanwhile
     Lists(Timed<Lists>),
-    /// Put many times faster than the servers can, and measure what they still answer in time
+    /// Overload the servers with puts, and measure how many still complete in time
     Overload(Timed<Overload>),
-    /// Put beside a user who is far over its limit of writes
+    /// Put while another user far exceeds its write rate limit
     Neighbour(Timed<Neighbour>),
     /// Send what the apiservers of a Kubernetes cluster send to their store for a number of nodes
     Kubernetes(Timed<Kubernetes>),

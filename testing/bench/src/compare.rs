@@ -58,7 +58,7 @@ pub(crate) struct Compare {
     /// Keys of the restart and memory workloads, and revisions of the compaction workload
     #[arg(long, default_value_t = 1_000_000)]
     heavy_keys: u64,
-    /// Puts per request while writing these. More are faster, but servers use another amount of memory for large
+    /// Puts per request while writing these. More are faster, but servers use a different amount of memory for large
     /// requests
     #[arg(long, default_value_t = 1)]
     heavy_batch: u64,

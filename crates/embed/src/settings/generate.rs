@@ -20,7 +20,7 @@ const WITHOUT_CHOICE: &[&str] = &["discovery-fallback", "v2-deprecation"];
 
 fn has_method(flag: &Flag) -> bool {
     let is_listed = [OF_THE_PROCESS, BY_HAND, WITHOUT_CHOICE].concat().contains(&flag.name);
-    !is_listed && !flag.help().starts_with("accepted without meaning")
+    !is_listed && !flag.help().starts_with("accepted and ignored")
 }
 
 /// The kind for the macro `setting`.

@@ -1,6 +1,6 @@
 // Written by a test of generate.rs.
 settings! {
-    /// `--name`: label of this member; must match one entry of initial-cluster. Default: `default`.
+    /// `--name`: name of this member; must match an entry of initial-cluster. Default: `default`.
     name(text) = "name";
     /// `--wal-dir`: separate directory for the WAL; empty means \<data-dir>/member/wal.
     wal_dir(path) = "wal-dir";
@@ -10,7 +10,7 @@ settings! {
     heartbeat_interval(duration in 1_000_000) = "heartbeat-interval";
     /// `--election-timeout`: follower election timeout in milliseconds; must be >= 5 x heartbeat-interval and \<= 50000. Default: `1000`.
     election_timeout(duration in 1_000_000) = "election-timeout";
-    /// `--initial-election-tick-advance`: at boot skip ahead in election ticks so that the first election comes sooner. Default: `true`.
+    /// `--initial-election-tick-advance`: fast-forward election ticks at startup, so that the first election comes sooner. Default: `true`.
     initial_election_tick_advance(bool) = "initial-election-tick-advance";
     /// `--listen-peer-urls`: where to listen for peer traffic (host must be an IP or localhost).
     listen_peer_urls(list) = "listen-peer-urls";
@@ -26,7 +26,7 @@ settings! {
     quota_backend_bytes(i64) = "quota-backend-bytes";
     /// `--backend-batch-interval`: longest wait before a backend commit; 0 = 1s, or 10s under a light, steady load. Default: `0s`.
     backend_batch_interval(duration) = "backend-batch-interval";
-    /// `--max-txn-ops`: most compares or operations in one txn branch. Default: `128`.
+    /// `--max-txn-ops`: maximum number of compares or operations in one txn branch. Default: `128`.
     max_txn_ops(u64) = "max-txn-ops";
     /// `--max-request-bytes`: largest accepted proposal (1.5 MiB); gRPC receive limit is this + 512 KiB; above 10 MiB warns. Default: `1572864`.
     max_request_bytes(u64) = "max-request-bytes";
@@ -34,7 +34,7 @@ settings! {
     max_concurrent_streams(u32) = "max-concurrent-streams";
     /// `--grpc-keepalive-interval`: server-to-client ping period, at least 1s; 0 = off. Default: `2h0m0s`.
     grpc_keepalive_interval(duration) = "grpc-keepalive-interval";
-    /// `--grpc-keepalive-timeout`: wait for the ping answer before closing; 0 = no pings. Default: `20s`.
+    /// `--grpc-keepalive-timeout`: time to wait for a ping response before closing the connection; 0 = no pings. Default: `20s`.
     grpc_keepalive_timeout(duration) = "grpc-keepalive-timeout";
     /// `--socket-reuse-port`: set SO_REUSEPORT on listeners. Default: `false`.
     socket_reuse_port(bool) = "socket-reuse-port";
@@ -42,15 +42,15 @@ settings! {
     socket_reuse_address(bool) = "socket-reuse-address";
     /// `--enable-grpc-gateway`: serve the JSON gateway under /v3/. Default: `true`.
     enable_grpc_gateway(bool) = "enable-grpc-gateway";
-    /// `--raft-read-timeout`: how long nothing may come from another member; lower values are raised to 5s. Default: `5s`.
+    /// `--raft-read-timeout`: read timeout of peer connections; lower values are raised to 5s. Default: `5s`.
     raft_read_timeout(duration) = "raft-read-timeout";
-    /// `--raft-write-timeout`: how long another member may take no data; lower values are raised to 5s. Default: `5s`.
+    /// `--raft-write-timeout`: write timeout of peer connections; lower values are raised to 5s. Default: `5s`.
     raft_write_timeout(duration) = "raft-write-timeout";
-    /// `--initial-advertise-peer-urls`: peer URLs told to the other members.
+    /// `--initial-advertise-peer-urls`: peer URLs advertised to the other members.
     initial_advertise_peer_urls(list) = "initial-advertise-peer-urls";
     /// `--initial-cluster-state`: new = bootstrap, existing = join; ignored once a WAL exists. Default: `new`.
     initial_cluster_state(choice ClusterState) = "initial-cluster-state";
-    /// `--initial-cluster-token`: mixed into member (and so cluster) ids. Default: `etcd-cluster`.
+    /// `--initial-cluster-token`: distinguishes clusters at bootstrap: member and cluster IDs are derived from it. Default: `etcd-cluster`.
     initial_cluster_token(text) = "initial-cluster-token";
     /// `--advertise-client-urls`: client URLs published in the member list; REQUIRED when listen-client-urls is given on the command line or by env.
     advertise_client_urls(list) = "advertise-client-urls";
@@ -58,15 +58,15 @@ settings! {
     discovery_token(text) = "discovery-token";
     /// `--discovery-endpoints`: gRPC endpoints of the discovery cluster.
     discovery_endpoints(list) = "discovery-endpoints";
-    /// `--discovery-dial-timeout`: dial timeout to discovery. Default: `2s`.
+    /// `--discovery-dial-timeout`: dial timeout for the discovery cluster. Default: `2s`.
     discovery_dial_timeout(duration) = "discovery-dial-timeout";
-    /// `--discovery-request-timeout`: request timeout to discovery. Default: `5s`.
+    /// `--discovery-request-timeout`: request timeout for the discovery cluster. Default: `5s`.
     discovery_request_timeout(duration) = "discovery-request-timeout";
-    /// `--discovery-keepalive-time`: ping period to discovery. Default: `2s`.
+    /// `--discovery-keepalive-time`: keepalive ping interval for the discovery cluster. Default: `2s`.
     discovery_keepalive_time(duration) = "discovery-keepalive-time";
-    /// `--discovery-keepalive-timeout`: ping timeout to discovery. Default: `6s`.
+    /// `--discovery-keepalive-timeout`: keepalive ping timeout for the discovery cluster. Default: `6s`.
     discovery_keepalive_timeout(duration) = "discovery-keepalive-timeout";
-    /// `--discovery-insecure-transport`: no TLS to discovery. Default: `true`.
+    /// `--discovery-insecure-transport`: connect to the discovery cluster without TLS. Default: `true`.
     discovery_insecure_transport(bool) = "discovery-insecure-transport";
     /// `--discovery-insecure-skip-tls-verify`: do not verify the discovery server certificate. Default: `false`.
     discovery_insecure_skip_tls_verify(bool) = "discovery-insecure-skip-tls-verify";
@@ -76,9 +76,9 @@ settings! {
     discovery_key(path) = "discovery-key";
     /// `--discovery-cacert`: CA bundle for discovery.
     discovery_cacert(path) = "discovery-cacert";
-    /// `--discovery-user`: user\[:password] at discovery.
+    /// `--discovery-user`: user\[:password] for the discovery cluster.
     discovery_user(text) = "discovery-user";
-    /// `--discovery-password`: password at discovery.
+    /// `--discovery-password`: password for the discovery cluster.
     discovery_password(text) = "discovery-password";
     /// `--discovery-srv`: DNS domain whose SRV records give initial-cluster.
     discovery_srv(text) = "discovery-srv";
@@ -86,31 +86,31 @@ settings! {
     discovery_srv_name(text) = "discovery-srv-name";
     /// `--strict-reconfig-check`: refuse member changes that would endanger quorum. Default: `true`.
     strict_reconfig_check(bool) = "strict-reconfig-check";
-    /// `--pre-vote`: raft pre-vote phase. Default: `true`.
+    /// `--pre-vote`: enable Raft's pre-vote phase. Default: `true`.
     pre_vote(bool) = "pre-vote";
     /// `--cert-file`: server certificate on client URLs.
     cert_file(path) = "cert-file";
     /// `--key-file`: key of cert-file.
     key_file(path) = "key-file";
-    /// `--client-cert-auth`: require client certificates (and use CN as auth user). Default: `false`.
+    /// `--client-cert-auth`: require client certificates (mTLS), and use their CN as the user name. Default: `false`.
     client_cert_auth(bool) = "client-cert-auth";
     /// `--client-cert-file`: certificate that the server itself uses as a client.
     client_cert_file(path) = "client-cert-file";
     /// `--client-key-file`: key of client-cert-file.
     client_key_file(path) = "client-key-file";
-    /// `--client-crl-file`: revoked client certificates.
+    /// `--client-crl-file`: certificate revocation list (CRL) for clients.
     client_crl_file(path) = "client-crl-file";
-    /// `--client-cert-allowed-hostname`: SAN/host names one of which a client certificate must match.
+    /// `--client-cert-allowed-hostname`: allowed host names (SANs) of client certificates.
     client_cert_allowed_hostname(list) = "client-cert-allowed-hostname";
     /// `--trusted-ca-file`: CA for client certificates; setting it alone already requires and verifies them.
     trusted_ca_file(path) = "trusted-ca-file";
-    /// `--auto-tls`: self-signed certificate for client URLs, on the curve P-384; the other flags for files are ignored then. Default: `false`.
+    /// `--auto-tls`: generate a self-signed P-384 certificate for client URLs; the other TLS file flags are then ignored. Default: `false`.
     auto_tls(bool) = "auto-tls";
     /// `--peer-cert-file`: certificate for peer URLs (server and client side).
     peer_cert_file(path) = "peer-cert-file";
     /// `--peer-key-file`: key of peer-cert-file.
     peer_key_file(path) = "peer-key-file";
-    /// `--peer-client-cert-auth`: require certificates from peers. Default: `false`.
+    /// `--peer-client-cert-auth`: require certificates from peers (mTLS). Default: `false`.
     peer_client_cert_auth(bool) = "peer-client-cert-auth";
     /// `--peer-client-cert-file`: separate certificate for outgoing peer connections.
     peer_client_cert_file(path) = "peer-client-cert-file";
@@ -118,15 +118,15 @@ settings! {
     peer_client_key_file(path) = "peer-client-key-file";
     /// `--peer-trusted-ca-file`: CA for peer certificates.
     peer_trusted_ca_file(path) = "peer-trusted-ca-file";
-    /// `--peer-cert-allowed-cn`: CNs one of which a peer certificate must have (not together with peer-cert-allowed-hostname).
+    /// `--peer-cert-allowed-cn`: allowed common names (CNs) of peer certificates (not together with peer-cert-allowed-hostname).
     peer_cert_allowed_cn(list) = "peer-cert-allowed-cn";
-    /// `--peer-cert-allowed-hostname`: SAN/host names one of which a peer certificate must match.
+    /// `--peer-cert-allowed-hostname`: allowed host names (SANs) of peer certificates.
     peer_cert_allowed_hostname(list) = "peer-cert-allowed-hostname";
-    /// `--peer-auto-tls`: self-signed certificate for peer URLs, on the curve P-384; the other flags for files are ignored then. Default: `false`.
+    /// `--peer-auto-tls`: generate a self-signed P-384 certificate for peer URLs; the other TLS file flags are then ignored. Default: `false`.
     peer_auto_tls(bool) = "peer-auto-tls";
-    /// `--self-signed-cert-validity`: life of the self-signed certificates in years, at most 292. Default: `1`.
+    /// `--self-signed-cert-validity`: validity of self-signed certificates in years, at most 292. Default: `1`.
     self_signed_cert_validity(u64) = "self-signed-cert-validity";
-    /// `--peer-crl-file`: revoked peer certificates.
+    /// `--peer-crl-file`: certificate revocation list (CRL) for peers.
     peer_crl_file(path) = "peer-crl-file";
     /// `--cipher-suites`: TLS 1.2 suites by IANA/Go name; refused when the minimum is TLS1.3. Those without forward secrecy, with CBC, RC4 or 3DES are not offered.
     cipher_suites(list) = "cipher-suites";
@@ -140,23 +140,23 @@ settings! {
     tls_max_version(choice TlsVersion) = "tls-max-version";
     /// `--auth-token`: simple, or jwt,pub-key=F,priv-key=F,sign-method=M,ttl=D ; empty = no token provider. Default: `simple`.
     auth_token(text) = "auth-token";
-    /// `--bcrypt-cost`: bcrypt cost 4..31; outside falls back to 10. Default: `10`.
+    /// `--bcrypt-cost`: bcrypt cost of password hashes, 4 to 31; other values fall back to 10. Default: `10`.
     bcrypt_cost(u64) = "bcrypt-cost";
-    /// `--auth-token-ttl`: life of simple tokens in seconds, renewed by use. Default: `300`.
+    /// `--auth-token-ttl`: TTL of simple tokens in seconds; each use renews it. Default: `300`.
     auth_token_ttl(duration in 1_000_000_000) = "auth-token-ttl";
     /// `--enable-pprof`: serve /debug/pprof/ on client URLs (also on when log-level=debug). Default: `false`.
     enable_pprof(bool) = "enable-pprof";
-    /// `--metrics`: extensive adds gRPC latency histograms. Default: `basic`.
+    /// `--metrics`: basic, or extensive, which adds gRPC latency histograms. Default: `basic`.
     metrics(choice Metrics) = "metrics";
     /// `--listen-metrics-urls`: extra listeners for /metrics, /health, /livez, /readyz (https uses the client TLS files).
     listen_metrics_urls(list) = "listen-metrics-urls";
-    /// `--log-rotation-config-json`: when the log file is full (maxsize in MB), how long and how many old ones are kept (maxage in days, maxbackups; 0 = all), and whether they are named by local time and compressed. Default: `{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`.
+    /// `--log-rotation-config-json`: log rotation: maxsize (MB per file), maxage (days) and maxbackups (files) to keep (0 = no limit), localtime (in file names), compress. Default: `{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`.
     log_rotation_config_json(text) = "log-rotation-config-json";
     /// `--warning-unary-request-duration`: log unary requests that take longer (0 is replaced by 300ms). Default: `300ms`.
     warning_unary_request_duration(duration) = "warning-unary-request-duration";
-    /// `--enable-distributed-tracing`: OpenTelemetry traces on. Default: `false`.
+    /// `--enable-distributed-tracing`: enable OpenTelemetry tracing. Default: `false`.
     enable_distributed_tracing(bool) = "enable-distributed-tracing";
-    /// `--distributed-tracing-address`: OTLP collector. Default: `localhost:4317`.
+    /// `--distributed-tracing-address`: address of the OTLP collector. Default: `localhost:4317`.
     distributed_tracing_address(text) = "distributed-tracing-address";
     /// `--distributed-tracing-service-name`: trace service name. Default: `etcd`.
     distributed_tracing_service_name(text) = "distributed-tracing-service-name";
@@ -168,7 +168,7 @@ settings! {
     corrupt_check_time(duration) = "corrupt-check-time";
     /// `--compact-hash-check-time`: period of the leader's compaction-hash comparison (gate CompactHashCheck); must be > 0. Default: `1m0s`.
     compact_hash_check_time(duration) = "compact-hash-check-time";
-    /// `--compaction-batch-limit`: revisions looked at per compaction batch; 0 = 1000. Default: `0`.
+    /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 1000. Default: `0`.
     compaction_batch_limit(i64) = "compaction-batch-limit";
     /// `--compaction-sleep-interval`: pause between batches; 0 = 10ms. Default: `0s`.
     compaction_sleep_interval(duration) = "compaction-sleep-interval";
@@ -180,9 +180,9 @@ settings! {
     warning_apply_duration(duration) = "warning-apply-duration";
     /// `--bootstrap-defrag-threshold-megabytes`: defragment at boot when at least this much can be freed, 0 = off. Default: `0`.
     bootstrap_defrag_threshold_megabytes(u64) = "bootstrap-defrag-threshold-megabytes";
-    /// `--max-learners`: most learners in the cluster. Default: `1`.
+    /// `--max-learners`: maximum number of learners in the cluster. Default: `1`.
     max_learners(i64) = "max-learners";
-    /// `--downgrade-check-time`: how often the leader looks whether a downgrade has finished, 0 = never. Default: `5s`.
+    /// `--downgrade-check-time`: how often the leader checks whether a downgrade has finished, 0 = never. Default: `5s`.
     downgrade_check_time(duration) = "downgrade-check-time";
     /// `--snapshot-catchup-entries`: entries kept in memory after a snapshot for slow followers (0 is replaced by 5000). Default: `5000`.
     snapshot_catchup_entries(u64) = "snapshot-catchup-entries";
@@ -190,27 +190,27 @@ settings! {
     force_new_cluster(bool) = "force-new-cluster";
     /// `--unsafe-no-fsync`: never fsync. Default: `false`.
     unsafe_no_fsync(bool) = "unsafe-no-fsync";
-    /// `--client-cert-allowed-cn`: CNs one of which a client certificate must have (not together with client-cert-allowed-hostname); etcd has this only in its file.
+    /// `--client-cert-allowed-cn`: allowed common names (CNs) of client certificates (not together with client-cert-allowed-hostname); etcd has this only in its configuration file.
     client_cert_allowed_cn(list) = "client-cert-allowed-cn";
-    /// `--backup-url`: directory or URL (s3://bucket/path, gs://, az://) that always has a backup of the cluster; the same for all members.
+    /// `--backup-url`: directory or URL (s3://bucket/path, gs://, az://) of the continuous backup, for point-in-time restore; the same on all members.
     backup_url(text) = "backup-url";
-    /// `--backup-key-file`: file with 32 random bytes, also as hexadecimal digits or base64, which encrypts the backup; older keys may follow it.
+    /// `--backup-key-file`: file with the backup's encryption key: 32 random bytes, raw, hex or base64; older keys may follow it.
     backup_key_file(path) = "backup-key-file";
-    /// `--backup-copy-interval`: time between two copies of the whole database; between them the backup has the log. Default: `6h`.
+    /// `--backup-copy-interval`: interval between full copies of the database; the log is backed up continuously. Default: `6h`.
     backup_copy_interval(duration) = "backup-copy-interval";
-    /// `--backup-max-age`: how far the backup goes back. Default: `168h`.
+    /// `--backup-max-age`: retention period of the backup. Default: `168h`.
     backup_max_age(duration) = "backup-max-age";
-    /// `--backup-max-copies`: most copies of the database in the backup, 0 = as many as its age needs. Default: `0`.
+    /// `--backup-max-copies`: maximum number of full copies in the backup; 0 = as many as backup-max-age needs. Default: `0`.
     backup_max_copies(u64) = "backup-max-copies";
-    /// `--auto-disarm-after`: how long there must be room again before this member's NOSPACE alarm ends by itself; 0 = never, as in etcd. Default: `30s`.
+    /// `--auto-disarm-after`: disarm this member's NOSPACE alarm once there has been free space for this long; 0 = never, as in etcd. Default: `30s`.
     auto_disarm_after(duration) = "auto-disarm-after";
-    /// `--self-heal`: a member whose files are damaged sets them aside, joins the cluster again and gets all data from the others. Default: `true`.
+    /// `--self-heal`: a member with damaged files moves them aside, rejoins the cluster and gets all data from its peers. Default: `true`.
     self_heal(bool) = "self-heal";
-    /// `--join`: peer URLs of members; without data this member joins their cluster, or takes its former place in it. If they all have no data, and this member is among them, they bootstrap a cluster.
+    /// `--join`: peer URLs of members; without data, this member joins their cluster or replaces its former entry in it. If none of them has data and this member is listed, they bootstrap a cluster.
     join(list) = "join";
-    /// `--cluster-id`: pins this host to the cluster with this ID, or with `any` to the one that it finds: it never bootstraps a cluster, and runs in no other.
+    /// `--cluster-id`: pin this host to the cluster with this ID, or with `any` to the one that it finds; it never bootstraps a cluster or runs in another one.
     cluster_id(text) = "cluster-id";
-    /// `--join-token`: a token of `etcdctl member token`, for a cluster with authentication that asks its peers for no certificates.
+    /// `--join-token`: token from `etcdctl member token`; needed to join a cluster that has authentication but no peer mTLS.
     join_token(text) = "join-token";
     /// `--observer`: join as an observer, which serves clients and never votes. Default: `false`.
     observer(bool) = "observer";
@@ -222,40 +222,40 @@ settings! {
     shadow_password(text) = "shadow-password";
     /// `--hold-cluster-version`: while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back. Default: `false`.
     hold_cluster_version(bool) = "hold-cluster-version";
-    /// `--arbiter`: be an arbiter, which votes, keeps the newest part of the log and holds no keys. Default: `false`.
+    /// `--arbiter`: run as an arbiter (witness), which votes, keeps the recent log and stores no keys. Default: `false`.
     arbiter(bool) = "arbiter";
-    /// `--arbiter-log-bytes`: how much of the newest log an arbiter keeps on its disk, at least 4000000; a member that misses more needs the other member to catch up. Default: `600000000`.
+    /// `--arbiter-log-bytes`: bytes of recent log that an arbiter keeps on disk, at least 4000000; a member that lags further must catch up from a full member. Default: `600000000`.
     arbiter_log_bytes(u64) = "arbiter-log-bytes";
-    /// `--replace-after`: while this member leads, a member that is gone for so long gives its place to one that joins; 0 = never. Default: `0s`.
+    /// `--replace-after`: while this member is the leader, a joining member replaces one that has been down for this long; 0 = never. Default: `0s`.
     replace_after(duration) = "replace-after";
-    /// `--leader-priority`: the leadership goes to the member with the highest one, once that has kept up for a while. Default: `0`.
+    /// `--leader-priority`: leadership moves to the member with the highest priority, once it has stayed caught up for a while. Default: `0`.
     leader_priority(u32) = "leader-priority";
-    /// `--compress-values`: a database of more than 16 MiB stores values compressed, unless its quota is below 256 MiB. Default: `true`.
+    /// `--compress-values`: compress values once the database exceeds 16 MiB, unless its quota is below 256 MiB. Default: `true`.
     compress_values(bool) = "compress-values";
-    /// `--auth-file`: file of `etcdctl auth apply`; while authentication is off, this member refuses clients, creates these users and enables it.
+    /// `--auth-file`: file in the format of `etcdctl auth apply`; while authentication is off, this member refuses clients, creates these users and enables it.
     auth_file(path) = "auth-file";
-    /// `--exclusive-dir`: directory that contains data-dir, such as a volume's mount point; with data of etcd in it, this member exits and neither converts that data nor starts empty.
+    /// `--exclusive-dir`: directory that contains data-dir, such as a volume's mount point; if it holds etcd data, this member exits and neither converts that data nor starts empty.
     exclusive_dir(path) = "exclusive-dir";
-    /// `--access-log`: file with one JSON line per call that changes something, rotated as --log-rotation-config-json says; or journal, stdout, stderr.
+    /// `--access-log`: audit log with one JSON line per mutating request: a file (rotated by --log-rotation-config-json), journal, stdout or stderr.
     access_log(path) = "access-log";
-    /// `--access-log-reads`: the access log has reads and watches, too. Default: `false`.
+    /// `--access-log-reads`: also record reads and watches in the audit log. Default: `false`.
     access_log_reads(bool) = "access-log-reads";
-    /// `--access-log-prefixes`: of the calls about keys, the access log has only those that concern these prefixes.
+    /// `--access-log-prefixes`: record key requests in the audit log only under these prefixes; other requests are not filtered.
     access_log_prefixes(list) = "access-log-prefixes";
-    /// `--encryption-key-file`: file with keys of 32 bytes, one per line as hexadecimal digits or base64; the first one encrypts the data directory, or is `none`; read again while the member runs.
+    /// `--encryption-key-file`: file with 32-byte keys for encryption at rest, one per line in hex or base64; the first encrypts the data directory, or is `none`; reloaded at runtime.
     encryption_key_file(path) = "encryption-key-file";
-    /// `--encryption-key-command`: command that prints these keys, such as the client of a vault; run again every minute.
+    /// `--encryption-key-command`: command that prints the keys for encryption at rest, such as a KMS or vault client; runs every minute.
     encryption_key_command(text) = "encryption-key-command";
-    /// `--console`: the pages for people under /console/: off, read, or edit, which allows changes. Default: `read`.
+    /// `--console`: web console at /console/: off, read, or edit, which allows changes. Default: `read`.
     console(choice Console) = "console";
-    /// `--console-name`: name of the cluster in the console's header; without it, the cluster's id.
+    /// `--console-name`: name of the cluster in the console's header; empty = the cluster ID.
     console_name(text) = "console-name";
     /// `--console-color`: color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb.
     console_color(text) = "console-color";
-    /// `--experimental-value-cache-bytes`: RAM that current values may take, the recently read ones first; 0 = 128 MiB or a quarter of the machine's, 1 = as little as possible. Default: `0`.
+    /// `--experimental-value-cache-bytes`: size of the cache of current values, which prefers recently read ones; 0 = 128 MiB or a quarter of the host's RAM, 1 = as small as possible. Default: `0`.
     experimental_value_cache_bytes(u64) = "experimental-value-cache-bytes";
-    /// `--experimental-request-memory-bytes`: RAM that requests may make the member hold: answers, queued and unwritten changes, watch events; 0 = an eighth of the machine's. Default: `0`.
+    /// `--experimental-request-memory-bytes`: memory budget for requests: responses, queued and unwritten changes, watch events; 0 = an eighth of the host's RAM. Default: `0`.
     experimental_request_memory_bytes(u64) = "experimental-request-memory-bytes";
-    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, less one from four cores up. Default: `0`.
+    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores. Default: `0`.
     experimental_client_threads(u64) = "experimental-client-threads";
 }

@@ -23,9 +23,8 @@ pub(super) const COMMAND: Command = Command {
 
 const LOAD: Flag = Flag::text("load", "s", "the workload: s(mall), m(edium), l(arge) or xl(arge)")
     .one_of(&["small", "medium", "large", "xLarge"]);
-const AUTO_COMPACT: Flag = Flag::bool("auto-compact", "compact the history when the check is over");
-const AUTO_DEFRAG: Flag =
-    Flag::bool("auto-defrag", "defragment the endpoints when the check is over");
+const AUTO_COMPACT: Flag = Flag::bool("auto-compact", "compact the history after the check");
+const AUTO_DEFRAG: Flag = Flag::bool("auto-defrag", "defragment the endpoints after the check");
 
 /// The name of a workload, as `--load` takes it.
 fn load_size(flags: &Flags) -> Result<Size, Failure> {

@@ -12,7 +12,7 @@ use retcd_go_format::number::parse_int;
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <revision>",
     short: "Compacts the event history in etcd",
-    flags: &[Flag::bool("physical", "wait until the old revisions are gone from the disk")],
+    flags: &[Flag::bool("physical", "wait until the old revisions are removed from disk")],
     ..Command::new("compaction", "kv", Action::Run(run))
 };
 

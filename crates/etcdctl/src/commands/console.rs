@@ -17,12 +17,12 @@ use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options]",
-    short: "Serves the web console on this machine",
-    long: "Serves the web console on this machine.\n\n\
-           The console uses etcdctl's endpoints, certificates and login. One endpoint is enough: it finds the other members, of \
-           etcd or retcd, and keeps working when one fails.\n\n\
-           It listens on 127.0.0.1 and prints a URL with a token that admits one browser. After each use it prints a new one. \
-           Ctrl-C stops it.",
+    short: "Serves the web console on localhost",
+    long: "Serves the web console on localhost.\n\n\
+           The console uses etcdctl's endpoints, certificates and login. One endpoint is enough: it finds the other \
+           etcd or retcd members, and keeps working when one fails.\n\n\
+           It listens on 127.0.0.1 and prints a URL with a token that admits one browser. After each use it prints a \
+           new one. Ctrl-C stops it.",
     flags: &[
         Flag::int("port", "port to listen on (0 means any free port)"),
         Flag::bool("edit", "allow changes of keys, leases, members and alarms"),

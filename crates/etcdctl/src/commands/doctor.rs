@@ -14,7 +14,7 @@ pub(super) const COMMAND: Command = Command {
     short: "Examines the cluster and says how to fix its problems",
     long: "Examines the cluster and says how to fix its problems.\n\n\
            Checks quorum, members, member lists, hashes, alarms, space, compaction, disks, links, clocks, certificates, backup \
-           and versions, for members of etcd and retcd. One endpoint is enough. It changes nothing. A check that cannot run is \
+           and versions, for etcd and retcd members. One endpoint is enough. It changes nothing. A check that cannot run is \
            listed as skipped, with the reason. The output formats are simple and json.\n\n\
            The exit code is 0 without findings, 6 with warnings, 7 with a critical finding, and 2 if no member answers.",
     flags: &[

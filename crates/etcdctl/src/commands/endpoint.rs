@@ -29,13 +29,14 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("endpoint", "cluster", Action::Group)
 };
 
-pub(super) const CLUSTER: Flag = Flag::bool("cluster", "ask every endpoint of the member list");
+pub(super) const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from the member list");
 
 const HEALTH: Command = Command {
     short: "Checks that the endpoints answer linearizable reads and have no alarms",
-    long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\nWith --cluster it also says on stderr which \
-           members are missing, and which cannot reach others at their peer URLs. It fails if a voter that has started is \
-           missing, lags or has damaged files, also an arbiter. So it tells whether the next member may be restarted.",
+    long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\n\
+           With --cluster it also reports on stderr which members are missing, and which cannot reach others at their \
+           peer URLs. It fails if a started voter or arbiter is missing, lags or has damaged files. Use it to check \
+           whether the next member may be restarted.",
     ..Command::new("health", "", Action::Run(health))
 };
 

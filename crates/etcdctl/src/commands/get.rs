@@ -21,7 +21,7 @@ pub(super) const COMMAND: Command = Command {
             .one_of(&["ASCEND", "DESCEND"]),
         Flag::text("sort-by", "", "what to sort by: CREATE, KEY, MODIFY, VALUE or VERSION")
             .one_of(&["CREATE", "KEY", "MODIFY", "VALUE", "VERSION"]),
-        Flag::int("limit", "most results to return"),
+        Flag::int("limit", "maximum number of results"),
         Flag::bool("prefix", "get the keys that begin with <key>"),
         Flag::bool("from-key", "get the keys from <key> on, in byte order"),
         Flag::int("rev", "revision to read at"),
@@ -36,7 +36,7 @@ pub(super) const COMMAND: Command = Command {
             "show-managed-fields",
             "with --decode: keep managedFields of Kubernetes objects",
         ),
-        Flag::bool("stream", "receive the results in pieces (RangeStream)"),
+        Flag::bool("stream", "receive the results in chunks (RangeStream)"),
         Flag::int("min-create-rev", "lowest create revision"),
         Flag::int("max-create-rev", "highest create revision"),
         Flag::int("min-mod-rev", "lowest modification revision"),

@@ -20,21 +20,21 @@ use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <key>",
     short: "Shows the versions of a key: when, by whom, and what changed",
-    long: "Shows the versions of a key that are not compacted, the newest first, also after its deletion: when and by whom each \
-           was written, and what changed: JSON and Kubernetes objects field by field, other text line by line.\n\n\
-           Members of etcd do not tell this; `etcdctl watch --rev` shows the changes there.\n\n\
-           --restore writes the value that the key had at a revision again, byte for byte. For the revision of a deletion \
+    long: "Shows the stored versions of a key, newest first, even after its deletion: when and by whom each \
+           was written, and what changed. JSON and Kubernetes objects are compared field by field, other text line by line.\n\n\
+           etcd members do not support this; use `etcdctl watch --rev` with them.\n\n\
+           --restore writes back the value that the key had at a revision, byte for byte. For the revision of a deletion \
            that is the value before it. The key gets no lease. Nothing is written if another client changes the key at the \
            same time. --restore-from reads the value from another cluster, such as one that was restored from a backup.",
     flags: &[
-        Flag::int_of("limit", "20", "most versions to show (0 means all)"),
-        Flag::int("before", "show only versions below this revision"),
+        Flag::int_of("limit", "20", "maximum number of versions to show (0 means all)"),
+        Flag::int("before", "show only versions before this revision"),
         Flag::bool("values", "show whole values instead of changes"),
-        Flag::int("restore", "revision whose value to write again"),
+        Flag::int("restore", "revision whose value to restore"),
         Flag::text(
             "restore-from",
             "",
-            "member of another cluster that has the value (without --restore its newest one)",
+            "endpoint of another cluster to read the value from (the latest without --restore)",
         ),
     ],
     ..Command::new("history", EXTRA, Action::Run(run))

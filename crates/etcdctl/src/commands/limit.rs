@@ -13,37 +13,36 @@ use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
     operands: "<subcommand>",
-    short: "Limits what users and prefixes may use",
+    short: "Manages quotas and rate limits of users and prefixes",
     subcommands: &[SET, LIST, REMOVE],
     ..Command::new("limit", EXTRA, Action::Group)
 };
 
-const FOR_USER: Flag =
-    Flag::text("for-user", "", "the user, certificate name or IP address that is limited");
-const PREFIX: Flag = Flag::text("prefix", "", "what the keys begin with");
+const FOR_USER: Flag = Flag::text("for-user", "", "user, certificate name or IP address to limit");
+const PREFIX: Flag = Flag::text("prefix", "", "key prefix to limit");
 
 const SET: Command = Command {
     operands: "(--for-user <name> | --prefix <prefix>) [options]",
     short: "Sets or changes a limit",
-    long: "Sets or changes the limit of a user or a prefix. Amounts that are not named stay as they are, and 0 lifts one. Sizes may \
+    long: "Sets or changes the limit of a user or a prefix. Omitted amounts are unchanged, and 0 removes one. Sizes may \
            have a unit: 500MB, 1.5GiB.\n\n\
            --for-user names a user, or for clients without one the name in their certificate, else their IP address. Without \
            --for-user and --prefix, the last --user has that meaning, and an earlier one logs in.",
     flags: &[
         FOR_USER,
         PREFIX,
-        Flag::text("writes", "", "calls a second that write, in the whole cluster"),
-        Flag::text("reads", "", "calls a second that read, at each member"),
-        Flag::text("throughput", "", "bytes a second that are written or read"),
+        Flag::text("writes", "", "writes per second, across the cluster"),
+        Flag::text("reads", "", "reads per second, at each member"),
+        Flag::text("throughput", "", "bytes written or read per second"),
         Flag::text("watches", "", "open watches at each member"),
-        Flag::text("keys", "", "keys below the prefix"),
-        Flag::text("bytes", "", "size of the keys below the prefix, without their history"),
+        Flag::text("keys", "", "number of keys under the prefix"),
+        Flag::text("bytes", "", "size of the keys under the prefix, without their history"),
     ],
     ..Command::new("set", "", Action::Run(set))
 };
 
 const LIST: Command = Command {
-    short: "Lists the limits, with their use at one member",
+    short: "Lists the limits, with their usage at one member",
     ..Command::new("list", "", Action::Run(list))
 };
 

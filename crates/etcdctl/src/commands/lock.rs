@@ -32,11 +32,11 @@ pub(super) const COMMAND: Command = Command {
     short: "Acquires a named lock",
     long: "Acquires a named lock.\n\n\
            It is held until an interrupt, or while the given command runs, whose exit code is passed on. If the lease is \
-           lost, another client may get the lock: then the command is ended (SIGTERM, and SIGKILL after 5 seconds).",
+           lost, another client may get the lock: then the command is terminated (SIGTERM, and SIGKILL after 5 seconds).",
     flags: &[Flag::int_of(
         "ttl",
         "10",
-        "seconds after which the lock is free when its holder is gone",
+        "session TTL in seconds, after which a dead holder's lock is released",
     )],
     ..Command::new("lock", "concurrency", Action::Run(run))
 };

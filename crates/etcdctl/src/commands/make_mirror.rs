@@ -27,26 +27,26 @@ pub(super) const COMMAND: Command = Command {
     operands: "[options] <destination>",
     short: "Makes a mirror at the destination etcd cluster",
     long: "Makes a mirror at the destination etcd cluster.\n\n\
-           Copies all keys and then every change, until it is ended. Prints the number of mirrored keys every 30 \
+           Copies all keys and then every change, until it is stopped. Prints the number of mirrored keys every 30 \
            seconds. Leases are not mirrored.",
     flags: &[
         Flag::text("prefix", "", "prefix of the keys to mirror"),
-        Flag::int("rev", "revision to begin with, without copying all keys first"),
+        Flag::int("rev", "revision to start from, without copying all keys first"),
         Flag::int_of(
             "max-txn-ops",
             "128",
-            "most operations of a transaction while following changes",
+            "maximum operations per transaction while following changes",
         ),
         Flag::text("dest-prefix", "", "prefix that replaces --prefix in the destination"),
         Flag::bool("no-dest-prefix", "remove --prefix from keys in the destination"),
-        Flag::text("dest-cert", "", "file with the certificate to show to the destination"),
-        Flag::text("dest-key", "", "file with the key of that certificate"),
-        Flag::text("dest-cacert", "", "file with the authorities that may certify the destination"),
-        Flag::on("dest-insecure-transport", "talk to the destination without TLS"),
+        Flag::text("dest-cert", "", "client certificate file for the destination"),
+        Flag::text("dest-key", "", "private key file of the client certificate"),
+        Flag::text("dest-cacert", "", "CA file to verify the destination's certificate"),
+        Flag::on("dest-insecure-transport", "connect to the destination without TLS"),
         Flag::text(
             "dest-user",
             "",
-            "name[:password] for the destination (asks for a missing password)",
+            "name[:password] for the destination (prompts for a missing password)",
         ),
         Flag::text(
             "dest-password",

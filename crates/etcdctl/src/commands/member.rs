@@ -26,11 +26,10 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("member", "cluster", Action::Group)
 };
 
-const PEER_URLS: Flag =
-    Flag::text("peer-urls", "", "where its peers find the member (separated by commas)");
+const PEER_URLS: Flag = Flag::text("peer-urls", "", "comma-separated peer URLs of the member");
 
 const CLIENT_URLS: Flag =
-    Flag::text("client-urls", "", "where its clients find it (separated by commas)");
+    Flag::text("client-urls", "", "comma-separated client URLs of the member");
 
 const ADD: Command = Command {
     operands: "<memberName> [options]",
@@ -49,9 +48,10 @@ const ADD: Command = Command {
 const REMOVE: Command = Command {
     operands: "<memberID>",
     short: "Removes a member from the cluster",
-    long: "Removes a member from the cluster.\n\nWith --peer-urls instead of an ID it removes the members that have one of \
-           these URLs, one after the other. A URL that no member has is no error, so the command can be repeated. While the \
-           cluster cannot do without a member, it tries again until --command-timeout.",
+    long: "Removes a member from the cluster.\n\n\
+           With --peer-urls instead of an ID it removes the members that have one of these URLs, one after the other. A \
+           URL that no member has is not an error, so the command can be repeated. While a removal is unsafe, it \
+           retries until --command-timeout.",
     flags: &[Flag::text(
         "peer-urls",
         "",
@@ -78,17 +78,17 @@ const LIST: Command = Command {
     short: "Lists all members in the cluster",
     long: "Lists all members in the cluster.\n\nThe simple format has one line per member: \
            ID, status, name, peer addresses, client addresses, is learner. A cluster with observers or an arbiter adds the kind.\n\n\
-           Without a majority it prints the list as one member knows it, names the missing members, and fails. With an explicit \
+           Without a quorum it prints the list as one member knows it, names the missing members, and fails. With an explicit \
            --consistency=l it prints no list then; with --consistency=s it succeeds.",
     flags: &[super::CONSISTENCY],
     ..Command::new("list", "", Action::Run(list))
 };
 
 const TOKEN: Command = Command {
-    short: "Prints a token with which machines may join the cluster",
-    long: "Prints a token for `etcd --join-token`. A cluster needs one if it has authentication and asks its peers for no \
-           certificates. It ends early if the member that made it stops.",
-    flags: &[Flag::duration("ttl", "15m0s", "how long it is valid, at most 24h")],
+    short: "Prints a token that lets hosts join the cluster",
+    long: "Prints a token for `etcd --join-token`. A cluster needs one if it has authentication but no peer mTLS. The \
+           token expires early if the member that issued it stops.",
+    flags: &[Flag::duration("ttl", "15m0s", "lifetime of the token, at most 24h")],
     ..Command::new("token", "", Action::Run(token))
 };
 

@@ -48,7 +48,7 @@ pub(crate) const HEADINGS: [(&str, &str); 6] = [
     ("concurrency", "Concurrency commands"),
     ("auth", "Authentication commands"),
     ("utility", "Utility commands"),
-    (EXTRA, "Commands that etcd's own etcdctl does not have"),
+    (EXTRA, "Commands only in retcd"),
 ];
 
 /// The whole of etcdctl. The order is the one in which suggestions are made.
@@ -95,7 +95,7 @@ pub(crate) static ROOT: Command = Command {
 
 const HELP: Command = Command {
     operands: "[command]",
-    short: "Explains a command",
+    short: "Shows help for a command",
     ..Command::new("help", "utility", Action::Help)
 };
 

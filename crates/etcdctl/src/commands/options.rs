@@ -6,7 +6,7 @@ use retcd_command_line::Failure;
 use retcd_command_line::{Action, Command, Invocation, flag_usages};
 
 pub(super) const COMMAND: Command = Command {
-    short: "Shows the flags that every command takes",
+    short: "Shows the global flags",
     ..Command::new("options", "utility", Action::Run(run))
 };
 

@@ -17,12 +17,12 @@ pub(super) const COMMAND: Command = Command {
     long: "Puts the given key into the store.\n\n\
            A value that begins with '-' looks like a flag; put '--' before it:\n\n  \
            put <key> -- <value>\n  put -- <key> <value>\n\n\
-           Without <value>, and without --ignore-value, the value is read from standard input, every byte of it.",
+           Without <value>, and without --ignore-value, the value is read verbatim from standard input.",
     flags: &[
         Flag::text("lease", "0", "lease to attach the key to (hexadecimal)"),
-        Flag::bool("prev-kv", "return the key and value that were there before"),
-        Flag::bool("ignore-value", "keep the value that the key has"),
-        Flag::bool("ignore-lease", "keep the lease that the key has"),
+        Flag::bool("prev-kv", "return the previous key and value"),
+        Flag::bool("ignore-value", "keep the key's current value"),
+        Flag::bool("ignore-lease", "keep the key's current lease"),
     ],
     ..Command::new("put", "kv", Action::Run(run))
 };

@@ -37,11 +37,10 @@ const SAVE: Command = Command {
     operands: "<filename>",
     short: "Stores an etcd node backend snapshot to a given file",
     long: "Stores an etcd node backend snapshot to a given file.\n\n\
-           The member is the one that --endpoints names, which must be a single one. The file ends with a checksum \
-           of all before it; `etcdutl snapshot status` verifies it, and `etcdutl snapshot restore` makes a data \
-           directory of it.\n\n\
-           The file may be a pipe or /dev/stdout, for a program that packs or encrypts it. Check the exit codes of \
-           both: a pipe that breaks early leaves half a snapshot.",
+           --endpoints must name exactly one member. The file ends with a checksum; `etcdutl snapshot status` verifies \
+           it, and `etcdutl snapshot restore` creates a data directory from it.\n\n\
+           The file may be a pipe or /dev/stdout, for a program that compresses or encrypts it. Check the exit codes of \
+           both: a pipe that breaks early leaves a partial snapshot.",
     takes_files: true,
     ..Command::new("save", "", Action::Run(save))
 };

@@ -38,22 +38,23 @@ pub(super) const COMMAND: Command = Command {
     operands: "[options]",
     short: "Shows members, rates and prefixes, live",
     long: "Shows members, rates and prefixes, live.\n\n\
-           On a terminal, the second line has the keys and the request rates and latencies of the last 30 seconds, as in the console.\n\n\
+           On a terminal, the second line has the keys and the request rates and latencies of the last 30 seconds, as \
+           in the console.\n\n\
            The upper half has one line per member: role, release, size of the database and the part in use, applied \
-           index and how far it is behind, puts, reads and transactions per second, slow requests per second, mean time \
-           of a sync to disk, watchers and memory. Every member applies all puts, but counts only its own reads. Rates and memory are read from the endpoints' /metrics. Limits follow, with \
-           their use at one member. Notes name alarms, errors and missing members, and say what they mean. \
-           --cluster=false shows only the endpoints.\n\n\
-           The lower half has the prefixes with the most changes, and the largest ones. Members of etcd do not tell them, so \
-           there all changes are watched and all keys are read, page by page; --no-keys does without. The user must be \
+           index and lag, puts, reads and transactions per second, slow requests per second, mean fsync time, watchers \
+           and memory. Every member applies all puts, but counts only its own reads. Rates and memory are read from the \
+           endpoints' /metrics. Limits follow, with their usage at one member. Notes name alarms, errors and missing \
+           members, and say what they mean. --cluster=false shows only the endpoints.\n\n\
+           The lower half has the prefixes with the most changes, and the largest ones. etcd members do not report \
+           them, so top watches all changes and reads all keys, page by page; --no-keys disables this. The user must be \
            allowed to read all keys.\n\n\
-           q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after the \
-           other, and notes about alarms, errors and releases go to stderr. NO_COLOR turns colors off.",
+           q or Ctrl-C quits, the space bar refreshes. If the output is not a terminal, frames are printed one after \
+           the other, and notes about alarms, errors and releases go to stderr. NO_COLOR turns colors off.",
     flags: &[
-        Flag::duration("interval", "2s", "pause between two frames"),
+        Flag::duration("interval", "2s", "refresh interval"),
         Flag::int("count", "frames to show (0 means until interrupted)"),
-        Flag::int_of("depth", "2", "parts of a key that make a prefix"),
-        Flag::text("separator", "/", "what ends the parts of a key"),
+        Flag::int_of("depth", "2", "number of key segments in a prefix"),
+        Flag::text("separator", "/", "separator between key segments"),
         Flag::bool("no-keys", "show members only, and read no keys"),
         Flag::on("cluster", "show all members, not only the endpoints"),
     ],

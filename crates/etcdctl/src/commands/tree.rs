@@ -20,17 +20,17 @@ pub(super) const COMMAND: Command = Command {
     short: "Shows keys as a tree, with counts and sizes",
     long: "Shows keys as a tree, with counts and sizes.\n\n\
            A line has the number of keys, the bytes of keys and values, and a part of the key. \
-           Keys are split after each separator; a name that ends with one stands for all keys below it.\n\n\
+           Keys are split after each separator; a name that ends with one stands for all keys under it.\n\n\
            On a terminal, or with --limit, a leading separator belongs to the first part, as in /registry/, and only the \
            largest names under each prefix are shown. A last line sums up the others.",
     flags: &[
-        Flag::int("depth", "levels to show below the prefix (0 means all)"),
+        Flag::int("depth", "levels to show under the prefix (0 means all)"),
         Flag::int_of(
             "limit",
             "20",
-            "most names to show under each prefix (0 means all, the default in a pipe)",
+            "maximum number of names under each prefix (0 means all, the default in a pipe)",
         ),
-        Flag::text("separator", "/", "what ends the parts of a key"),
+        Flag::text("separator", "/", "separator between key segments"),
         Flag::int("rev", "revision to read at (0 means the latest)"),
     ],
     ..Command::new("tree", EXTRA, Action::Run(run))

@@ -33,7 +33,7 @@ pub(super) const COMMAND: Command = Command {
     short: "Txn processes all the requests in one transaction",
     long: "Reads requests from standard input and applies them as one atomic transaction.\n\n\
            The input has three parts, each followed by an empty line:\n\
-           1) conditions, one a line\n\
+           1) conditions, one per line\n\
            2) requests to apply if all conditions hold\n\
            3) requests to apply if any condition does not hold\n\n\
            Example:\n\n  \
@@ -42,7 +42,7 @@ pub(super) const COMMAND: Command = Command {
            put key1 \"created\"\n  \
            put key2 \"another key\"\n\n\
            A condition compares version, create, mod, value or lease of a key (=, !=, <, >) with a quoted operand.",
-    flags: &[Flag::bool("interactive", "ask for each part").short('i')],
+    flags: &[Flag::bool("interactive", "prompt for each part").short('i')],
     ..Command::new("txn", "kv", Action::Run(run))
 };
 

@@ -23,7 +23,8 @@ pub(super) const COMMAND: Command = Command {
     ..Command::new("user", "auth", Action::Group)
 };
 
-const INTERACTIVE: Flag = Flag::on("interactive", "ask for the password, instead of reading stdin");
+const INTERACTIVE: Flag =
+    Flag::on("interactive", "prompt for the password, instead of reading stdin");
 
 const ADD: Command = Command {
     operands: "<user name or user:password> [options]",
@@ -31,7 +32,10 @@ const ADD: Command = Command {
     flags: &[
         INTERACTIVE,
         Flag::text("new-user-password", "", "password of the new user"),
-        Flag::bool("no-password", "add a user without password, known by certificate only"),
+        Flag::bool(
+            "no-password",
+            "add a user without a password, for certificate authentication only",
+        ),
     ],
     ..Command::new("add", "", Action::Run(add))
 };
@@ -45,7 +49,7 @@ const DELETE: Command = Command {
 const GET: Command = Command {
     operands: "<user name> [options]",
     short: "Gets detailed information of a user",
-    flags: &[Flag::bool("detail", "show what the roles of the user permit")],
+    flags: &[Flag::bool("detail", "show the permissions of the user's roles")],
     ..Command::new("get", "", Action::Run(get))
 };
 

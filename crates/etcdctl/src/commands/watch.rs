@@ -27,9 +27,9 @@ pub(super) const COMMAND: Command = Command {
     flags: &[
         Flag::bool("interactive", "read watches from standard input").short('i'),
         Flag::bool("prefix", "watch the keys that begin with the given one"),
-        Flag::int("rev", "revision to begin with"),
-        Flag::bool("prev-kv", "show key and value from before each event, too"),
-        Flag::bool("progress-notify", "let the server report its progress now and then"),
+        Flag::int("rev", "revision to start from"),
+        Flag::bool("prev-kv", "also show the previous key and value of each event"),
+        Flag::bool("progress-notify", "request periodic progress notifications"),
         Flag::bool("diff", "show what changed in values (simple format only)"),
         Flag::bool("decode", "show values as `get --decode` does (simple format only)"),
     ],

@@ -14,16 +14,16 @@ use retcd_go_format::time::format_rfc3339;
 use crate::print::Format;
 
 pub(super) const KEY_FILE: Flag =
-    Flag::text("backup-key-file", "", "the key file of an encrypted backup");
+    Flag::text("backup-key-file", "", "key file of an encrypted backup");
 
 pub(super) const ALLOW_UNENCRYPTED: Flag = Flag::bool(
     "allow-unencrypted",
-    "with a key, trust also what is not encrypted: a backup from before it had a key",
+    "with a key, also trust unencrypted data from before the backup was encrypted",
 );
 
 pub(super) const LIST: Command = Command {
     operands: "<directory or URL>",
-    short: "Shows which moments can be restored",
+    short: "Lists the points in time that can be restored",
     flags: &[KEY_FILE, ALLOW_UNENCRYPTED],
     takes_files: true,
     ..Command::new("list", "", Action::Run(list))
@@ -31,7 +31,7 @@ pub(super) const LIST: Command = Command {
 
 pub(super) const VERIFY: Command = Command {
     operands: "<directory or URL>",
-    short: "Reads all of a backup and reports damage",
+    short: "Reads a whole backup and reports damage",
     flags: &[KEY_FILE, ALLOW_UNENCRYPTED],
     takes_files: true,
     ..Command::new("verify", "", Action::Run(verify))
@@ -39,7 +39,7 @@ pub(super) const VERIFY: Command = Command {
 
 pub(super) const INIT: Command = Command {
     operands: "<directory or URL>",
-    short: "Lets the members begin a new backup where the old one is missing",
+    short: "Lets the members start a new backup where the old one is missing",
     takes_files: true,
     ..Command::new("init", "", Action::Run(init))
 };

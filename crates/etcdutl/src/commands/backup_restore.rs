@@ -17,17 +17,17 @@ use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
     operands: "--from <directory or URL> [options]",
-    short: "Restores a member from a continuous backup, as of any moment",
+    short: "Restores a member from a continuous backup (point-in-time restore)",
     flags: &[
-        Flag::text("from", "", "the backup: what the members had as --backup-url").required(),
+        Flag::text("from", "", "location of the backup (the members' --backup-url)").required(),
         KEY_FILE,
         ALLOW_UNENCRYPTED,
-        Flag::text("cluster", "", "the id of the cluster, if there are backups of several"),
-        Flag::int_of("to-revision", "0", "the revision to restore (default: the newest)"),
+        Flag::text("cluster", "", "cluster ID, if the location has backups of several clusters"),
+        Flag::int_of("to-revision", "0", "revision to restore (default: the newest)"),
         Flag::text(
             "to-time",
             "",
-            "the moment to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
+            "point in time to restore: 2026-01-31T12:00:00Z, or 10m for ten minutes ago",
         ),
         Flag::text("before-delete", "", "restore the revision before this key was last deleted"),
         DATA_DIR,

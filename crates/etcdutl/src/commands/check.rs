@@ -22,7 +22,7 @@ const CONFIG_FILE: Flag = Flag::text("config-file", "", "etcd's configuration fi
 pub(super) const COMMAND: Command = Command {
     operands: "[snapshot] [--] [etcd's flags]",
     short: "Checks whether etcd's data and settings can migrate to retcd",
-    long: "Checks whether etcd's data and settings can migrate to retcd. It only reads, and works beside a running etcd. The exit code is 0 \
+    long: "Checks whether etcd's data and settings can migrate to retcd. It only reads, and works while etcd runs. The exit code is 0 \
            only if the migration is safe.\n\n\
            It takes etcd's flags, ETCD_* variables or configuration file. Before --, --data-dir and --wal-dir override these settings.\n\n  \
            etcdutl check --data-dir /var/lib/etcd --quota-backend-bytes 8589934592\n  \

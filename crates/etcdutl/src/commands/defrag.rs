@@ -12,8 +12,8 @@ use crate::growth::Growth;
 use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {
-    short: "Defragments the storage of a member that is down",
-    flags: &[Flag::text("data-dir", "", "the data directory, not in use by a server").required()],
+    short: "Defragments the storage of a stopped member",
+    flags: &[Flag::text("data-dir", "", "data directory, which must not be in use").required()],
     ..Command::new("defrag", "", Action::Run(run))
 };
 

@@ -18,11 +18,14 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 pub(super) const COMMAND: Command = Command {
     short: "Converts a retcd data directory to etcd's format",
     flags: &[
-        Flag::text("data-dir", "", "the data directory of a member that is down").required(),
-        Flag::text("wal-dir", "", "the directory of its log, if that is elsewhere"),
-        Flag::text("output-dir", "", "the directory to make").required(),
-        Flag::text("target-version", "3.7", "the version of etcd that is going to use it"),
-        Flag::int("quota-backend-bytes", "the quota of that etcd; a larger database is refused"),
+        Flag::text("data-dir", "", "data directory of a stopped member").required(),
+        Flag::text("wal-dir", "", "WAL directory, if it is separate"),
+        Flag::text("output-dir", "", "data directory to create").required(),
+        Flag::text("target-version", "3.7", "etcd version that will use the export"),
+        Flag::int(
+            "quota-backend-bytes",
+            "backend quota of the target etcd; a larger database is refused",
+        ),
     ],
     ..Command::new("export", EXTRA, Action::Run(run))
 };

@@ -21,10 +21,10 @@ use crate::{keys, log};
 pub(super) const COMMAND: Command = Command {
     short: "Changes the storage version of a data directory, for another version of etcd",
     flags: &[
-        Flag::text("data-dir", "", "the data directory, not in use by a server").required(),
-        Flag::text("target-version", "", "the version to change to, at least 3.5, as \"X.Y\": 3.6")
+        Flag::text("data-dir", "", "data directory, which must not be in use").required(),
+        Flag::text("target-version", "", "target storage version, at least 3.5, as \"X.Y\": 3.6")
             .required(),
-        Flag::bool("force", "overwrite the version even where it cannot be changed; risky"),
+        Flag::bool("force", "set the version even if the migration fails (unsafe)"),
     ],
     ..Command::new("migrate", "", Action::Run(run))
 };

@@ -69,6 +69,6 @@ const BACKUP: Command = Command {
 
 const HELP: Command = Command {
     operands: "[command]",
-    short: "Explains a command",
+    short: "Shows help for a command",
     ..Command::new("help", "", Action::Help)
 };

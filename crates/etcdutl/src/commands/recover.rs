@@ -16,11 +16,11 @@ use crate::growth::Growth;
 use crate::{keys, log};
 
 const ACCEPT_LOSS: Flag =
-    Flag::bool("accept-data-loss", "go on although damaged files have cost entries");
+    Flag::bool("accept-data-loss", "continue even if entries were lost in damaged files");
 
 pub(super) const COMMAND: Command = Command {
     operands: "<old data directory>[:<its log directory>]... --data-dir {output dir} [options]",
-    short: "Makes a new cluster from what is left of one that has lost its majority",
+    short: "Recovers from quorum loss: creates a new cluster from the remaining data directories",
     flags: &[DATA_DIR, WAL_DIR, INITIAL_CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, ACCEPT_LOSS],
     takes_files: true,
     ..Command::new("recover", EXTRA, Action::Run(run))

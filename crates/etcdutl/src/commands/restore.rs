@@ -16,32 +16,26 @@ use crate::growth::Growth;
 use crate::{keys, log};
 
 pub(super) const DATA_DIR: Flag =
-    Flag::text("data-dir", "", "the directory to make (default: NAME.etcd)");
+    Flag::text("data-dir", "", "data directory to create (default: NAME.etcd)");
 pub(super) const WAL_DIR: Flag =
-    Flag::text("wal-dir", "", "the directory of the log (default: inside the data directory)");
-pub(super) const INITIAL_CLUSTER: Flag = Flag::text(
-    "initial-cluster",
-    "default=http://localhost:2380",
-    "the members of the new cluster",
-);
+    Flag::text("wal-dir", "", "WAL directory (default: inside the data directory)");
+pub(super) const INITIAL_CLUSTER: Flag =
+    Flag::text("initial-cluster", "default=http://localhost:2380", "members of the new cluster");
 pub(super) const TOKEN: Flag =
-    Flag::text("initial-cluster-token", "etcd-cluster", "the token of the new cluster");
-pub(super) const PEER_URLS: Flag = Flag::text(
-    "initial-advertise-peer-urls",
-    "http://localhost:2380",
-    "the peer URLs of this member",
-);
-pub(super) const NAME: Flag = Flag::text("name", "default", "the name of this member");
+    Flag::text("initial-cluster-token", "etcd-cluster", "token of the new cluster");
+pub(super) const PEER_URLS: Flag =
+    Flag::text("initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member");
+pub(super) const NAME: Flag = Flag::text("name", "default", "name of this member");
 pub(super) const SKIP_HASH_CHECK: Flag = Flag::bool(
     "skip-hash-check",
-    "take a file without a hash, as one copied from a data directory",
+    "accept a file without a hash, such as one copied from a data directory",
 );
 
 /// Of commands that do not restore a snapshot.
 pub(super) const BUMP: Flag = Flag::uint_of(
     "bump-revision",
     "1000000000",
-    "how much higher than all that clients have seen new revisions are; 0 continues at the restored one",
+    "how far to raise the revision above any that clients have seen; 0 continues at the restored revision",
 );
 
 pub(super) const COMMAND: Command = Command {
@@ -55,11 +49,11 @@ pub(super) const COMMAND: Command = Command {
         PEER_URLS,
         NAME,
         SKIP_HASH_CHECK,
-        Flag::uint_of("initial-memory-map-size", "10737418240", "taken, and of no use here"),
+        Flag::uint_of("initial-memory-map-size", "10737418240", "accepted and ignored"),
         Flag::uint_of("bump-revision", "0", "how much to increase the latest revision"),
         Flag::bool(
             "mark-compacted",
-            "have everything before that revision compacted (required with --bump-revision)",
+            "mark everything before the bumped revision as compacted (required with --bump-revision)",
         ),
     ],
     takes_files: true,

@@ -76,13 +76,15 @@ Usage:
   etcdutl hashkv <filename> [flags]
 
 Flags:
-  -h, --help      print this text
+  -h, --help      print this help
       --rev int   maximum revision to hash (default: latest revision)
 
 Global Flags:
-      --encryption-key-command string   a command that prints these keys
-      --encryption-key-file string      the keys of encrypted data directories;
-                                        the first one encrypts a new one
+      --encryption-key-command string   command that prints the keys for
+                                        encryption at rest
+      --encryption-key-file string      file with the keys for encryption at
+                                        rest; the first encrypts a new data
+                                        directory
       --timeout duration                time to wait to obtain a file lock on db
                                         file, 0 to block indefinitely (default
                                         10s)

@@ -16,7 +16,7 @@ const ALWAYS_ZERO: &[(&str, &str)] = &[
     ),
     (
         "etcd_debugging_server_watch_send_loop_",
-        "there is no send loop: a stream is read when its client has room",
+        "there is no send loop: a stream is read when its client can receive",
     ),
     ("etcd_debugging_store_", "there is no v2 store"),
     ("etcd_grpc_proxy_", "only `etcd grpc-proxy` counts it"),

@@ -66,7 +66,7 @@ pub(super) fn raise_file_limit(watches: u64) -> Result<()> {
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct GrpcWatches {
-    /// Watches that are open at the same time, each on its own key if not told otherwise
+    /// Watches that are open at the same time, each on its own key by default
     #[arg(long, default_value_t = 10_000)]
     watches: u64,
     /// Share this number of keys among the watches

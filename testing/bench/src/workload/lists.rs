@@ -24,7 +24,7 @@ pub(crate) struct Lists {
     /// Clients that read all keys at the same time
     #[arg(long, default_value_t = 100)]
     readers: usize,
-    /// Bytes that each of them reads in a second; 0 reads as fast as possible, and the window lasts until all are done
+    /// Bytes per second that each of them reads; 0 reads as fast as possible, and the window lasts until all are done
     #[arg(long, default_value_t = 10_000)]
     speed: u64,
     /// Write keys meanwhile, instead of keeping leases alive

@@ -25,10 +25,10 @@ pub(crate) struct Neighbour {
     /// The writes per second that this user is allowed
     #[arg(long)]
     limit: f64,
-    /// What the neighbour tries, as a multiple of the limit
+    /// The neighbour's request rate, as a multiple of the limit
     #[arg(long, default_value_t = 10.0)]
     factor: f64,
-    /// How often each of the three is measured for --duration
+    /// How often each of the three phases is measured for --duration
     #[arg(long, default_value_t = 20)]
     turns: usize,
 }

@@ -27,10 +27,10 @@ pub(crate) struct Overload {
     /// How long the overload lasts
     #[arg(long, value_parser = duration, default_value = "60s")]
     lasting: Duration,
-    /// How long a client waits for its answer
+    /// Request timeout of the clients
     #[arg(long, value_parser = duration, default_value = "1s")]
     patience: Duration,
-    /// Clients during the overload: they must be able to wait for all requests that come within the patience
+    /// Clients during the overload: enough for all requests that are due within --patience
     #[arg(long, default_value_t = 20_000)]
     crowd: usize,
 }

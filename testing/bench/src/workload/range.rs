@@ -17,7 +17,7 @@ const KVS_FIELD: u64 = 2;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Range {
-    /// Keys per request, which follow each other
+    /// Consecutive keys per request
     #[arg(long, default_value_t = 1)]
     n: u64,
     /// Serializable reads: from the member's own state, which may be stale

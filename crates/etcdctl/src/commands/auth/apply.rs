@@ -17,8 +17,8 @@ use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
     operands: "<file>",
-    short: "Makes users and roles what a file says",
-    long: r#"Makes users and roles what a JSON file says, and prints each change.
+    short: "Applies users and roles from a file",
+    long: r#"Brings users and roles in line with a JSON file, and prints each change.
 
   {"enabled": true,
    "roles": [{"name": "app", "permissions": [
@@ -26,11 +26,11 @@ pub(super) const COMMAND: Command = Command {
    "users": [{"name": "root", "passwordFile": "root.txt"},
              {"name": "web", "passwordFile": "web.txt", "roles": ["app"]}]}
 
-The named roles and users are added, and lose the permissions and roles that the file lacks. Others stay as they are.
+The named roles and users are added, and lose the permissions and roles that the file lacks. Others are unchanged.
 
-A permission has "prefix", "fromKey", "rangeEnd" or none of them. Paths count from the file's directory.
+A permission has "prefix", "fromKey", "rangeEnd" or none of them. Paths are relative to the file's directory.
 
-A new user without "passwordFile" is known by certificate only. Without "enabled", authentication stays on or off."#,
+A new user without "passwordFile" can authenticate only by certificate. Without "enabled", authentication stays on or off."#,
     ..Command::new("apply", "", Action::Run(run))
 };
 

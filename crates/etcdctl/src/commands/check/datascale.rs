@@ -16,15 +16,15 @@ use retcd_command_line::{Exit, Failure};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options]",
-    short: "Checks the memory that a server takes for holding data",
-    long: "Checks the memory that a server takes for holding data.\n\n\
+    short: "Checks the memory that a server uses to hold data",
+    long: "Checks the memory that a server uses to hold data.\n\n\
            Writes keys of 512 bytes with values of 512 bytes, and deletes them again:\n\n  \
            load        keys   clients\n  \
            small      10000        50\n  \
            medium    100000       200\n  \
            large    1000000       500\n  \
            xLarge   3000000      1000\n\n\
-           The memory is that of the first endpoint, which must show its metrics.",
+           Memory is measured at the first endpoint, which must serve metrics.",
     flags: &[
         LOAD,
         Flag::text("prefix", "/etcdctl-check-datascale/", "prefix of the keys to write"),

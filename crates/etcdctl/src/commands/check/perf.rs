@@ -24,7 +24,7 @@ pub(super) const COMMAND: Command = Command {
            medium       1000       200\n  \
            large        8000       500\n  \
            xLarge      15000      1000\n\n\
-           Passes when nine tenths of the writes are done in time, none took longer than 500 ms, and the standard \
+           Passes when 90% of the writes finish in time, none takes longer than 500 ms, and the standard \
            deviation is at most 100 ms.",
     flags: &[
         LOAD,
