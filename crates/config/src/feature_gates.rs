@@ -32,27 +32,35 @@ pub struct Row {
     pub name: &'static str,
     pub default: bool,
     pub stage: Stage,
+    /// The effect in retcd, for `--help` and docs/reference/feature-gates.md.
+    pub help: &'static str,
 }
 
 #[rustfmt::skip]
 /// In the order of [`Gate`]'s variants.
 pub static GATES: &[Row] = &[
-    row(Gate::AllAlpha, "AllAlpha", false, Stage::Alpha),
-    row(Gate::AllBeta, "AllBeta", false, Stage::Beta),
-    row(Gate::CompactHashCheck, "CompactHashCheck", false, Stage::Alpha),
-    row(Gate::FastLeaseKeepAlive, "FastLeaseKeepAlive", true, Stage::Beta),
-    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", false, Stage::Alpha),
-    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", false, Stage::Alpha),
-    row(Gate::LeaseCheckpointPersist, "LeaseCheckpointPersist", false, Stage::Alpha),
-    row(Gate::NonBlockingDefrag, "NonBlockingDefrag", true, Stage::Beta),
-    row(Gate::PriorityRequest, "PriorityRequest", false, Stage::Alpha),
-    row(Gate::SetMemberLocalAddr, "SetMemberLocalAddr", false, Stage::Alpha),
-    row(Gate::StopGrpcServiceOnDefrag, "StopGRPCServiceOnDefrag", false, Stage::Alpha),
-    row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", true, Stage::Beta),
+    row(Gate::AllAlpha, "AllAlpha", false, Stage::Alpha, "sets all alpha gates that are not set explicitly"),
+    row(Gate::AllBeta, "AllBeta", false, Stage::Beta, "sets all beta gates that are not set explicitly"),
+    row(Gate::CompactHashCheck, "CompactHashCheck", false, Stage::Alpha, "the leader compares the members' compaction hashes every --compact-hash-check-time, and raises the CORRUPT alarm if a voter's differs"),
+    row(Gate::FastLeaseKeepAlive, "FastLeaseKeepAlive", true, Stage::Beta, "accepted and ignored"),
+    row(Gate::InitialCorruptCheck, "InitialCorruptCheck", false, Stage::Alpha, "a restarting member compares its hash with its peers' before it serves clients. On a mismatch it exits, or with --self-heal replaces itself if a quorum agrees on another hash. Arbiters and shadows skip this"),
+    row(Gate::LeaseCheckpoint, "LeaseCheckpoint", false, Stage::Alpha, "the leader checkpoints the remaining TTL of long leases every 5 minutes, so that a leader change or restart does not reset it"),
+    row(Gate::LeaseCheckpointPersist, "LeaseCheckpointPersist", false, Stage::Alpha, "no effect: checkpoints are always persisted. Requires LeaseCheckpoint"),
+    row(Gate::NonBlockingDefrag, "NonBlockingDefrag", true, Stage::Beta, "accepted and ignored: defragmentation never blocks requests (an etcd 3.8 gate)"),
+    row(Gate::PriorityRequest, "PriorityRequest", false, Stage::Alpha, "lease revocations are still accepted when the proposal queue rejects other requests under overload"),
+    row(Gate::SetMemberLocalAddr, "SetMemberLocalAddr", false, Stage::Alpha, "peer connections use as their source the first IP address in --initial-advertise-peer-urls that is neither loopback nor unspecified"),
+    row(Gate::StopGrpcServiceOnDefrag, "StopGRPCServiceOnDefrag", false, Stage::Alpha, "the gRPC health service reports NOT_SERVING during a requested defragmentation; requests are still served"),
+    row(Gate::TxnModeWriteWithSharedBuffer, "TxnModeWriteWithSharedBuffer", true, Stage::Beta, "accepted and ignored: it tunes a buffer of etcd's bbolt backend"),
 ];
 
-const fn row(gate: Gate, name: &'static str, default: bool, stage: Stage) -> Row {
-    Row { gate, name, default, stage }
+const fn row(
+    gate: Gate,
+    name: &'static str,
+    default: bool,
+    stage: Stage,
+    help: &'static str,
+) -> Row {
+    Row { gate, name, default, stage, help }
 }
 
 impl Gate {

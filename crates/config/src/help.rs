@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use retcd_api::{ETCD_VERSION, retcd_version};
 
+use super::feature_gates::{GATES, Row};
 use super::flags::{Category, FLAGS, Flag};
 
 /// What follows a command line that cannot be read.
@@ -62,7 +63,7 @@ pub(super) fn go_arch() -> &'static str {
     }
 }
 
-/// Usage and every flag under its heading.
+/// Usage, every flag under its heading, and the feature gates.
 pub(super) fn help() -> String {
     let mut text = USAGE.to_owned();
     for (category, flags) in by_category() {
@@ -70,6 +71,11 @@ pub(super) fn help() -> String {
         for flag in flags {
             let _ = writeln!(text, "  --{} '{}'\n    {}", flag.name, flag.default, flag.help());
         }
+    }
+    text.push_str("\nFeature gates (--feature-gates):\n");
+    for Row { name, default, stage, help, .. } in GATES {
+        let stage = stage.name();
+        let _ = writeln!(text, "  {name}=true|false ({stage} - default={default})\n    {help}");
     }
     text
 }
@@ -122,6 +128,20 @@ mod tests {
         }
         assert!(help.starts_with("Usage:"));
         assert!(help.contains("\nProfiling and Monitoring:\n"));
+        assert!(help.contains("\n  LeaseCheckpoint=true|false (ALPHA - default=false)\n"));
+    }
+
+    #[test]
+    fn the_feature_gates_are_up_to_date() {
+        let mut page = "# Feature gates\n\n\
+            Set gates with `--feature-gates`, such as `--feature-gates=InitialCorruptCheck=true,LeaseCheckpoint=true`.\n\
+            Unknown names are logged and ignored. The metric `etcd_server_feature_enabled` shows which gates are on.\n\n\
+            | gate | default | stage | effect in retcd |\n|---|---|---|---|\n"
+            .to_owned();
+        for Row { name, default, stage, help, .. } in GATES {
+            let _ = writeln!(page, "| `{name}` | `{default}` | {} | {help} |", stage.name());
+        }
+        retcd_testkit::generated_page("reference/feature-gates.md", &page);
     }
 
     #[test]

@@ -20,7 +20,7 @@ Flags:
 Use \"etcd gateway [command] --help\" for more information about a command.
 ";
 
-const START_USAGE: &str = "Usage:
+pub(crate) const START_USAGE: &str = "Usage:
   etcd gateway start [flags]
 
 Flags:

@@ -18,7 +18,7 @@ const GRPC_PROXY: Command = Command {
     ..Command::new("grpc-proxy", "", Action::Group)
 };
 
-const START: Command = Command {
+pub(crate) const START: Command = Command {
     short: "start the grpc proxy",
     long: "Starts the gRPC proxy. See docs/develop/proxies.md for an example and its effects on clients.",
     flags: &[

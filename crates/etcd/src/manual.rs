@@ -1,10 +1,14 @@
-//! The man page of the server. `UPDATE_DOCS=1 cargo test -p retcd-etcd` writes it.
+//! The man page of the server and `docs/reference/proxy-flags.md`. `UPDATE_DOCS=1 cargo test -p retcd-etcd` writes them.
 
 use std::fmt::Write;
 
 use retcd_api::ETCD_VERSION;
 use retcd_config::help::by_category;
-use retcd_testkit::{generated_man_pages, man_head, man_item, man_see_also, roff};
+use retcd_testkit::{
+    flag_table, generated_man_pages, generated_page, man_head, man_item, man_see_also, roff,
+};
+
+use crate::{gateway, grpc_proxy};
 
 const SYNOPSIS: &str = "\
 .SH SYNOPSIS
@@ -75,4 +79,20 @@ fn page() -> String {
 #[test]
 fn the_man_page_is_up_to_date() {
     generated_man_pages("etcd", &[("etcd".to_owned(), page())]);
+}
+
+#[test]
+fn the_proxy_flags_are_up_to_date() {
+    let mut page = format!(
+        "# Proxy flags\n\n\
+         Flags of the gRPC proxy and the TCP gateway. [Proxies](../develop/proxies.md) explains when to use each.\n\n\
+         ## etcd grpc-proxy start\n{}\n\
+         ## etcd gateway start\n\n| option | meaning |\n|---|---|\n",
+        flag_table(grpc_proxy::START.flags)
+    );
+    for line in gateway::START_USAGE.lines().map(str::trim).filter(|it| it.starts_with("--")) {
+        let (flag, meaning) = line.split_once("  ").expect("each flag has a description");
+        let _ = writeln!(page, "| `{flag}` | {} |", meaning.trim());
+    }
+    generated_page("reference/proxy-flags.md", &page);
 }

@@ -1,7 +1,7 @@
 //! `docs/reference/etcdctl.md` and the man pages. `UPDATE_DOCS=1 cargo test -p retcd-etcdctl` writes them.
 
 use retcd_api::ETCD_VERSION;
-use retcd_testkit::{Manual, generated_document, generated_man_pages};
+use retcd_testkit::{Manual, generated_man_pages, generated_page};
 
 use crate::commands::ROOT;
 
@@ -29,9 +29,12 @@ fn the_manual_is_up_to_date() {
     let introduction = format!(
         "# etcdctl\n\n\
          The command line client. Commands, flags, environment, output and exit codes are those of etcd {ETCD_VERSION}'s \
-         etcdctl.\n\n\
-         This document is generated from the program's own definitions; `crates/etcdctl/src/manual.rs` says how.\n",
+         etcdctl.\n\
+         A command can be shortened to any prefix that no other etcd command shares.\n",
     );
-    generated_document("reference/etcdctl.md", &manual.markdown(&introduction));
+    generated_page(
+        "reference/etcdctl.md",
+        &manual.markdown(&introduction, &["auth apply", "member token"]),
+    );
     generated_man_pages("etcdctl", &manual.man_pages());
 }

@@ -12,7 +12,7 @@
 //!   Holders     clients that take locks and win elections ─► checkers
 //! ```
 //!
-//! Beside them stand documents that are generated from the code ([`generated_document`], [`Manual`]).
+//! Beside them stand documents that are generated from the code ([`generated_page`], [`Manual`]).
 //!
 //! Every process ends when its handle is dropped, so a failed test leaves none behind. Tests do not sleep for a fixed
 //! time: they wait for a line of output, an exit or a state, with a deadline. When the deadline passes, the test panics
@@ -60,11 +60,11 @@ pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan};
 pub use console::Console;
 pub use disks::{Hang, HangingDisk, hanging_disk, small_disk};
 pub use dns::name_server;
-pub use documents::{generated_document, generated_end, generated_man_pages};
+pub use documents::{generated_end, generated_man_pages, generated_page};
 pub use go::go_program;
 pub use lease_keeper::{KeptLeases, LeaseKeeper};
 pub use links::{Fault, Links, SLOW};
-pub use manual::{Manual, man_head, man_item, man_see_also, roff};
+pub use manual::{Manual, flag_table, man_head, man_item, man_see_also, roff};
 pub use member::Member;
 pub use ports::Port;
 pub use process::Process;

@@ -21,24 +21,28 @@ pub struct Manual {
 type Names = [&'static Command];
 
 impl Manual {
-    /// All commands on one page, below `introduction`.
-    pub fn markdown(&self, introduction: &str) -> String {
+    /// All commands on one page, below `introduction`. `own_subcommands`: those that retcd adds to etcd's command groups.
+    pub fn markdown(&self, introduction: &str, own_subcommands: &[&str]) -> String {
         let mut out = introduction.to_owned();
-        out.push_str("\n## Options of every command\n\n");
-        out.push_str(
-            "Each may also be given by an environment variable, but not by both. Commands can be shortened to any prefix \
-             that no other command of etcd shares.\n\n",
-        );
-        out.push_str("| option | environment | meaning |\n|---|---|---|\n");
-        for flag in self.global_flags() {
-            let usage = in_table(&format!("{}{}", flag.usage, default(flag)));
-            let _ = writeln!(out, "| `{}` | `{}` | {usage} |", spelled(flag), self.variable(flag));
+        out.push_str("\nOnly retcd has these commands:\n\n");
+        for path in paths(&[self.root]) {
+            let (command, name) = (path[path.len() - 1], heading(&path));
+            if command.section == EXTRA || own_subcommands.contains(&name.as_str()) {
+                let _ =
+                    writeln!(out, "- [`{name}`](#{}): {}", name.replace(' ', "-"), command.short);
+            }
         }
+        out.push_str("\n## Options of every command\n");
+        out.push_str(&self.global_flag_table());
         out.push_str("\n## Exit codes\n\n| code | meaning |\n|---|---|\n");
         for (code, meaning) in self.exit_codes {
             let _ = writeln!(out, "| {code} | {meaning} |");
         }
-        for (section, title) in self.root.headings {
+        let headings = match self.root.headings {
+            [] => &[("", "Commands"), (EXTRA, "Commands only in retcd")],
+            headings => headings,
+        };
+        for (section, title) in headings {
             let _ = writeln!(out, "\n## {title}");
             let is_in_section =
                 |path: &Vec<&'static Command>| path.len() > 1 && path[1].section == *section;
@@ -59,6 +63,20 @@ impl Manual {
         let mut flags: Vec<&Flag> = self.root.inherited_flags.iter().collect();
         flags.sort_by_key(|flag| flag.name);
         flags
+    }
+
+    fn global_flag_table(&self) -> String {
+        if self.variables.is_empty() {
+            return flag_table(self.global_flags());
+        }
+        let mut out =
+            "\nSet an option by its flag or by its environment variable, not both.\n\n".to_owned();
+        out.push_str("| option | environment | meaning |\n|---|---|---|\n");
+        for flag in self.global_flags() {
+            let (name, variable) = (spelled(flag), self.variable(flag));
+            let _ = writeln!(out, "| `{name}` | `{variable}` | {} |", meaning(flag));
+        }
+        out
     }
 
     fn variable(&self, flag: &Flag) -> String {
@@ -140,21 +158,34 @@ fn is_runnable(command: &Command) -> bool {
 }
 
 fn markdown_of(path: &Names) -> String {
-    let names: Vec<&str> = path[1..].iter().map(|command| command.name).collect();
-    let mut out = format!("\n### {}\n\n", names.join(" "));
+    let mut out = format!("\n### {}\n\n", heading(path));
     let is_runnable = is_runnable(path[path.len() - 1]);
     if is_runnable {
         let _ = writeln!(out, "```text\n{}\n```\n", synopsis(path));
     }
     out.push_str(&prose(about(path)));
     if is_runnable {
-        out.push_str("\n| option | meaning |\n|---|---|\n");
-        for flag in own_flags(path) {
-            let usage = in_table(&format!("{}{}", flag.usage, default(flag)));
-            let _ = writeln!(out, "| `{}` | {usage} |", spelled(flag));
-        }
+        out.push_str(&flag_table(own_flags(path)));
     }
     out
+}
+
+/// The name of a command without the program's.
+fn heading(path: &Names) -> String {
+    path[1..].iter().map(|command| command.name).collect::<Vec<_>>().join(" ")
+}
+
+/// A Markdown table after an empty line, without `--help`. Empty if there is no other flag.
+pub fn flag_table<'a>(flags: impl IntoIterator<Item = &'a Flag>) -> String {
+    let mut rows = String::new();
+    for flag in flags.into_iter().filter(|flag| flag.name != HELP.name) {
+        let _ = writeln!(rows, "| `{}` | {} |", spelled(flag), meaning(flag));
+    }
+    if rows.is_empty() { rows } else { format!("\n| option | meaning |\n|---|---|\n{rows}") }
+}
+
+fn meaning(flag: &Flag) -> String {
+    in_table(&format!("{}{}", flag.usage, default(flag)))
 }
 
 fn in_table(text: &str) -> String {
