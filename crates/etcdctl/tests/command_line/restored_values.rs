@@ -45,3 +45,32 @@ fn values_come_back_byte_for_byte() {
     tool.expect(&["history", "key", "--restore-from", &endpoint]);
     assert_eq!(tool.expect(&["get", "key"]), "key\n\n");
 }
+
+#[test]
+fn the_version_that_a_compaction_has_kept_is_restored() {
+    let ((_here, tool), (other, there)) = (start(), start());
+    let from = format!("--restore-from=http://{}", other.endpoint());
+    // Revisions 2 to 5, and the deletion at 6.
+    for (key, value) in [("key", "compacted"), ("key", "kept"), ("a", "1"), ("b", "1")] {
+        there.expect(&["put", key, value]);
+    }
+    there.expect(&["del", "key"]);
+    there.expect(&["compact", "5", "--physical"]);
+    let is_refused = |revision| {
+        let outcome = there.run(&["history", "key", "--restore", revision]);
+        outcome.code == 1 && String::from_utf8_lossy(&outcome.stderr).contains("is compacted")
+    };
+    assert!(is_refused("2"));
+    for revision in ["3", "4", "5", "6"] {
+        for (tool, from) in [(&there, "--restore-from="), (&tool, from.as_str())] {
+            put(tool, b"newer");
+            let said = tool.expect(&["history", "key", "--restore", revision, from]);
+            assert!(said.starts_with("restored the value of revision 3 "), "{said}");
+            assert_eq!(value(tool), b"kept");
+        }
+    }
+
+    // A compaction at the deletion keeps the tombstone, but not the value before it.
+    there.expect(&["compact", "6"]);
+    assert!(is_refused("3") && is_refused("6"));
+}

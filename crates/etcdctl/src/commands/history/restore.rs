@@ -8,10 +8,10 @@ use std::fmt::Write;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::response_op::Response;
 use retcd_api::etcdserverpb::{PutResponse, TxnResponse};
-use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
+use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::HistoryRequest;
-use retcd_client::{Client, Error, Get, Put, Txn};
+use retcd_client::{Client, Code, Error, Get, Put, Txn};
 
 use crate::failure;
 use crate::print::{Format, Reply, size, write_out};
@@ -50,7 +50,7 @@ pub(super) fn run(
         Ok((earlier, written.map_err(|error| failure::request(&error))?))
     })?;
     let Some(put) = put_of(reply) else {
-        let text = "the key was changed at this moment and is not restored: look at its history, and try again";
+        let text = "the key was modified concurrently and was not restored: check its history and try again";
         return Err(Failure::new(Exit::Error, text));
     };
     match session.printer.format {
@@ -66,6 +66,28 @@ async fn read(client: &Client, key: &[u8], revision: i64) -> Result<Option<KeyVa
     Ok(reply.kvs.into_iter().next())
 }
 
+/// Like [`read`], but also finds the version that a compaction after `revision` has kept.
+async fn read_stored(
+    source: &Client,
+    key: &[u8],
+    revision: i64,
+) -> Result<Option<KeyValue>, Error> {
+    match read(source, key, revision).await {
+        Err(Error::Rpc(RpcError::Compacted)) => {}
+        result => return result,
+    }
+    let kept = match version_before(source, key, revision.saturating_add(1)).await {
+        Ok(event) => event.filter(|it| it.r#type() == EventType::Put).and_then(|it| it.kv),
+        // An etcd member serves no history, but its current version may be old enough.
+        Err(Error::Rpc(error)) if error.code() == Code::Unimplemented => {
+            read(source, key, 0).await?
+        }
+        Err(error) => return Err(error),
+    };
+    // The kept version was current from its own revision up to the compaction.
+    kept.filter(|kv| kv.mod_revision <= revision).map(Some).ok_or(Error::Rpc(RpcError::Compacted))
+}
+
 async fn find(source: &Client, key: &[u8], revision: i64) -> Result<Earlier, Failure> {
     let refused = |error: Error| match error {
         Error::Rpc(RpcError::Compacted) => Failure::new(
@@ -74,7 +96,7 @@ async fn find(source: &Client, key: &[u8], revision: i64) -> Result<Earlier, Fai
         ),
         error => failure::request(&error),
     };
-    if let Some(kv) = read(source, key, revision).await.map_err(refused)? {
+    if let Some(kv) = read_stored(source, key, revision).await.map_err(refused)? {
         return Ok(Earlier { kv, deletion: None });
     }
     if revision == 0 {
@@ -82,7 +104,7 @@ async fn find(source: &Client, key: &[u8], revision: i64) -> Result<Earlier, Fai
     }
     // The state at a deletion no longer has the key. Revision 1 is that of an empty store, and 0 would be the newest.
     if revision > 1
-        && let Some(kv) = read(source, key, revision - 1).await.map_err(refused)?
+        && let Some(kv) = read_stored(source, key, revision - 1).await.map_err(refused)?
     {
         return Ok(Earlier { kv, deletion: Some(revision) });
     }
@@ -96,16 +118,24 @@ async fn find(source: &Client, key: &[u8], revision: i64) -> Result<Earlier, Fai
 
 /// Members of etcd do not tell.
 async fn deletion_before(source: &Client, key: &[u8], revision: i64) -> Option<i64> {
+    let newest = version_before(source, key, revision).await.ok()??;
+    let is_deletion = newest.r#type() == EventType::Delete;
+    newest.kv.filter(|_| is_deletion).map(|kv| kv.mod_revision)
+}
+
+/// The newest stored put or deletion before `revision`.
+async fn version_before(
+    source: &Client,
+    key: &[u8],
+    revision: i64,
+) -> Result<Option<Event>, Error> {
     let request = HistoryRequest {
         key: key.to_vec().into(),
         before_revision: revision,
         limit: 1,
-        keys_only: true,
+        keys_only: false,
     };
-    let history = source.inspection().history(request).await.ok()?;
-    let newest = history.versions.into_iter().next()?;
-    let is_deletion = newest.r#type() == EventType::Delete;
-    newest.kv.filter(|_| is_deletion).map(|kv| kv.mod_revision)
+    Ok(source.inspection().history(request).await?.versions.into_iter().next())
 }
 
 /// The reply to the put, if the condition held.
