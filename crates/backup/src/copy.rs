@@ -55,7 +55,7 @@ pub(crate) async fn probe(
         return Err(Error::Damaged { name, reason });
     }
     if let Err(error) = store.remove(&name).await {
-        tracing::debug!(%error, "the next copy writes over it");
+        tracing::debug!(%error, "the next copy overwrites it");
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ pub(crate) async fn write(
     if written.is_err()
         && let Err(error) = remove(store, &dir).await
     {
-        tracing::debug!(%error, "the parts of a copy that failed stay for now");
+        tracing::debug!(%error, "could not remove the parts of a failed copy");
     }
     written.map(|()| name)
 }

@@ -5,7 +5,7 @@ use retcd_state_machine::backend::Failure;
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{location:?} is no place for a backup: {reason}")]
+    #[error("{location:?} is not a valid backup location: {reason}")]
     Location { location: String, reason: String },
 
     #[error("cannot {operation} {name}: {}", crate::store::cause(.source))]
@@ -14,16 +14,17 @@ pub enum Error {
     #[error("{name} is damaged: {reason}")]
     Damaged { name: String, reason: &'static str },
 
-    #[error("the backup is encrypted: give its key with --backup-key-file")]
+    #[error("the backup is encrypted: pass its key with --backup-key-file")]
     Encrypted,
 
     #[error(
-        "{name} was encrypted with another key: add that to the file of --backup-key-file, behind the newest one"
+        "{name} was encrypted with another key: add that key to --backup-key-file, after the newest one"
     )]
     OtherKey { name: String },
 
     #[error(
-        "{name} is not encrypted, so with a key it is not trusted: --allow-unencrypted restores what is from the time before there was one"
+        "{name} is not encrypted, so with a key it is not trusted: --allow-unencrypted restores data from before the \
+             backup was encrypted"
     )]
     Unencrypted { name: String },
 
@@ -37,7 +38,7 @@ pub enum Error {
     )]
     Gone { location: String },
 
-    #[error("{} is no key file: it needs 32 bytes, also as hexadecimal digits or base64, and older keys behind them in the same form", path.display())]
+    #[error("{} is not a valid key file: it needs 32 bytes (raw, hex or base64), followed by any older keys in the same form", path.display())]
     KeyFile { path: PathBuf },
 
     #[error("cannot {operation} {}: {source}", path.display())]
@@ -55,7 +56,7 @@ pub enum Error {
     #[error("the backup ends at revision {revision}")]
     TooLate { revision: i64 },
 
-    #[error("the backup knows of no deletion of {key}")]
+    #[error("the backup has no deletion of {key}")]
     NeverDeleted { key: String },
 
     #[error("this member has not caught up with its cluster")]

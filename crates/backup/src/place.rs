@@ -205,7 +205,7 @@ pub(crate) async fn invite_to(store: &Store) -> Result<(), Error> {
 /// An invitation is for one backup.
 pub(crate) async fn remove_invitation(store: &Store) {
     if let Err(error) = store.remove(INVITATION).await {
-        tracing::debug!(%error, "the mark of `etcdutl backup init` stays");
+        tracing::debug!(%error, "could not remove the marker of `etcdutl backup init`");
     }
 }
 

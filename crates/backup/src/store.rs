@@ -248,7 +248,7 @@ pub(crate) fn directory(location: &str) -> Result<Option<String>, String> {
         let url = Url::parse(location).map_err(|error| error.to_string())?;
         let path =
             url.to_file_path().map_err(|()| "a file:// URL needs an absolute path".to_owned())?;
-        path.into_os_string().into_string().map_err(|_| "its path is no text".to_owned())
+        path.into_os_string().into_string().map_err(|_| "its path is not UTF-8".to_owned())
     };
     let (dir, earlier) = (path(&with_plain_marks(location))?, path(location)?);
     // Version 0.2 cut the path at `?` and `#`.

@@ -628,7 +628,7 @@ impl<M: Member> Writer<M> {
                         tracing::warn!(
                             from = before.index + 1,
                             to = first.index,
-                            "entries have not come into the backup; a new copy of the database follows"
+                            "entries are missing from the backup; a new copy of the database follows"
                         );
                     }
                     self.gap = Some(first.index);
@@ -833,11 +833,11 @@ impl<M: Member> Writer<M> {
                 tracing::warn!(
                     %error,
                     pause_secs = pause.as_secs(),
-                    "cannot tidy up the backup: what is too old stays for now"
+                    "cannot prune the backup; expired data is kept for now"
                 );
             }
             Ok(Ok(())) => self.upkeep_failures.succeeded(),
-            Err(error) => tracing::error!(%error, "the upkeep of the backup was given up"),
+            Err(error) => tracing::error!(%error, "backup maintenance was aborted"),
         }
     }
 

@@ -605,8 +605,8 @@ fn bcrypt_cost(settings: &mut Settings) -> u32 {
 fn warn_about_flags_without_meaning(settings: &mut Settings) {
     for (flag, reason) in [
         ("backend-bbolt-freelist-type", "the backend has no free list to choose"),
-        ("backend-batch-limit", "the backend commits by time and bytes, behind the log"),
-        ("grpc-keepalive-min-time", "clients may ping as often as they like"),
+        ("backend-batch-limit", "backend commits are triggered by time and size"),
+        ("grpc-keepalive-min-time", "client pings are not rate-limited"),
         ("v2-deprecation", "there is no v2 store"),
     ] {
         if settings.changes_default(Flag::named(flag)) {

@@ -113,7 +113,10 @@ fn value(kind: ValueType, node: &Node) -> Result<Given, &'static str> {
                 Node::Scalar(scalar) => Some(scalar.text.clone()),
                 Node::List(_) | Node::Map(_) => None,
             });
-            return words.collect::<Option<_>>().map(Given::List).ok_or("expected a list of texts");
+            return words
+                .collect::<Option<_>>()
+                .map(Given::List)
+                .ok_or("expected a list of strings");
         }
         Node::List(_) | Node::Map(_) => return Err("expected a single value"),
     };

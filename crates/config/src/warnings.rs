@@ -149,7 +149,7 @@ impl Warning {
                 flag = old,
                 value,
                 reason,
-                "setting of an older release cannot be followed - ignoring"
+                "setting of an older release is not supported - ignoring"
             ),
             Self::FileKeyUnknown(key) => {
                 tracing::warn!(key, "unrecognized key in the configuration file - ignoring");
@@ -162,7 +162,7 @@ impl Warning {
                  keeping as many revisions as it has nanoseconds"
             ),
             Self::WithoutMeaning { flag, reason } => {
-                tracing::warn!(flag, reason, "flag has no meaning for this server - ignoring");
+                tracing::warn!(flag, reason, "flag has no effect on this server - ignoring");
             }
             Self::DefaultName(name) => tracing::warn!(
                 name,

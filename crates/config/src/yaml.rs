@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
                     merge(&mut pairs, value)?;
                 }
                 Node::Scalar(key) => pairs.push((key.text, value)),
-                Node::List(_) | Node::Map(_) => return Err("a key is not a text".to_owned()),
+                Node::List(_) | Node::Map(_) => return Err("a key is not a string".to_owned()),
             }
         }
     }
@@ -206,7 +206,8 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Scalar,
         Some(("tag:yaml.org,2002:", "bool" | "int" | "float" | "null")) => plain_meaning(&text),
         Some(("tag:yaml.org,2002:", "binary")) => {
             let bytes = BASE64.decode(&text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-            let text = bytes.ok_or_else(|| format!("!!binary {text} is no text in base64"))?;
+            let text =
+                bytes.ok_or_else(|| format!("!!binary {text} is not base64-encoded text"))?;
             return Ok(Scalar { text, meaning: Meaning::Text });
         }
         None | Some(_) => Meaning::Text,

@@ -60,7 +60,7 @@ pub(crate) fn adopt_in_steps(
     if !is_bbolt(&path)? {
         return Ok(None);
     }
-    tracing::info!(path = %path.display(), "converting the database of etcd; its own file is kept");
+    tracing::info!(path = %path.display(), "converting the etcd database; the original file is kept");
     let new = with_suffix(&path, ".tmp.convert");
     let mut loader = Loader::create(&new, options)?;
     reached(Step::Started)?;
@@ -80,7 +80,7 @@ pub(crate) fn adopt_in_steps(
         kept = %kept.display(),
         consistent_index = found.index,
         revision = found.revision.main,
-        "converted the database of etcd"
+        "converted the etcd database"
     );
     Ok(Some(kept))
 }

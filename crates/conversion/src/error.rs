@@ -117,13 +117,13 @@ pub enum Error {
     NoSpace { dir: PathBuf, needed: u64, free: u64 },
 
     #[error(
-        "the log in {} begins behind entry {applied}, which is the last one in the database: start and stop the member once",
+        "the log in {} begins after entry {applied}, which is the last one in the database: start and stop the member once",
         dir.display()
     )]
     Gap { dir: PathBuf, applied: u64 },
 
     #[error(
-        "the log in {} has entries behind the database that need etcd {needed}, which is above {target}: start and stop the \
+        "the log in {} has entries newer than the database that need etcd {needed}, which is above {target}: start and stop the \
          member once",
         dir.display()
     )]

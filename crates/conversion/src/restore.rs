@@ -108,7 +108,7 @@ fn bump_revision(loader: &mut Loader, found: &Found, bump: u64) -> Result<(), Er
     tracing::info!(
         latest_revision = revision,
         new_latest_revision = main,
-        "moving the revision on; all before it is compacted"
+        "bumping the revision and marking earlier ones as compacted"
     );
     Ok(())
 }

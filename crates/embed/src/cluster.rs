@@ -36,7 +36,7 @@ const LEADER_POLL: Duration = Duration::from_millis(2);
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "a cluster ends when it is dropped"]
+#[must_use = "a cluster stops when it is dropped"]
 pub struct Cluster {
     members: Vec<Member>,
     network: Arc<Network>,

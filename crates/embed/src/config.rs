@@ -115,7 +115,7 @@ impl Config {
         };
         if OF_THE_PROCESS.contains(&name) {
             self.refuse(format!(
-                "--{name} is about the whole process, which only the program etcd may change"
+                "--{name} affects the whole process, which only the etcd binary may change"
             ))
         } else if name == "data-dir" {
             self.refuse("the data directory is the argument of Config::at".to_owned())

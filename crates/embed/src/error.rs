@@ -17,7 +17,7 @@ pub enum Error {
     #[error("the member was removed from its cluster")]
     Removed,
     /// No majority of a [`Cluster`](crate::Cluster) has elected a leader in time.
-    #[error("no majority of the members has a leader")]
+    #[error("no quorum of members has a leader")]
     NoLeader,
 }
 

@@ -37,7 +37,7 @@ pub async fn test_client() -> Client {
 ///
 /// Dropping it [kills](Self::kill) it, and blocks for the moment until its threads have ended, its ports and files are closed, and a
 /// temporary directory is removed. Nothing that it has acknowledged is lost by that.
-#[must_use = "a member ends when it is dropped"]
+#[must_use = "a member stops when it is dropped"]
 pub struct Member {
     pub(crate) setup: Arc<Setup>,
     /// A restart replaces it.

@@ -134,7 +134,9 @@ pub(crate) fn name(config: &Config, number: usize) -> String {
 fn with_client_urls(config: Config, number: usize) -> Result<(Config, Option<FreePort>), Error> {
     let (url, port) = match (config.given(&CLIENT_URLS), config.has_free_port) {
         (Some(flag), true) => {
-            return Err(Error::Config(format!("--{flag} does not go with Config::on_free_port")));
+            return Err(Error::Config(format!(
+                "--{flag} cannot be used with Config::on_free_port"
+            )));
         }
         (Some(_), false) => return Ok((config, None)),
         (None, false) => (client_url(number).to_string(), None),

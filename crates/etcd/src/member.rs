@@ -81,7 +81,7 @@ impl Supervisor for Process {
         if failed.is_noted {
             restart::now();
         }
-        tracing::error!(target: logging::FATAL, error = %failed, "the member cannot go on");
+        tracing::error!(target: logging::FATAL, error = %failed, "the member cannot continue");
         std::process::exit(1)
     }
 }

@@ -90,7 +90,10 @@ pub(crate) fn prepare() {
         return;
     }
     if consecutive >= CONSECUTIVE_MAX {
-        tracing::error!(consecutive, "too many consecutive restarts; a crash ends this process");
+        tracing::error!(
+            consecutive,
+            "too many consecutive restarts; the process exits at the next crash"
+        );
         return;
     }
     let hook = std::panic::take_hook();

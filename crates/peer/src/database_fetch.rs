@@ -231,7 +231,7 @@ impl Task {
         if without_keys {
             if rows.is_empty() {
                 self.close(url, id);
-                return Err(Failed::Source("its release knows no arbiters".to_owned()));
+                return Err(Failed::Source("its release does not support arbiters".to_owned()));
             }
             self.files.save_rows(rows, index).await.map_err(Failed::Local)?;
             return Ok((message, answer.body().len() as u64));
@@ -292,7 +292,7 @@ impl Task {
                 let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
                 match successful(&answer).map_err(Failed::Source)? {
                     piece if piece.len() == len as usize => Ok((caller, piece)),
-                    _ => Err(Failed::Source("its file is shorter than it has said".to_owned())),
+                    _ => Err(Failed::Source("its file is shorter than announced".to_owned())),
                 }
             }))
         };

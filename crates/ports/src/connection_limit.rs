@@ -109,7 +109,8 @@ impl ConnectionLimit {
             tracing::warn!(
                 connections = self.max,
                 open_files_limit = descriptors::limit(),
-                "the limit of open files (LimitNOFILE, ulimit -n) allows no more connections of {}; new ones wait until others end",
+                "the limit of open files (LimitNOFILE, ulimit -n) allows no more connections of {}; new ones wait until \
+             others close",
                 self.kind
             );
         }

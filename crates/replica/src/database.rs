@@ -206,7 +206,7 @@ impl DatabaseWriter {
         environment.saves_snapshot(record.index, self.snapshot_index);
         let times = match self.snapshots.save(&snapshot) {
             Err(error) if error.is_shortage() => {
-                tracing::warn!(%error, "no room for a snapshot file");
+                tracing::warn!(%error, "no free space for a snapshot file");
                 return Ok(SnapshotSaved::DiskFull);
             }
             saved => saved.map_err(|error| Failure::because("save a snapshot file", error))?,

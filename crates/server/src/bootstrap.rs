@@ -84,7 +84,7 @@ pub enum Error {
     Discovery(#[from] discovery::Error),
     #[error(
         "adjusted commit index {commit} exceeds the last WAL entry index {last}: the log has lost entries that the database \
-         contains. `etcdutl recover` makes a new cluster of this data directory and of those of other members"
+         contains. `etcdutl recover` creates a new cluster from this data directory and those of other members"
     )]
     DatabaseAhead { commit: u64, last: u64 },
     #[error("member {0:x} has already been bootstrapped")]

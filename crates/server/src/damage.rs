@@ -70,7 +70,7 @@ impl Reporter {
         let Some(data_dir) = &self.0.data_dir else { return false };
         let written = write_durably(&data_dir.join(NOTE), damage.as_bytes());
         if let Err(error) = &written {
-            tracing::error!(%error, "cannot write a note of the damage");
+            tracing::error!(%error, "cannot record the damage");
         }
         written.is_ok()
     }

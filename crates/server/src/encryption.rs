@@ -83,7 +83,7 @@ impl Encryption {
             tracing::info!(key_id = %encryption.keys.current(), "new data is encrypted");
             if config.backup.as_ref().is_some_and(|backup| backup.key_file.is_none()) {
                 tracing::warn!(
-                    "the data directory is encrypted, but the backup is not: give --backup-key-file"
+                    "the data directory is encrypted, but the backup is not: set --backup-key-file"
                 );
             }
         }
@@ -127,7 +127,7 @@ impl Encryption {
         self.keys.set_all_encrypted(self.is_on());
         drop(former);
         for path in kept_files(layout).filter(|_| id != KeyId::NONE) {
-            tracing::warn!(path = %path.display(), "this was kept from before, and may be plain or have a former key; remove it when it is not needed");
+            tracing::warn!(path = %path.display(), "this leftover may be unencrypted or use a former key; remove it when it is not needed");
         }
     }
 
@@ -217,7 +217,7 @@ pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
         let error = list.and_then(|list| encryption.take(&list)).err();
         let mut problem = encryption.problem.lock();
         if let Some(error) = error.as_ref().filter(|_| error != *problem) {
-            tracing::error!(error, "the keys stay as they were; a restart would fail");
+            tracing::error!(error, "keeping the previous encryption keys; a restart would fail");
         }
         *problem = error;
     }

@@ -96,7 +96,7 @@ pub enum OtherKind {
     Member(PathBuf),
     #[error("{} has the files of a shadow: add --shadow. Without that flag, --join makes a host with an empty directory a voter", .0.display())]
     Shadow(PathBuf),
-    #[error("{} has the files of a member that is no shadow: give the shadow a new data directory", .0.display())]
+    #[error("{} has the files of a member that is not a shadow: give the shadow a new data directory", .0.display())]
     NoShadow(PathBuf),
 }
 

@@ -143,7 +143,7 @@ impl Member {
             if let Err(error @ Inconsistent::Inconsistent { is_outvoted: true, .. }) = &check
                 && node.damage().is_enabled()
             {
-                tracing::error!(%error, "this member has other data than a majority");
+                tracing::error!(%error, "this member's data differs from the quorum's");
                 return Ok(Reason::Damaged(damage::OTHER_DATA.to_owned()));
             }
             check?;

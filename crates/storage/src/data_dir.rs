@@ -274,7 +274,7 @@ fn warn_about_mode(path: &Path) -> Result<(), Error> {
             path = %path.display(),
             mode = format!("{mode:o}"),
             recommended = format!("{DIR_MODE:o}"),
-            "the data dir can be used by others"
+            "the data dir is accessible to other users"
         );
     }
     Ok(())

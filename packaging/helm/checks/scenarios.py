@@ -96,7 +96,7 @@ def mishaps(release: Release) -> None:
         until("a pod may be evicted", lambda: steps.may_evict(release, 1))
         release.stop(0)
         until("no second pod may be evicted", lambda: not steps.may_evict(release, 1))
-        release.refuses("would interrupt the majority", image={"tag": "next"})
+        release.refuses("would lose quorum", image={"tag": "next"})
         release.passed("while pod 0 is down, neither an eviction nor an upgrade stops another")
 
         release.stop(1)

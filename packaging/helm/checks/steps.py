@@ -52,7 +52,7 @@ def founds_nothing(release: Release, others_waiting: int) -> None:
 
     def waits() -> bool:
         log = pod.log.read_text()
-        assert not pod.is_ready and "founds a cluster" not in log, "pod 0 has founded an empty cluster"
+        assert not pod.is_ready and "this host bootstraps a cluster" not in log, "pod 0 has founded an empty cluster"
         return any("waiting for a member of the cluster" in line and line.count(": waits, ") > others_waiting for line in log.splitlines())
 
     until("pod 0 waits for its cluster", waits)

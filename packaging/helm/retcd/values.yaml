@@ -29,7 +29,7 @@ fullnameOverride: ""
 clusterDomain: cluster.local
 commonLabels: {}
 commonAnnotations: {}
-# Further objects to install.
+# Additional objects to install.
 extraDeploy: []
 
 auth:
@@ -38,7 +38,7 @@ auth:
     create: true
     # Empty: a random one, in the Secret with the chart's full name.
     rootPassword: ""
-    # A Secret of yours with the password, instead.
+    # An existing Secret with the password, instead of `rootPassword`.
     existingSecret: ""
     existingSecretPasswordKey: etcd-root-password
     # - name: app
@@ -55,7 +55,7 @@ auth:
   token:
     # simple or jwt.
     type: simple
-    # The rest is for jwt. The chart makes a key for the RS and PS methods; others need a Secret of yours.
+    # The rest is for jwt. The chart generates a key for the RS and PS methods; others need an existing Secret.
     signMethod: RS256
     ttl: 10m
     privateKey:
@@ -65,36 +65,36 @@ auth:
   client:
     # TLS for clients.
     secureTransport: false
-    # Clients must present a certificate. Its common name is their user, unless they log in.
+    # Clients must present a certificate (mTLS). Its common name is their user, unless they log in.
     enableAuthentication: false
-    # Further host names and IP addresses for the server certificate.
+    # Additional host names and IP addresses for the server certificate.
     extraNames: []
     # Common names for which client certificates are issued, each in the Secret FULLNAME-cert-NAME.
     commonNames: []
-    # A Secret of yours instead of an issued certificate, and the three keys in it.
+    # An existing Secret instead of an issued certificate, and the three keys in it.
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
     caFilename: ca.crt
 
   peer:
-    # TLS between members, which always check each other's certificates. Cannot be changed after the installation.
+    # mTLS between members, which always verify each other's certificates. Cannot be changed after the installation.
     secureTransport: true
-    # A Secret of yours instead of an issued certificate, and the three keys in it.
+    # An existing Secret instead of an issued certificate, and the three keys in it.
     existingSecret: ""
     certFilename: cert.pem
     certKeyFilename: key.pem
     caFilename: ca.crt
 
 certManager:
-  # cert-manager issues and renews the certificates. Otherwise the chart makes them, for ten years.
+  # cert-manager issues and renews the certificates. Otherwise the chart generates them, valid for ten years.
   enabled: false
-  # For example {kind: ClusterIssuer, name: company}. Empty: one new authority for clients, and one for peers.
+  # For example {kind: ClusterIssuer, name: company}. Empty: one new CA for clients, and one for peers.
   issuerRef: {}
   duration: 2160h
 
 backup:
-  # Where the continuous backup is: s3://bucket/path, gs://..., az://..., or a directory in `existingClaim`, such as /backup/etcd.
+  # Location of the continuous backup: s3://bucket/path, gs://..., az://..., or a directory in `existingClaim`, such as /backup/etcd.
   url: ""
   # A claim that all members can mount (ReadWriteMany). It appears as /backup.
   existingClaim: ""
@@ -102,11 +102,11 @@ backup:
   credentialsSecret: ""
   # A Secret whose key `key` encrypts the backup.
   keySecret: ""
-  # How far the backup goes back, and the time between two copies of the whole database.
+  # Retention period, and the interval between full copies of the database.
   maxAge: 168h
   copyInterval: 6h
 
-# Only `helm install` restores. The values have no effect afterwards, and may stay.
+# Point-in-time restore. Only `helm install` restores. The values have no effect afterwards, and may stay.
 restore:
   # The `backup.url` of the old cluster.
   from: ""
@@ -114,7 +114,7 @@ restore:
   toRevision: ""
   toTime: ""
   beforeDelete: ""
-  # The id of the cluster, if the backup has several. By default the newest.
+  # The cluster ID, if the backup has several. By default the newest.
   cluster: ""
   # As under `backup`, and by default the same.
   existingClaim: ""
@@ -123,17 +123,17 @@ restore:
   # An existing account with access to the object store. By default `serviceAccount.name`, if the chart does not create it.
   serviceAccountName: ""
 
-# Like `restore`, from a file that `etcdctl snapshot save` has written, of etcd or retcd.
+# Like `restore`, from an etcd or retcd snapshot (`etcdctl snapshot save`).
 startFromSnapshot:
   enabled: false
   existingClaim: ""
   snapshotFilename: ""
 
 encryption:
-  # A Secret whose key `key` encrypts the data directories.
+  # Encryption at rest: a Secret whose key `key` encrypts the data directories.
   keySecret: ""
 
-# "existing": the pods never found a cluster. Helm sees to that by itself; set it after the first start if another tool applies the chart.
+# "existing": the pods never bootstrap a cluster. Helm handles this itself; set it after the first start if another tool applies the chart.
 initialClusterState: ""
 # periodic or revision, and how much history is kept, such as 1h or 1000. Empty: all of it.
 autoCompactionMode: ""
@@ -232,7 +232,7 @@ metrics:
 
 pdb:
   create: true
-  # By default one member at a time may be evicted. Values that give up the majority are refused.
+  # By default one member at a time may be evicted. Values that could lose quorum are refused.
   minAvailable: ""
   maxUnavailable: ""
 
@@ -240,14 +240,14 @@ updateStrategy:
   type: RollingUpdate
 # How long a restarted member is ready before the next one stops.
 minReadySeconds: 5
-# Lets an upgrade restart members although that interrupts the majority, because another one is not ready.
+# Lets an upgrade restart members even if that loses quorum, because another one is not ready.
 allowUnsafeRestart: false
 terminationGracePeriodSeconds: 30
 
 # Half an hour to open a large database, or to wait for the other members.
 startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 900}
 livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 8}
-# Ready: a voter that has caught up and reaches a majority.
+# Ready: a voter that has caught up and reaches a quorum.
 readinessProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
 customStartupProbe: {}
 customLivenessProbe: {}
@@ -305,7 +305,7 @@ extraVolumes: []
 extraVolumeMounts: []
 
 preUpgradeJob:
-  # Removes members before their pods go. Without it the chart refuses to scale down.
+  # Removes members before their pods are deleted. Without it the chart refuses to scale down.
   enabled: true
 
 # The pods of all Jobs and of `helm test`. They share image, security contexts, node selection and tolerations with the members.

@@ -26,7 +26,7 @@ pub(crate) fn cause(error: &object_store::Error) -> String {
     match origin {
         Some(origin) if IDENTITY_HOSTS.iter().any(|host| origin.contains(host)) => {
             format!(
-                "the environment has no credentials, and this machine has no identity in a cloud ({last})"
+                "the environment has no credentials, and this host has no cloud identity ({last})"
             )
         }
         _ if last.contains("incorrectly configured region") => {

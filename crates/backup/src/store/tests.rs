@@ -235,7 +235,7 @@ fn a_wrong_environment_is_refused_with_the_name_to_set() {
         ("s3://bucket/a//b", &[], "Path \"/a//b\" contained empty path segment"),
         ("https://host/a", &[], OTHER_KIND),
     ] {
-        let expected = format!("{location:?} is no place for a backup: {said}");
+        let expected = format!("{location:?} is not a valid backup location: {said}");
         assert_eq!(refusal(location, variables), expected);
     }
 }

@@ -54,7 +54,7 @@ test('with two of three members dead, a user learns who is missing and what to d
   await Promise.all([button(page, 'Add a member').waitFor(), button(limited, 'New').waitFor()]);
   await Promise.all([cluster.kill(1), cluster.kill(2)]);
 
-  await visible(page, 'No majority: writes have stopped');
+  await visible(page, 'No quorum: writes have stopped');
   await page.reload();
   await visible(page, 'm2 and m3 do not answer. 1 of 3 voting members answers; writes need 2.');
   await visible(page, 'Start at least 1 of m2 and m3 again');

@@ -32,11 +32,11 @@ test.each([
   ['uee', 'good: The cluster survives the loss of 1 member'],
   ['uua', 'good: The cluster survives the loss of 1 member'],
   ['uaa', 'warn: One more loss stops writes'],
-  ['udd', 'bad: No majority can be reached from here'],
+  ['udd', 'bad: No quorum can be reached from here'],
 ])('the members %s with a leader', (letters, expected) => expect(verdict(letters)).toBe(expected));
 
 test('without a leader, a lost majority is not mistaken for an election', () => {
-  expect(verdict('udd', false)).toBe('bad: No majority: writes have stopped');
+  expect(verdict('udd', false)).toBe('bad: No quorum: writes have stopped');
   expect(verdict('uud', false)).toBe('bad: No leader: writes wait for an election');
 });
 

@@ -67,7 +67,7 @@ async fn wrong_settings_are_named() {
         (config().flag("data-dir", "a"), "Config::at"),
         (config().cors(["a,b"]), "has a comma"),
         (config().join(["http://127.0.0.1:1"]), "listen-peer-urls"),
-        (config().on_free_port().listen_client_urls(any_port), "does not go with"),
+        (config().on_free_port().listen_client_urls(any_port), "cannot be used with"),
         (config().listen_client_urls(any_port).advertise_client_urls(any_port), "on_free_port"),
         (Config::at(""), "no name"),
     ] {

@@ -144,7 +144,7 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
 fn known_health(fallback: &Fallback, endpoint: &str) -> Option<Health> {
     let survey = &fallback.survey;
     let cause =
-        survey.silence_of(endpoint).or_else(|| survey.lacks_majority().then_some("no majority"))?;
+        survey.silence_of(endpoint).or_else(|| survey.lacks_majority().then_some("no quorum"))?;
     Some(Health {
         endpoint: endpoint.to_owned(),
         took: Duration::ZERO,

@@ -130,8 +130,7 @@ async fn read(
 fn explained(error: &Error) -> Failure {
     match error {
         Error::Rpc(error) if error.code() == Code::Unimplemented => {
-            let text =
-                "this member tells no history; `etcdctl watch --rev` shows the changes of a key";
+            let text = "this member does not serve key history; `etcdctl watch --rev` shows the changes of a key";
             Failure::new(Exit::Error, text)
         }
         error => failure::request(error),

@@ -64,7 +64,7 @@ fn set(invocation: &Invocation) -> Result<(), Failure> {
         let text = invocation.flags.text(name);
         let example = if is_size { "size such as 500MB" } else { "whole number" };
         parse_amount(text, is_size)
-            .ok_or_else(|| Failure::bad_args(format!("--{name} {text:?} is no {example}")))
+            .ok_or_else(|| Failure::bad_args(format!("--{name} {text:?} is not a {example}")))
     };
     let (writes, reads, watches, keys) = (
         amount("writes", false)?,
@@ -174,9 +174,10 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
 
 fn explained(error: &Error) -> Failure {
     match error {
-        Error::Rpc(error) if error.code() == Code::Unimplemented => {
-            Failure::new(Exit::Error, "this member has no limits: it is etcd or an older release")
-        }
+        Error::Rpc(error) if error.code() == Code::Unimplemented => Failure::new(
+            Exit::Error,
+            "this member does not support limits: it is etcd or an older release",
+        ),
         error => failure::request(error),
     }
 }

@@ -128,7 +128,7 @@ async fn execute(
             status = child.wait() => status,
             () = keep_alive.done() => {
                 end(&mut child).await;
-                return Err(Failure::new(Exit::Error, "session expired: the lock is lost, and the command was ended"));
+                return Err(Failure::new(Exit::Error, "session expired: the lock is lost, and the command was terminated"));
             }
         },
         Err(error) => Err(error),

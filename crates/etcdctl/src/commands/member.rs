@@ -107,7 +107,7 @@ fn token(invocation: &Invocation) -> Result<(), Failure> {
 /// The failure of a request that etcd does not know.
 fn of_own_request(error: &Error) -> Failure {
     if matches!(error, Error::Rpc(error) if error.code() == Code::Unimplemented) {
-        let text = "this member is etcd or an older release, and knows neither observers nor tokens to join with";
+        let text = "this member is etcd or an older release, and supports neither observers nor join tokens";
         return Failure::new(Exit::Error, text);
     }
     failure::request(error)

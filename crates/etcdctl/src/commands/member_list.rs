@@ -67,13 +67,13 @@ impl Fallback {
         let header = self.survey.list.as_ref().and_then(|list| list.header).unwrap_or_default();
         let source = self.survey.members().iter().find(|member| member.id == header.member_id);
         let source = source.map_or_else(|| "one member".to_owned(), name);
-        let note = format!("The member list is what {source} knows, and may be old.");
+        let note = format!("The member list is the local view of {source}, and may be stale.");
         self.survey.explain(failure.with_note(vec![note]))
     }
 
     /// The failure of the request for the list.
     pub(super) fn failure(&self) -> Failure {
-        let cause = "no majority has confirmed the member list".to_owned();
+        let cause = "no quorum has confirmed the member list".to_owned();
         self.explain(Failure::error(&self.error.message()).with_cause(Some(cause)))
     }
 }

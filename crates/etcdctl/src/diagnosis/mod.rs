@@ -59,7 +59,7 @@ pub(crate) fn explain(failure: Failure) -> Failure {
         let found = survey.cause().unwrap_or_else(|| "no answer within --dial-timeout".to_owned());
         let advice = "A client certificate or --auth-jwt-token works without a login.".to_owned();
         let failure = survey.explain(failure).with_note(vec![advice]);
-        return failure.with_cause(Some(format!("logging in needs a majority: {found}")));
+        return failure.with_cause(Some(format!("logging in needs a quorum: {found}")));
     }
     survey.explain(failure)
 }

@@ -51,8 +51,7 @@ impl Survey {
     /// Why requests get no answer, in one line.
     pub(crate) fn cause(&self) -> Option<String> {
         if self.lacks_majority() {
-            let lack =
-                if self.knows_leader() { "no majority" } else { "no leader and no majority" };
+            let lack = if self.knows_leader() { "no quorum" } else { "no leader and no quorum" };
             let missing = self.missing().filter(|member| !member.is_learner);
             let missing: Vec<String> = missing.map(name).collect();
             return Some(format!("{lack}: {}; missing: {}", self.voters(), missing.join(", ")));

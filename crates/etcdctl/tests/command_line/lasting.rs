@@ -82,5 +82,5 @@ fn a_command_ends_when_its_lock_is_lost() {
     assert_eq!(lock.wait(TIMEOUT).code(), Some(1));
     lock.expect("released", TIMEOUT);
     let error = String::from_utf8(lock.stderr()).unwrap();
-    assert_eq!(error, "Error: session expired: the lock is lost, and the command was ended\n");
+    assert_eq!(error, "Error: session expired: the lock is lost, and the command was terminated\n");
 }

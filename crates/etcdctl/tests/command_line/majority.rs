@@ -6,8 +6,8 @@ use retcd_testkit::{Cluster, Fault, MemberPlan, Plan, TIMEOUT, Tool, binary, rea
 
 use crate::printed::Printed;
 
-const NO_MAJORITY: &str = "no majority: 1 of 3 voters answers, 2 are needed; missing: ";
-const MAY_BE_OLD: &str = "knows, and may be old.\n";
+const NO_MAJORITY: &str = "no quorum: 1 of 3 voters answers, 2 are needed; missing: ";
+const MAY_BE_OLD: &str = ", and may be stale.\n";
 
 fn etcdctl(cluster: &Cluster, slots: &[usize]) -> Tool {
     let endpoints: Vec<String> = slots.iter().map(|slot| cluster.endpoint(*slot)).collect();
@@ -94,7 +94,7 @@ async fn a_login_without_a_majority_says_so() {
     let token = root.authenticate(login).await.unwrap().token;
     cluster.kill(0);
     let cause = format!(
-        "logging in needs a majority: no leader at {}; nobody listens at {}",
+        "logging in needs a quorum: no leader at {}; nobody listens at {}",
         cluster.endpoint(1),
         cluster.endpoint(0)
     );

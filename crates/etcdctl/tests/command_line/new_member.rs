@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::printed::Printed;
 
-const MISMATCH: &str = "announces a port on which it does not listen";
+const MISMATCH: &str = "advertises a port on which it does not listen";
 
 /// Starts a server with the variables of the output, as scripts do.
 fn start(added: &Printed, dir: &TempDir, flags: &[&str]) -> Process {

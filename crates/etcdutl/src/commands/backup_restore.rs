@@ -53,7 +53,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         name => {
             Some(name.trim_start_matches("0x").to_lowercase().parse::<History>().map_err(|()| {
                 Failure::bad_args(format!(
-                    "--cluster {name:?} is no id, as `etcdutl backup list` shows them"
+                    "--cluster {name:?} is not a cluster ID; see `etcdutl backup list`"
                 ))
             })?)
         }

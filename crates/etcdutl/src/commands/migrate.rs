@@ -100,7 +100,7 @@ fn stored_version(backend: &dyn Backend) -> Result<Version, Failure> {
         let text = String::from_utf8_lossy(&stored).into_owned();
         return text
             .parse()
-            .map_err(|()| Failure::error(&format!("the storage version {text:?} is no version")));
+            .map_err(|()| Failure::error(&format!("the storage version {text:?} is not valid")));
     }
     if get(meta::TERM)?.is_some() {
         return Ok(Version::V3_5);

@@ -28,7 +28,7 @@ pub(super) const COMMAND: Command = Command {
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     if invocation.args.is_empty() {
-        return Err(Failure::bad_args("recover needs the data directories that are left"));
+        return Err(Failure::bad_args("recover needs the remaining data directories"));
     }
     let to = layout(invocation)?;
     let keys = keys::read(invocation)?;
@@ -65,7 +65,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if let Some(lost) = lost.as_ref().filter(|_| !invocation.flags.bool(ACCEPT_LOSS.name)) {
         let flag = ACCEPT_LOSS.name;
         return Err(Failure::error(&format!(
-            "{lost}. Add another member's directory, restore a backup, or go on without them with --{flag}"
+            "{lost}. Add another member's directory, restore a backup, or continue without them with --{flag}"
         )));
     }
     let from = way.from.map(|from| names[from].as_str());

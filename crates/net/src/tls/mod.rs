@@ -69,7 +69,7 @@ pub enum Error {
     NoAuthority(PathBuf),
     #[error("tls: {0}")]
     Unusable(String),
-    #[error("{} is no certificate revocation list", .0.display())]
+    #[error("{} is not a certificate revocation list", .0.display())]
     NoRevocationList(PathBuf),
     #[error("transport: certificate serial {0} revoked")]
     Revoked(String),

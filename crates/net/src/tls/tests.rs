@@ -379,7 +379,7 @@ async fn revoked_certificates_are_refused() {
     }
     for text in ["", "nothing", "-----BEGIN nothing"] {
         fs::write(&crl_file, text).unwrap();
-        let expected = format!("{} is no certificate revocation list", crl_file.display());
+        let expected = format!("{} is not a certificate revocation list", crl_file.display());
         assert_eq!(reason(connect(&acceptor, &connector).await.0), expected);
     }
 }

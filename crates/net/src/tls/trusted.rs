@@ -45,7 +45,7 @@ impl Trusted {
                 Err(error) => {
                     let problem = Some(error.to_string());
                     if current.problem != problem {
-                        tracing::warn!(%error, "the CA file is not usable; the previous authorities stay trusted");
+                        tracing::warn!(%error, "the CA file is not usable; the previous CAs stay trusted");
                         current.problem = problem;
                     }
                 }

@@ -150,8 +150,8 @@ pub enum Reason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "there is no majority of other members to get the data from: start those that are down, put whole files back, or make a new \
-         cluster of what is left with `etcdutl recover`"
+        "there is no quorum of other members to get the data from: start those that are down, restore undamaged \
+         files, or create a new cluster from the remaining data with `etcdutl recover`"
     )]
     NoMajority,
     #[error(

@@ -24,7 +24,10 @@ pub(super) async fn disarm_corrupt(node: NodeHandle, reader: Reader) {
         for alarm in of_removed_members(&node, &reader) {
             if alarm.alarm() == pb::AlarmType::Corrupt && disarm(&node, &alarm) {
                 let member_id = format!("{:x}", alarm.member_id);
-                tracing::info!(member_id, "the corrupt member was removed, the alarm CORRUPT ends");
+                tracing::info!(
+                    member_id,
+                    "the corrupt member was removed; disarming the CORRUPT alarm"
+                );
             }
         }
     }
@@ -38,5 +41,5 @@ pub(super) fn disarm(node: &NodeHandle, alarm: &pb::AlarmMember) -> bool {
         alarm: alarm.alarm,
     };
     let proposed = node.propose_detached(Request::Alarm, &request, None);
-    proposed.inspect_err(|error| tracing::debug!(%error, "an alarm does not end yet")).is_ok()
+    proposed.inspect_err(|error| tracing::debug!(%error, "could not disarm an alarm yet")).is_ok()
 }

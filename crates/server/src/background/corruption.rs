@@ -192,7 +192,7 @@ async fn compare_data(node: &NodeHandle, reader: &Reader, limit: Duration) -> Re
 pub(super) fn report_non_voter(id: u64) {
     tracing::error!(
         corrupt_member_id = %format!("{id:x}"),
-        "a member without a vote has other data; no alarm is raised. Unless it runs this check itself, remove it and add it again"
+        "a non-voting member has different data; no alarm is raised. Unless it runs this check itself, remove it and add it again"
     );
 }
 
@@ -428,7 +428,7 @@ pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
         tracing::warn!(
             %error,
             corrupt_member_id = %format!("{member_id:x}"),
-            "could not raise the alarm CORRUPT; the next check tries again"
+            "could not raise the CORRUPT alarm; the next check tries again"
         );
     }
 }

@@ -93,7 +93,7 @@ async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Compar
                     remote_peer_id = %format!("{id:x}"),
                     remote_peer_revision = answer.header.revision,
                     local_member_revision = reader.revision(),
-                    "a member of this mixed cluster has other data than this one"
+                    "a member of this mixed cluster has different data than this one"
                 );
                 comparison.different.insert(id);
             }

@@ -163,7 +163,7 @@ async fn propose_until_done(node: &NodeHandle, request: Request, message: &[u8])
         match outcome {
             Ok(()) | Err(RpcError::Stopped) => return,
             Err(error) => {
-                tracing::warn!(%error, ?request, "a request of the member itself failed, trying again");
+                tracing::warn!(%error, ?request, "an internal request failed; retrying");
             }
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -48,7 +48,7 @@ pub(super) async fn reclaim(
                 current_db_size = logging::size(size.total_bytes),
                 current_db_size_in_use = logging::size(size.in_use_bytes),
                 quota_size = logging::size(quota),
-                "the database has taken 80 % of its quota; delete keys, compact, or raise --quota-backend-bytes"
+                "the database has reached 80% of its quota; delete keys, compact, or raise --quota-backend-bytes"
             );
         }
         is_warned = size.total_bytes > percent(quota, if is_warned { 75 } else { 80 });
@@ -67,7 +67,7 @@ pub(super) async fn reclaim(
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
             if alarms.iter().all(|alarm| alarms::disarm(&node, alarm)) {
-                tracing::info!("the database has room again, the alarm NOSPACE ends");
+                tracing::info!("the database has free space again; disarming the NOSPACE alarm");
             }
             below_quota_since = None;
         } else if ends_alarm && is_due(ALARM_DEFRAG_PAUSE)
@@ -75,7 +75,7 @@ pub(super) async fn reclaim(
         {
             shrunk = Some(Instant::now());
             if let Err(error) = node.defragment().await {
-                tracing::warn!(%error, "free room of the database stays in its file");
+                tracing::warn!(%error, "could not reclaim the database's free space");
             }
         }
     }

@@ -169,9 +169,9 @@ impl CommitEnvironment for ServerEnvironment<NodeHandle> {
             return;
         }
         if is_full {
-            tracing::warn!("the log's disk is full, waiting for room");
+            tracing::warn!("the log's disk is full, waiting for free space");
         } else {
-            tracing::info!("the log has room again, going on");
+            tracing::info!("the log has free space again, resuming");
         }
     }
 

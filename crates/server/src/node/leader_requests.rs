@@ -60,7 +60,7 @@ impl NodeHandle {
             tracing::warn!(
                 member_id = %format!("{:x}", removal.member),
                 newcomer_id = %format!("{:x}", request.newcomer),
-                "a member is gone for longer than --replace-after, and gives its place to a newcomer"
+                "a member has been down for longer than --replace-after; a joining member replaces it"
             );
             self.command(Command::RemoveAbsent(removal));
         }

@@ -74,7 +74,7 @@ impl Inbox for NodeInbox {
         else {
             return;
         };
-        tracing::info!(leader = %format!("{id:x}"), "the leader's process has ended, standing for election early");
+        tracing::info!(leader = %format!("{id:x}"), "the leader's process has exited, campaigning early");
         tokio::spawn(self.node.clone().campaign_early(election));
     }
 
@@ -433,7 +433,7 @@ impl NodeHandle {
             return;
         }
         let Some(to) = self.transferee(&status) else {
-            tracing::warn!("no other member is fit to lead, stopping as the leader");
+            tracing::warn!("no other member can take over, stopping as the leader");
             return;
         };
         let timeout = 2 * self.shared.settings.election_timeout;

@@ -328,7 +328,7 @@ impl Replacement<'_> {
             match client.propose(ids, member.id, change).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "a member does not take a change of members");
+                    tracing::debug!(%error, "a member refused a membership change");
                 }
             }
         }

@@ -46,7 +46,7 @@ pub enum Error {
     #[error("cannot join the cluster: {0}")]
     Denied(#[from] retcd_peer::joining::Denial),
     #[error(
-        "cannot join the cluster: another machine answers at {0}, which this one advertises as its own peer URL"
+        "cannot join the cluster: another host answers at {0}, which this one advertises as its own peer URL"
     )]
     UrlInUse(String),
     #[error(

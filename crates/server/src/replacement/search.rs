@@ -129,7 +129,7 @@ impl<'a> Search<'a> {
                 }
                 Decision::Bootstrap if has_listened => {
                     tracing::warn!(
-                        "none of the members of --join has data: this one founds a cluster"
+                        "none of the members of --join has data: this host bootstraps a cluster"
                     );
                     return Ok(None);
                 }

@@ -13,7 +13,7 @@ use crate::services::Services;
 
 const WAITING_FOR_DATA: &str =
     "this member has joined, and waits until it has all data from the others";
-const WAITING_FOR_VACANCY: &str = "this member waits as a learner: a voter is missing, and it takes that one's place after --replace-after";
+const WAITING_FOR_VACANCY: &str = "this member waits as a learner: a voter is missing, and this member replaces it after --replace-after";
 
 /// Waits for a damage report, and then until the others can replace this member. Meanwhile the member serves its intact data.
 pub(crate) async fn until_replaceable(services: &Services) -> String {
@@ -129,19 +129,19 @@ async fn finish(services: &Services) {
                         continue;
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "cannot go on with the replacement of this member");
+                        tracing::warn!(%error, "cannot continue the replacement of this member");
                     }
                 },
                 Task::Propose(change) => match node.propose_change(change).await {
                     Ok(_) => continue,
-                    Err(error) => tracing::debug!(%error, "the members are not changed yet"),
+                    Err(error) => tracing::debug!(%error, "the membership has not changed yet"),
                 },
             }
         }
         tokio::time::sleep(PAUSE).await;
     }
     if let Err(error) = forget(&layout) {
-        tracing::warn!(%error, "cannot remove the plan of a replacement that is done");
+        tracing::warn!(%error, "cannot remove the plan of a finished replacement");
     }
     if own == plan.new {
         tracing::info!("this member has caught up, with all data from the others");

@@ -38,7 +38,7 @@ fn mismatch(announced: &Url, listening: &[&Url]) -> Option<&'static str> {
     let has_port = |url: &&&Url| url.port().is_some_and(|own| own == port || own == 0);
     let mut at_port = listening.iter().filter(has_port).peekable();
     if at_port.peek().is_none() {
-        return Some("announces a port on which it does not listen");
+        return Some("advertises a port on which it does not listen");
     }
     // Only IP addresses count as remote: a host name may resolve to loopback.
     let is_remote = address(announced).is_some_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
@@ -46,7 +46,7 @@ fn mismatch(announced: &Url, listening: &[&Url]) -> Option<&'static str> {
         url.host() == Some("localhost") || address(url).is_some_and(|ip| ip.is_loopback())
     };
     (is_remote && at_port.all(is_loopback))
-        .then_some("announces an address for other machines, and listens on loopback only")
+        .then_some("advertises an address for other hosts, and listens on loopback only")
 }
 
 fn address(url: &Url) -> Option<IpAddr> {

@@ -40,7 +40,7 @@ pub enum Error {
     #[error("--backup-url: {0}")]
     Backup(#[from] retcd_backup::Error),
     #[error(
-        "{damage}; `etcdutl recover` makes a new cluster of what is whole in this data directory and in others"
+        "{damage}; `etcdutl recover` creates a new cluster from what is intact in this data directory and in others"
     )]
     Unforced { damage: String },
     #[error(transparent)]

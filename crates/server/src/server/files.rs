@@ -34,7 +34,7 @@ pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Er
                 if warning.is_due() {
                     tracing::warn!(
                         path = %path.display(),
-                        "the data dir is locked by another process, waiting for its end"
+                        "the data dir is locked by another process, waiting for it to exit"
                     );
                 }
                 std::thread::sleep(PAUSE);
@@ -93,7 +93,7 @@ fn still_damaged(note: damage::Note, layout: &Layout, restarts: u64) -> Option<S
     if retcd_replica::replacement::is_damaged(true, checked.is_ok() && !is_repeated) {
         return Some(checked.err().map_or(text, |error| error.to_string()));
     }
-    tracing::warn!(damage = text, "all files are whole again; this member goes on with them");
+    tracing::warn!(damage = text, "all files are intact again; this member keeps them");
     None
 }
 

@@ -22,7 +22,7 @@ pub(super) async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(),
     let mut warning = Reminder::default();
     while let Some(mount_point) = missing_mount(config) {
         let reason = format!(
-            "waiting until {} is mounted, since the member's files may be there; if that disk is gone for good, remove it from \
+            "waiting until {} is mounted, since the member's files may be there; if that disk is permanently gone, remove it from \
              /etc/fstab or delete its mount unit",
             mount_point.display()
         );

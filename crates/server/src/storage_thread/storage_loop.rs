@@ -292,9 +292,7 @@ impl StorageLoop {
             && self.database.backend.is_outdated()
         {
             self.started = Instant::now();
-            tracing::info!(
-                "the database of an older release gets the newest format in the background"
-            );
+            tracing::info!("upgrading the database to the current format in the background");
             self.defragmentation = Some(Defragmentation::start(&self.database.backend)?);
         }
         self.rekey()?;
@@ -357,10 +355,10 @@ impl StorageLoop {
         if is_short {
             tracing::warn!(
                 path = %self.database.backend.path().display(),
-                "no room for the database file to grow, refusing writes that need more"
+                "no free space for the database file to grow, refusing writes that need more"
             );
         } else {
-            tracing::info!("the database file has room again");
+            tracing::info!("the database file can grow again");
         }
     }
 
@@ -382,7 +380,7 @@ impl StorageLoop {
                 if began.elapsed() > HOLD_TIMEOUT {
                     tracing::warn!(
                         waited = %logging::took(began.elapsed()),
-                        "a compaction goes on without waiting for clients that still take large answers"
+                        "compaction continues without waiting for clients that are still reading large responses"
                     );
                     self.reader.break_holds();
                 }
@@ -596,7 +594,7 @@ impl DatabaseEnvironment for Database {
                 Ok(true)
             }
             Err(error) if error.is_shortage() => {
-                tracing::debug!(%error, "a batch waits for room in the database file");
+                tracing::debug!(%error, "a batch waits for free space in the database file");
                 Ok(false)
             }
             Err(error) => Err(error.into()),

@@ -64,7 +64,7 @@ impl Source {
     pub fn read(&self) -> Result<KeyList, SourceError> {
         let list = self.read_once()?;
         if self.can_be_read_again() && self.read_once()? != list {
-            return Err(self.error("gives other keys each time".to_owned()));
+            return Err(self.error("returns different keys each time".to_owned()));
         }
         Ok(list)
     }
@@ -78,7 +78,7 @@ impl Source {
         };
         let list = content.and_then(|content| {
             parse_keys(&content).ok_or_else(|| {
-                "must give keys of 32 bytes, one per line, as hexadecimal digits or base64; `openssl rand -hex 32` makes one"
+                "must provide keys of 32 bytes, one per line, as hexadecimal digits or base64; `openssl rand -hex 32` generates one"
                     .to_owned()
             })
         });
@@ -142,7 +142,7 @@ fn run(line: &str) -> Result<Vec<u8>, String> {
     match (output, child.wait().map_err(failed)?) {
         (Ok(Ok(output)), status) if status.success() => Ok(output),
         (Ok(Err(error)), _) => Err(failed(error)),
-        _ if Instant::now() >= deadline => Err(format!("has not ended within {COMMAND_TIMEOUT:?}")),
+        _ if Instant::now() >= deadline => Err(format!("did not exit within {COMMAND_TIMEOUT:?}")),
         (_, status) => Err(format!("has failed: {status}")),
     }
 }
@@ -229,7 +229,7 @@ mod tests {
         let hex = "ab".repeat(32);
         assert_eq!(read(&format!("echo {hex}")).unwrap().keys, [[0xab; KEY_BYTES]]);
         assert!(read(&format!("echo {hex}; exit 3")).unwrap_err().ends_with("exit status: 3"));
-        assert!(read("head -c 32 /dev/urandom").unwrap_err().ends_with("other keys each time"));
+        assert!(read("head -c 32 /dev/urandom").unwrap_err().ends_with("different keys each time"));
         assert!(read("yes").unwrap_err().ends_with("too long for a list of keys"));
         assert!(!read("echo hunter2").unwrap_err().contains("hunter2"));
     }

@@ -42,9 +42,9 @@ impl Shortage {
         let was_on = self.0.swap(error.is_some(), Ordering::Relaxed);
         match error {
             Some(error) if !was_on => {
-                tracing::warn!(%error, "no room for the next segment of the log, refusing writes that need more");
+                tracing::warn!(%error, "no free space for the next segment of the log, refusing writes that need more");
             }
-            None if was_on => tracing::info!("the log has room again"),
+            None if was_on => tracing::info!("the log has free space again"),
             _ => {}
         }
     }

@@ -517,7 +517,7 @@ impl Wal {
         if let Err(error) = &result
             && error.is_shortage()
         {
-            tracing::warn!(%error, "the log goes on in a full segment");
+            tracing::warn!(%error, "the log continues in a full segment");
             (self.encoder, self.buffer, self.written) = before;
             // If this fails, the next try replaces the file.
             let _ = self.fs.remove(&temporary_path(&self.dir, self.tail().name.sequence + 1));
@@ -640,7 +640,7 @@ impl Wal {
             size.max(preparation::fitting(self.options.segment_bytes, space).unwrap_or(0));
         self.allocated = match fs::write_zeros(tail.file.as_ref(), size, full_size) {
             Err(error) if fs::is_shortage(&error) => {
-                tracing::warn!(%error, file = %tail.path.display(), "no room to extend the segment");
+                tracing::warn!(%error, file = %tail.path.display(), "no free space to extend the segment");
                 tail.file.set_size(size).map_err(failed)?;
                 size
             }

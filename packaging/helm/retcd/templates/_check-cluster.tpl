@@ -87,7 +87,7 @@ ready member although the majority depends on it. If there is no majority anyway
 {{- end -}}
 {{- end -}}
 {{- if and (eq (len $ready) (div $size 2 | add1 | int)) (has (sub $size 1 | int) $ready) -}}
-{{- fail (printf "only %d of %d members are ready, so restarting one would interrupt the majority. Wait for the others, or set allowUnsafeRestart=true" (len $ready) $size) -}}
+{{- fail (printf "only %d of %d members are ready, so restarting one would lose quorum. Wait for the others, or set allowUnsafeRestart=true" (len $ready) $size) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}

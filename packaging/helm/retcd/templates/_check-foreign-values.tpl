@@ -30,7 +30,7 @@
 {{- fail "auth.rbac.allowNoneAuthentication=false needs auth.rbac.create=true" -}}
 {{- end -}}
 {{- if ne (.Values.podManagementPolicy | default "Parallel") "Parallel" -}}
-{{- fail "podManagementPolicy must be Parallel: no member is ready before a majority runs" -}}
+{{- fail "podManagementPolicy must be Parallel: no member is ready before a quorum runs" -}}
 {{- end -}}
 {{- if eq (.Values.metrics.podMonitor.scheme | default "http") "https" -}}
 {{- fail "metrics.podMonitor.scheme=https is not supported: metrics have a port of their own, without TLS" -}}

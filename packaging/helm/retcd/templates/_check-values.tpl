@@ -68,7 +68,7 @@
 {{- $given := .minAvailable | default .maxUnavailable | default 1 | toString -}}
 {{- $pods := hasSuffix "%" $given | ternary (div (add (mul (trimSuffix "%" $given) $size) 99) 100) (int64 $given) -}}
 {{- if le (empty .minAvailable | ternary (sub $size $pods) $pods) (div $size 2) -}}
-{{- fail (printf "pdb: with %s, evictions could leave no majority of the %d members" $given $size) -}}
+{{- fail (printf "pdb: with %s, evictions could leave no quorum of the %d members" $given $size) -}}
 {{- end -}}
 {{- end }}{{ end -}}
 {{- if and .Values.metrics.podMonitor.enabled .Values.metrics.serviceMonitor.enabled -}}

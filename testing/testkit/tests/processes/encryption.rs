@@ -105,7 +105,7 @@ async fn a_running_member_switches_encryption_on_changes_its_key_and_switches_it
     for (keys, reason) in [
         (&["1"], "which is not among the given keys"),
         (&["none"], "give it with --encryption-key-file"),
-        (&["x"], "must give keys of 32 bytes"),
+        (&["x"], "must provide keys of 32 bytes"),
     ] {
         file.set(keys);
         cluster.start_again(0);

@@ -231,7 +231,7 @@ async fn a_start_that_finds_a_note_of_damage_reads_all_files_again() {
             flip_at(&data_dir.join("member/snap/db"), 16, 0);
         }
         cluster.start_again(slot);
-        let message = if is_damaged { "this member has caught up" } else { "all files are whole" };
+        let message = if is_damaged { "this member has caught up" } else { "all files are intact" };
         cluster.process(slot).expect(message, 2 * CLUSTER_TIMEOUT);
         until_caught_up(&mut cluster, slot).await;
         assert!(!note.exists());

@@ -161,7 +161,7 @@ async fn a_host_that_waits_for_a_place_says_so_and_keeps_no_returning_member_out
     let mut cluster = Cluster::start(Plan::of(vec![member.clone(); 3]).with_join()).await;
     cluster.destroy(2);
     let slot = cluster.join(member);
-    cluster.process(slot).expect("takes that one's place after --replace-after", CLUSTER_TIMEOUT);
+    cluster.process(slot).expect("replaces it after --replace-after", CLUSTER_TIMEOUT);
     assert!(cluster.status(slot).await.unwrap().errors.concat().contains("--replace-after"));
 
     cluster.start_again(2);

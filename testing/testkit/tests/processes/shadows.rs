@@ -262,7 +262,7 @@ async fn the_files_of_a_voter_and_of_a_shadow_are_not_interchangeable() {
     let join = format!("--join={}", cluster.peer_url(shadow));
     for (slot, args, message) in [
         (shadow, &[][..], "has the files of a shadow"),
-        (0, &["--shadow", &join], "a member that is no shadow"),
+        (0, &["--shadow", &join], "a member that is not a shadow"),
     ] {
         cluster.stop(slot).await;
         cluster.start_again_with(slot, MemberPlan::new().with_args(args));

@@ -49,7 +49,7 @@ export function healthOf(members: MemberState[], arbiters: string[] = [], { vote
 
 /** Whether writes go on and what would stop them, in one sentence. */
 export function verdictOf({ voters, missing, unfit, lacksSecondCopy, spare }: Health, hasLeader: boolean): { level: 'good' | 'warn' | 'bad'; text: string } {
-  if (spare < 0) return { level: 'bad', text: hasLeader ? 'No majority can be reached from here' : 'No majority: writes have stopped' };
+  if (spare < 0) return { level: 'bad', text: hasLeader ? 'No quorum can be reached from here' : 'No quorum: writes have stopped' };
   if (!hasLeader) return { level: 'bad', text: 'No leader: writes wait for an election' };
   if (lacksSecondCopy) return { level: 'warn', text: 'Only one copy of the data is left' };
   if (spare === 0) return { level: 'warn', text: voters === 1 ? 'Losing the only voting member stops writes' : 'One more loss stops writes' };

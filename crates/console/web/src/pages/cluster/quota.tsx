@@ -82,7 +82,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
       {hasRoom && <p>No database that answers is near its quota now, so only the last step is left.</p>}
       <p>
         {full.length > 0 && `${listed(full.map((state) => `${nameOf(state)} ${state.status ? `uses ${usage(state.status)}` : 'has raised it'}`))}. `}
-        {isRaised ? 'Reads and deletions still work.' : 'At the quota, all members refuse puts.'} Make room with these steps, or restart the members
+        {isRaised ? 'Reads and deletions still work.' : 'At the quota, all members refuse puts.'} Free up space with these steps, or restart the members
         with a larger <code>--quota-backend-bytes</code>.
       </p>
       <ol class="steps">
@@ -90,7 +90,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
           Delete keys that are not needed. The <a href={linkTo('space')}>Space page</a> shows what is large, and how much is history.
         </li>
         <li>
-          Drop the history, which frees room in the file.
+          Drop the history, which frees space in the file.
           <div class="bar">
             {button({
               action: 'Compact',
@@ -126,7 +126,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
         </li>
         {isRaised && (
           <li>
-            Allow puts again. By default retcd members do the last two steps by themselves once there has been room for 30 seconds.
+            Allow puts again. By default retcd members do the last two steps by themselves once there has been free space for 30 seconds.
             <div class="bar">
               {button({
                 action: 'Disarm',

@@ -18,7 +18,7 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
       <p>
         {missing.length > 0 && <strong>{`${names} ${missing.length === 1 ? 'does' : 'do'} not answer. `}</strong>}
         {answering} of {voters} voting {voters === 1 ? 'member' : 'members'} {answering === 1 ? 'answers' : 'answer'}; writes need {majority}.
-        {spare >= 0 && missing.length > 0 && ` Start ${names} again, or remove and replace what is gone for good.`}
+        {spare >= 0 && missing.length > 0 && ` Start ${names} again, or remove and replace members that are permanently lost.`}
       </p>
       {spare >= 0 && unfit.length > 0 && (
         <p>
@@ -31,12 +31,12 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
         <>
           <p>
             {hasLeader ? 'Unless the leader reaches more members, writes' : 'Writes'}, linearizable reads, lease renewals, logins and changes of
-            members fail until a majority is back. This console shows one member's copy of the data, which may be old.
+            members fail until quorum is restored. This console shows one member's copy of the data, which may be stale.
           </p>
           <ol>
             <li>
               Start {needed < missing.length ? `at least ${needed} of ${names}` : names} again with the same data directory, or repair the network.
-              The cluster then goes on by itself and loses nothing.
+              The cluster then recovers by itself and loses nothing.
             </li>
             <li>
               {isEtcdctl ? (
@@ -48,7 +48,7 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
               )}
             </li>
             <li>
-              Only if they are gone for good: stop the remaining members and make a new cluster from their data. Writes that only the missing
+              Only if they are permanently lost: stop the remaining members and create a new cluster from their data. Writes that only the missing
               members had are lost. <code>etcdutl recover DATA_DIR… --data-dir new.etcd</code>
             </li>
           </ol>
@@ -72,7 +72,7 @@ export function Unreachable({ members }: { members: MemberState[] }) {
       </ul>
       <p>
         Check the network from this host, then start the members again with the same data directories. This page continues by itself. Only if
-        they are gone for good, make a new cluster from their disks with <code>etcdutl recover</code>, or from a backup.
+        they are permanently lost, create a new cluster from their disks with <code>etcdutl recover</code>, or from a backup.
       </p>
     </div>
   );
