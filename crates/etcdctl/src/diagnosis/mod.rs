@@ -20,7 +20,7 @@ use std::sync::{Mutex, PoisonError};
 use retcd_command_line::Failure;
 
 pub(crate) use self::denial::Denial;
-pub(crate) use self::report::{is_reached, name};
+pub(crate) use self::report::{REPLACED_CLUSTER_ADVICE, is_reached, name};
 pub(crate) use self::survey::{Outcome, Probe, Survey, is_same, known_list, time_limit};
 use crate::connector::Connector;
 

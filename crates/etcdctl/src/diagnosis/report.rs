@@ -11,6 +11,10 @@ use retcd_command_line::Failure;
 use super::{Outcome, Probe, Survey};
 use crate::print::printable;
 
+/// The advice without a quorum if another cluster answers too. `etcdutl recover` would create a second live cluster.
+pub(crate) const REPLACED_CLUSTER_ADVICE: &str = "If the other cluster was recovered or restored from this one, do not start or \
+    recover the old members: stop them, and let them join it with empty data directories.";
+
 /// The count of the members that vote.
 #[derive(Debug, Clone, Copy)]
 struct Voters {
@@ -83,10 +87,15 @@ impl Survey {
             notes.extend([
                 format!("No majority: {voters}. Writes and linearizable reads stop."),
                 "Reads with --consistency=s still work, and may be old.".to_owned(),
-                "Start the missing voters again, or repair the network to them.".to_owned(),
-                "If they are gone for good, `etcdutl recover` makes a new cluster of what is left."
-                    .to_owned(),
             ]);
+            notes.extend(match self.foreign_endpoint() {
+                Some(endpoint) => [format!("{endpoint} belongs to another cluster."), REPLACED_CLUSTER_ADVICE.to_owned()],
+                None => [
+                    "Start the missing voters again, or repair the network to them.".to_owned(),
+                    "If they are gone for good, `etcdutl recover` makes a new cluster of what is left."
+                        .to_owned(),
+                ],
+            });
             return notes;
         }
         if unfit.is_empty()
@@ -187,6 +196,14 @@ impl Survey {
         self.status_of(member.id).is_some()
             || self.states_of(member.id).any(is_reached)
             || self.probes.iter().any(is_denied)
+    }
+
+    /// A member's client URL at which another cluster answers.
+    fn foreign_endpoint(&self) -> Option<&str> {
+        let own = self.list.as_ref()?.header?.cluster_id;
+        self.probes.iter().find_map(|probe| {
+            (probe.status()?.header?.cluster_id != own).then_some(probe.endpoint.as_str())
+        })
     }
 
     fn missing(&self) -> impl Iterator<Item = &Member> {
@@ -333,6 +350,18 @@ mod tests {
         }
         let expected = ["m3 lags behind the leader.", "The cluster cannot go on without: m1, m2."];
         assert_eq!(survey.notes(), expected);
+    }
+
+    #[test]
+    fn recovery_is_not_advised_if_another_cluster_has_a_members_url() {
+        let mut survey = survey(0);
+        assert!(survey.notes().concat().contains("etcdutl recover"));
+        let header = Some(ResponseHeader { cluster_id: 7, member_id: 9, ..Default::default() });
+        let outcome = Outcome::Status(Box::new(StatusResponse { header, ..Default::default() }));
+        survey.probes.push(Probe { endpoint: "http://m2:1".to_owned(), outcome, view: Vec::new() });
+        let notes = survey.notes().concat();
+        assert!(notes.contains("http://m2:1 belongs to another cluster"), "{notes}");
+        assert!(!notes.contains("etcdutl recover"), "{notes}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Rules for quorum, redundancy and the state of each member.
 
-use super::fixes::{etcdctl, read_log, remove, systemctl};
+use super::fixes::{etcdctl, etcdctl_at, read_log, remove, systemctl};
+use crate::diagnosis::REPLACED_CLUSTER_ADVICE;
 use crate::doctor::facts::{Facts, Liveness, MemberFacts};
 use crate::doctor::report::Severity::{Critical, Warning};
 use crate::doctor::report::{Check, Fix, Severity};
@@ -12,6 +13,15 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
     let voters = facts.voters().count();
     let needed = voters / 2 + 1;
     if lacks_quorum(facts) {
+        let foreign = facts.foreign_endpoints.iter().find(|(_, id)| Some(*id) != facts.cluster_id);
+        if let Some((endpoint, _)) = foreign {
+            let message = format!(
+                "Writes and linearizable reads fail, and {endpoint} belongs to another cluster."
+            );
+            let fix = Fix::new(REPLACED_CLUSTER_ADVICE, [etcdctl_at(endpoint, &["doctor"])]);
+            check.report("no-quorum", Critical, message, fix);
+            return;
+        }
         let up = facts.voters().filter(|it| it.is_up()).count();
         let message = format!(
             "Writes and linearizable reads fail. Voters that answer: {up} of {voters}; a quorum is {needed}."
@@ -45,9 +55,14 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
             .find(|it| it.kind() == "learner" && it.seen.metrics.is_ok())
         {
             Some(learner) => etcdctl(facts, &["member", "promote", &format!("{:x}", learner.id())]),
-            None => etcdctl(facts, &["member", "add", "NAME", "--peer-urls", "URL"]),
+            None => etcdctl(facts, &["member", "add", "NAME", "--learner", "--peer-urls", "URL"]),
         };
-        check.report("two-voters", Warning, message, Fix::new("Add a third voter.", [command]));
+        check.report(
+            "two-voters",
+            Warning,
+            message,
+            Fix::new("Add a third member as a learner, and promote it.", [command]),
+        );
     }
 }
 

@@ -7,7 +7,7 @@ use crate::doctor::report::{Check, Fix};
 
 pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
     for (endpoint, cluster) in &facts.foreign_endpoints {
-        let advice = "Correct --endpoints. If clients use this endpoint too, stop the member that is in the wrong cluster.";
+        let advice = "Correct --endpoints. If clients use this endpoint too, find out which cluster is current, and stop the members of the other.";
         let fix =
             Fix::new(advice, [etcdctl_at(endpoint, &["member", "list", "--consistency", "s"])]);
         let own = facts.cluster_id.unwrap_or(0);

@@ -131,6 +131,19 @@ fn no_check_passes_without_its_facts() {
 }
 
 #[test]
+fn old_members_are_not_to_be_started_beside_a_recovered_cluster() {
+    let mut facts = cluster(3, 0);
+    facts.members.iter_mut().for_each(|member| member.seen.serves_reads = Ok(false));
+    let fix = |facts: &Facts| {
+        let report = examine(facts);
+        report.findings().iter().find(|it| it.id == "no-quorum").unwrap().fix.commands.concat()
+    };
+    assert!(fix(&facts).contains("systemctl start"));
+    facts.foreign_endpoints.push(("m2:2379".to_owned(), 7));
+    assert_eq!(fix(&facts), "etcdctl --endpoints m2:2379 doctor");
+}
+
+#[test]
 fn redundancy_and_quorum_count_voters_only() {
     let mut facts = cluster(5, 1);
     for (position, first) in [
