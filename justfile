@@ -35,11 +35,11 @@ cluster:
     pids=; trap 'kill $pids 2>/dev/null; wait' EXIT; trap exit INT TERM; \
     for member in etcd1 etcd2 etcd3; do sh -c "$(sed -n "s/^$member: //p" Procfile)" & pids="$pids $!"; done; wait
 
-# Runs the load generator. `just bench compare --help` explains how to compare two servers, as in docs/reference/performance.md.
+# Runs the load generator. `just bench compare --help` explains how to compare two servers.
 bench *ARGS:
     cargo run --profile dist --locked --bin etcd-bench -- {{ARGS}}
 
-# Measures the CPU time per call of the client library and of another one, as in docs/reference/performance.md. Needs `protoc`.
+# Measures the CPU time per call of the client library and of another one. Needs `protoc`.
 client-cost:
     cargo build --profile dist --locked --bin etcd
     cd interop/client-cost && cargo build --release --locked

@@ -226,7 +226,7 @@ metrics:
     enabled: false
     namespace: ""
     additionalLabels: {}
-    # The alerts of docs/start/install.md.
+    # The alerts of docs/operate/monitoring.md.
     defaultRules: true
     rules: []
 

@@ -1,4 +1,4 @@
-//! Estimates of disk, memory and time, and their comparison with this host and the quota. `docs/migrate/check.md` has the measurements
+//! Estimates of disk, memory and time, and their comparison with this host and the quota. `docs/internals/mechanisms.md` has the measurements
 //! behind the constants.
 
 use std::io::ErrorKind;

@@ -156,7 +156,7 @@ impl Program {
 }
 
 words! {
-    /// The methods of `docs/migrate/checklist.md`.
+    /// The methods of `docs/migrate/`.
     Route {
         DataDir = "data-dir",
         Members = "members",

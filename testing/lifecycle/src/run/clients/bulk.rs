@@ -84,7 +84,7 @@ impl Run {
         writers.join_all().await.into_iter().collect::<Result<(), Error>>().or_unmet("a put")
     }
 
-    /// "Database full" in `docs/operate/recovery.md`.
+    /// "Database full" in `docs/operate/disk-space.md`.
     pub(in crate::run) async fn free_space(&mut self) -> Outcome {
         self.ledger.forget_prefix(PREFIX);
         self.etcdctl(&["del", "--prefix", PREFIX]).await?.expect()?;

@@ -128,7 +128,7 @@ impl Run {
         self.etcdctl(&["alarm", "disarm"]).await?.expect().map(drop)
     }
 
-    /// "Change the key" in `docs/secure/encryption.md`. A restart then shows that the old key is not needed.
+    /// "Rotate" in `docs/secure/encryption.md`. A restart then shows that the old key is not needed.
     pub(super) async fn rotate_keys(&mut self) -> Outcome {
         require(self.settings.is_encrypted(), "encryption")?;
         self.repair().await?;

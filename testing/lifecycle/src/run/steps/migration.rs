@@ -1,4 +1,4 @@
-//! Changes of the program: upgrades and rollbacks as in `docs/start/install.md`, and the methods of `docs/migrate/checklist.md`.
+//! Changes of the program: upgrades and rollbacks as in `docs/operate/upgrade.md`, and the methods of `docs/migrate/`.
 
 use retcd_client::StatusResponse;
 
@@ -293,7 +293,7 @@ impl Run {
         Ok(true)
     }
 
-    /// `docs/internals/compatibility-tests.md` says that this mix is refused.
+    /// `docs/migrate/mixed-clusters.md` says that this mix is refused.
     fn check_mix(&self) -> Outcome {
         let special = self.slots(|host| matches!(host.kind, Kind::Observer | Kind::Arbiter));
         match special.first().filter(|_| self.has_host(|host| host.program.is_etcd())) {
