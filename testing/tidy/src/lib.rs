@@ -8,6 +8,7 @@ use std::fmt;
 pub mod callers;
 pub mod cycles;
 pub mod error_texts;
+pub mod manual;
 pub mod references;
 pub mod rust;
 pub mod size;

@@ -2,7 +2,9 @@
 
 use std::sync::LazyLock;
 
-use retcd_tidy::{Finding, Tree, callers, cycles, error_texts, references, size, vocabulary};
+use retcd_tidy::{
+    Finding, Tree, callers, cycles, error_texts, manual, references, size, vocabulary,
+};
 
 static TREE: LazyLock<Tree> =
     LazyLock::new(|| Tree::of_repository().expect("the repository can be read"));
@@ -30,6 +32,21 @@ fn the_architecture_names_all_crates() {
 #[test]
 fn links_of_documents_lead_somewhere() {
     check("links have targets", references::broken_links(&TREE));
+}
+
+#[test]
+fn the_contents_list_every_page() {
+    check("every page is in the table of contents", manual::unlisted_pages(&TREE));
+}
+
+#[test]
+fn the_manual_is_short() {
+    let mut findings = manual::long_pages(&TREE, 1_500);
+    // Much of this page is complete programs.
+    findings.retain(|finding| finding.path != "docs/develop/client.md");
+    check("no page is too long", findings);
+    let words = manual::total_words(&TREE);
+    assert!(words <= 25_000, "the user pages have {words} words");
 }
 
 #[test]
