@@ -12,16 +12,14 @@ pub(super) fn quorum(facts: &Facts, check: &mut Check) {
     }
     let voters = facts.voters().count();
     let needed = voters / 2 + 1;
+    if let Some((endpoint, fix)) = successor(facts) {
+        let message = format!(
+            "Writes and linearizable reads fail, and {endpoint} belongs to another cluster."
+        );
+        check.report("no-quorum", Critical, message, fix);
+        return;
+    }
     if lacks_quorum(facts) {
-        let foreign = facts.foreign_endpoints.iter().find(|(_, id)| Some(*id) != facts.cluster_id);
-        if let Some((endpoint, _)) = foreign {
-            let message = format!(
-                "Writes and linearizable reads fail, and {endpoint} belongs to another cluster."
-            );
-            let fix = Fix::new(REPLACED_CLUSTER_ADVICE, [etcdctl_at(endpoint, &["doctor"])]);
-            check.report("no-quorum", Critical, message, fix);
-            return;
-        }
         let up = facts.voters().filter(|it| it.is_up()).count();
         let message = format!(
             "Writes and linearizable reads fail. Voters that answer: {up} of {voters}; a quorum is {needed}."
@@ -84,6 +82,7 @@ pub(super) fn members(facts: &Facts, check: &mut Check) {
                     "On its host, check the log and the network, and restart it.",
                     [read_log(), systemctl("restart")],
                 );
+                let fix = successor(facts).map_or(fix, |(_, fix)| fix);
                 check.report("member-down", Warning, message, fix).about(member);
                 continue;
             }
@@ -146,4 +145,12 @@ fn has_failed(member: &MemberFacts) -> bool {
 fn lacks_quorum(facts: &Facts) -> bool {
     let working = facts.voters().filter(|it| !has_failed(it)).count();
     facts.missing_list.is_none() && !facts.has_quorum() && working <= facts.voters().count() / 2
+}
+
+/// An endpoint of a cluster that may have replaced this one, and a fix that does not bring the old quorum back.
+fn successor(facts: &Facts) -> Option<(&str, Fix)> {
+    let (endpoint, _) =
+        facts.foreign_endpoints.iter().find(|(_, id)| Some(*id) != facts.cluster_id)?;
+    let fix = Fix::new(REPLACED_CLUSTER_ADVICE, [etcdctl_at(endpoint, &["doctor"])]);
+    lacks_quorum(facts).then_some((endpoint, fix))
 }

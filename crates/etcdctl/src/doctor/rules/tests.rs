@@ -134,13 +134,17 @@ fn no_check_passes_without_its_facts() {
 fn old_members_are_not_to_be_started_beside_a_recovered_cluster() {
     let mut facts = cluster(3, 0);
     facts.members.iter_mut().for_each(|member| member.seen.serves_reads = Ok(false));
-    let fix = |facts: &Facts| {
+    facts.members[2].liveness = Liveness::Down("connection refused".to_owned());
+    let fix = |facts: &Facts, id: &str| {
         let report = examine(facts);
-        report.findings().iter().find(|it| it.id == "no-quorum").unwrap().fix.commands.concat()
+        report.findings().iter().find(|it| it.id == id).unwrap().fix.commands.concat()
     };
-    assert!(fix(&facts).contains("systemctl start"));
+    assert!(fix(&facts, "no-quorum").contains("systemctl start"));
+    assert!(fix(&facts, "member-down").contains("systemctl restart"));
     facts.foreign_endpoints.push(("m2:2379".to_owned(), 7));
-    assert_eq!(fix(&facts), "etcdctl --endpoints m2:2379 doctor");
+    for id in ["no-quorum", "member-down"] {
+        assert_eq!(fix(&facts, id), "etcdctl --endpoints m2:2379 doctor");
+    }
 }
 
 #[test]
