@@ -61,7 +61,7 @@ check_links() {
     link=${link#](} link=${link%[)#]}
     case $link in *crates/* | *testing/* | *proto/*) continue ;; esac
     [ -e "$(dirname "$document")/$link" ] || { echo "${document#"$1"/}: the link $link leads nowhere"; broken=1; }
-  done < <(grep -roE --include='*.md' '\]\([^]):#]+[)#]' "$1")
+  done < <(grep -roE --include='*.md' '\]\([^]):# ]+[)#]' "$1")
   return $broken
 }
 
