@@ -101,7 +101,10 @@ pub struct Census {
 impl Store {
     pub(crate) fn census(&self) -> Census {
         let Sizes { records, bytes, live_bytes } = self.sizes;
-        let live_versions = self.index.live_len();
+        // A revision bump leaves a record with the empty key, which no client can read.
+        let placeholder = self.index.get(&[][..]).filter(|entry| entry.is_live());
+        let live_versions = self.index.live_len() - u64::from(placeholder.is_some());
+        let live_bytes = live_bytes - placeholder.map_or(0, |entry| entry.newest.put_bytes());
         Census {
             live_versions,
             live_bytes,

@@ -40,7 +40,7 @@ impl Reader {
         let mut next = match &request.after[..] {
             after if !after.is_empty() && after.starts_with(prefix) => names.behind(after),
             // What lies outside of the prefix is no part of the answer.
-            after if after <= prefix => Some(Bound::Included(prefix.to_vec())),
+            after if after <= prefix => Some(Bound::Included(first_key(prefix).to_vec())),
             _ => None,
         };
         let (mut children, mut bytes, mut more) = (Vec::<Child>::new(), 0, false);
@@ -60,7 +60,7 @@ impl Reader {
             }
             if next.is_none() || more {
                 let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
-                let keys = signed(store.index.count_range(Bound::Included(prefix), to));
+                let keys = signed(store.index.count_range(Bound::Included(first_key(prefix)), to));
                 return ChildrenResponse { header: None, children, more, keys };
             }
         }
@@ -80,7 +80,8 @@ impl Reader {
         let end = prefix_end(&request.prefix);
         let since = if request.since_revision > 0 { request.since_revision } else { i64::MAX };
         let mut sums = Sums::new(limit(request.limit, 100));
-        let mut position = Position { key: request.prefix.to_vec(), seen: Revision::default() };
+        let mut position =
+            Position { key: first_key(&request.prefix).to_vec(), seen: Revision::default() };
         while let Some(next) = add_slice(
             &self.shared.store.read(),
             &names,
@@ -193,6 +194,11 @@ impl Pinned {
         }
         (versions, false)
     }
+}
+
+/// The first possible key with a prefix. The empty key is not one: it is the placeholder that a revision bump leaves.
+fn first_key(prefix: &[u8]) -> &[u8] {
+    if prefix.is_empty() { &[0] } else { prefix }
 }
 
 fn old_versions(store: &Store) -> u64 {
