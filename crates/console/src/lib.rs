@@ -2,13 +2,10 @@
 //!
 //! The pages are made from `web/` and kept in `dist/`, so that a build needs no Node; `just console` rebuilds them. They use the JSON
 //! gateway like any other client: whoever opens them may do what their etcd user may, and nothing else.
-//!
-//! A file is compressed once, when it is first asked for.
 
 mod page;
 
 use std::io::Write;
-use std::sync::OnceLock;
 
 use bytes::Bytes;
 use http::header::{
@@ -20,15 +17,18 @@ use http::{Method, Request, Response, StatusCode};
 
 pub use self::page::{Color, Mode, Settings};
 
-/// Name and content of each file beside the page.
-const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+/// Name, content and compressed content of each file beside the page.
+const FILES: &[(&str, &[u8], &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// Scripts, styles and calls come from this member only, and no other page may show these in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
+/// Allows the one inline script of `etcdctl console`.
+const INLINE_SOURCE: &str =
+    concat!("script-src 'self' 'sha256-", env!("INLINE_SCRIPT_SHA256"), "'");
+
 /// A file as it is sent.
-#[derive(Clone)]
 struct Ready {
     plain: Bytes,
     compressed: Bytes,
@@ -56,8 +56,8 @@ pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<B
         }
     };
     let headers = response.headers_mut();
-    let policies: [(HeaderName, &'static str); 4] = [
-        (CONTENT_SECURITY_POLICY, POLICY),
+    headers.insert(CONTENT_SECURITY_POLICY, policy(settings));
+    let policies: [(HeaderName, &'static str); 3] = [
         (X_FRAME_OPTIONS, "DENY"),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
@@ -66,6 +66,14 @@ pub fn answer<B>(request: &Request<B>, settings: &Settings) -> Option<Response<B
         headers.insert(name, HeaderValue::from_static(value));
     }
     Some(response)
+}
+
+fn policy(settings: &Settings) -> HeaderValue {
+    if !settings.is_etcdctl {
+        return HeaderValue::from_static(POLICY);
+    }
+    HeaderValue::try_from(POLICY.replace("script-src 'self'", INLINE_SOURCE))
+        .expect("the policy is ASCII")
 }
 
 fn plain(status: StatusCode, text: &'static str) -> Response<Bytes> {
@@ -77,20 +85,16 @@ fn plain(status: StatusCode, text: &'static str) -> Response<Bytes> {
 }
 
 fn file(path: &str, settings: &Settings) -> Option<(&'static str, Ready)> {
-    static READY: [OnceLock<Ready>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
     if path.is_empty() || path == "index.html" {
-        return Some(("text/html; charset=utf-8", Ready::new(settings.page().into())));
+        return Some(("text/html; charset=utf-8", Ready::compress(settings.page().into())));
     }
-    let at = FILES.iter().position(|(name, _)| *name == path)?;
+    let (_, plain, compressed) = FILES.iter().find(|(name, ..)| *name == path)?;
     let content_type = match path.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         _ => "text/plain; charset=utf-8",
     };
-    Some((
-        content_type,
-        READY[at].get_or_init(|| Ready::new(Bytes::from_static(FILES[at].1))).clone(),
-    ))
+    Some((content_type, Ready::new(Bytes::from_static(plain), Bytes::from_static(compressed))))
 }
 
 fn content(headers: &HeaderMap, content_type: &'static str, ready: &Ready) -> Response<Bytes> {
@@ -119,10 +123,13 @@ fn content(headers: &HeaderMap, content_type: &'static str, ready: &Ready) -> Re
 }
 
 impl Ready {
-    fn new(plain: Bytes) -> Self {
+    fn compress(plain: Bytes) -> Self {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
         encoder.write_all(&plain).expect("writing to a vector cannot fail");
-        let compressed: Bytes = encoder.finish().expect("writing to a vector cannot fail").into();
+        Ready::new(plain, encoder.finish().expect("writing to a vector cannot fail").into())
+    }
+
+    fn new(plain: Bytes, compressed: Bytes) -> Self {
         // The end of a gzip file is a checksum and the length of its content.
         let end = compressed.last_chunk().map_or(0, |end| u64::from_le_bytes(*end));
         let tag =

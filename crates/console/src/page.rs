@@ -1,6 +1,7 @@
 //! The console's one HTML page, into which the member writes its settings.
 
 const INDEX: &str = include_str!("../dist/index.html");
+const INLINE_SCRIPT: &str = include_str!("../dist/inline.js");
 
 /// What the pages offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +68,13 @@ impl Settings {
             ("color", "", &color),
             ("server", "member", if self.is_etcdctl { "etcdctl" } else { "member" }),
         ];
-        tags.iter().fold(INDEX.to_owned(), |page, (name, built, ours)| {
+        // The script follows the tags that it reads, and precedes the style sheet, which would block it.
+        let page = if self.is_etcdctl {
+            INDEX.replacen("<title>", &format!("<script>{INLINE_SCRIPT}</script><title>"), 1)
+        } else {
+            INDEX.to_owned()
+        };
+        tags.iter().fold(page, |page, (name, built, ours)| {
             page.replacen(&tag(name, built), &tag(name, ours), 1)
         })
     }

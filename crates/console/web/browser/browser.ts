@@ -52,7 +52,7 @@ export const test = base.extend<{ browser: Browser; open: Open }>({
   },
 });
 
-function launch(): Promise<Browser> {
+export function launch(): Promise<Browser> {
   const executablePath = process.env['CHROMIUM'] ?? execSync('command -v chromium || command -v google-chrome').toString().trim();
   const args = ['--disable-quic', '--disable-background-networking', '--disable-smooth-scrolling', '--no-proxy-server', `--host-resolver-rules=MAP ${PLAIN_HOST} 127.0.0.1`];
   // A page that has not come over the network counts as a public one, which may not call localhost.
@@ -82,12 +82,15 @@ async function putAside(page: Page): Promise<void> {
 
 /** With `NEW_FILES=1` the files come from `dist`, for a member that was built before them. Headers and settings are the member's. */
 async function useNewFile(route: Route): Promise<void> {
+  if (route.request().method() !== 'GET') return route.continue();
   const url = new URL(route.request().url().replace(PLAIN_HOST, '127.0.0.1'));
   const name = url.pathname.split('/').at(-1) || 'index.html';
   const path = new URL(`../../dist/${name}`, import.meta.url).pathname;
   if (name !== 'index.html') return route.fulfill({ path });
   const response = await fetch(url);
   const own = await response.text();
-  const body = (await readFile(path, 'utf8')).replace(/(<meta name="\w+") content="[^"]*"/g, (tag, start) => own.match(`${start} content="[^"]*"`)?.[0] ?? tag);
+  // The policy allows only the server's own inline script.
+  const inline = /<script>.*?<\/script>/s.exec(own)?.[0] ?? '';
+  const body = (await readFile(path, 'utf8')).replace('<title>', (title) => inline + title).replace(/(<meta name="\w+") content="[^"]*"/g, (tag, start) => own.match(`${start} content="[^"]*"`)?.[0] ?? tag);
   await route.fulfill({ body, contentType: 'text/html', headers: { 'content-security-policy': response.headers.get('content-security-policy') ?? '' } });
 }

@@ -1,7 +1,7 @@
 // The console through `etcdctl console`: with mutual TLS and users, beside etcd members, and on plain etcd.
 
 import { randomBytes } from 'node:crypto';
-import type { Page } from 'playwright-core';
+import type { Page, Route } from 'playwright-core';
 import { expect, onTestFinished } from 'vitest';
 import { audit } from './audit';
 import { test } from './browser';
@@ -137,6 +137,24 @@ test('a certificate shows only what its user may see, and without --edit nothing
   await go(page, 'Keys');
   await item(page, 'shared/').waitFor();
   expect(await item(page, '/registry/').count()).toBe(0);
+});
+
+test('the Overview page is read while the script loads, and a slow or failed first read does not block the console', async ({ open }) => {
+  const cluster = await Cluster.start(1, [], { hasTls: true });
+  const page = await open('about:blank');
+  // The first request for each of these names is held.
+  const held = new Map<string, Route>();
+  onTestFinished(() => page.unrouteAll({ behavior: 'ignoreErrors' }));
+  for (const name of ['console.js', 'overview']) {
+    await page.route(`**/console/${name}`, (route) => (held.has(name) ? route.fallback() : held.set(name, route)));
+  }
+  await page.goto(await cluster.serveConsole('root').nextUrl(), { waitUntil: 'commit' });
+  await expect.poll(() => held.size).toBe(2);
+  await held.get('console.js')?.fallback();
+  await visible(page.getByRole('banner'), 'root');
+  await expect.poll(() => page.url()).not.toContain('token');
+  await held.get('overview')?.abort();
+  await visible(page, '1 of 1 voting member answers');
 });
 
 test.skipIf(!ETCD)('a mixed cluster names the release of each member, and has the load of all', async ({ open }) => {

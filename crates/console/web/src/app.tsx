@@ -7,31 +7,38 @@ import { visible } from './api/invisible';
 import { LeaderContext } from './api/leader';
 import { alarmsOf, hex, type Reply, type Status } from './api/messages';
 import { readRights, RightsContext } from './api/rights';
+import { hideToken } from './api/session';
 import { Header } from './header';
 import { linkTo, usePlace } from './location';
 import { Login } from './pages/login';
 import { Page, type PageName, PAGES } from './pages/pages';
 import { clusterName, isEtcdctl } from './settings';
 
-export function App() {
+/** How long the frame's own work waits for the browser to paint a preloaded page. */
+const PAINT_MS = 200;
+
+/** `clusterId` is given if the Overview page has been preloaded. */
+export function App({ clusterId }: { clusterId: string | undefined }) {
   const { page, query } = usePlace();
   const name = Object.hasOwn(PAGES, page) ? (page as PageName) : 'cluster';
   const [needsLogin, setNeedsLogin] = useState(false);
   // etcdctl has the credentials, so its console has no login form.
   const [denial, setDenial] = useState<Refused>();
   useLayoutEffect(() => whenLoginNeeded(isEtcdctl ? setDenial : () => setNeedsLogin(true)), []);
+  const delay = clusterId ? PAINT_MS : 0;
   const status = useRead(
     // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
     (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),
     [needsLogin],
-    needsLogin ? {} : { interval: 2000 },
+    needsLogin ? {} : { delay, interval: 2000 },
   );
-  const rights = useRead(readRights, [needsLogin]).data;
-  const id = status.data?.header?.cluster_id;
+  const rights = useRead(readRights, [needsLogin], { delay }).data;
+  const id = status.data?.header?.cluster_id ?? clusterId;
   const cluster = visible(clusterName) || (id ? hex(id) : '');
   useEffect(() => {
     document.title = [PAGES[name].title, cluster, 'retcd'].filter((part) => part !== '').join(' · ');
   }, [name, cluster]);
+  useEffect(() => void setTimeout(hideToken, delay), []);
   useEffect(() => scrollTo(0, 0), [name]);
   if (denial && !(status.data && !status.error)) return <Denied error={denial} />;
   const trouble = !needsLogin && name !== 'cluster' && troubleOf(status.data, status.error);

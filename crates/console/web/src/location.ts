@@ -1,27 +1,27 @@
 // The place in the console is the fragment of the address: `#/keys?key=app/color`.
 
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useMemo, useState } from 'preact/hooks';
 
 export interface Place {
   page: string;
   query: URLSearchParams;
 }
 
-function here(): Place {
-  const [page = '', ...query] = location.hash.replace(/^#\/?/, '').split('?');
+function placeOf(hash: string): Place {
+  const [page = '', ...query] = hash.replace(/^#\/?/, '').split('?');
   return { page, query: new URLSearchParams(query.join('?')) };
 }
 
 export function usePlace(): Place {
-  const [place, setPlace] = useState(here);
+  const [hash, setHash] = useState(location.hash);
   useEffect(() => {
-    const follow = () => setPlace(here());
+    const follow = () => setHash(location.hash);
     // The place may have changed since it was first read.
     follow();
     addEventListener('hashchange', follow);
     return () => removeEventListener('hashchange', follow);
   }, []);
-  return place;
+  return useMemo(() => placeOf(hash), [hash]);
 }
 
 /** The address of a page; empty settings are left out. */

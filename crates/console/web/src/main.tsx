@@ -1,12 +1,22 @@
 import './styles/index.css';
 import { render } from 'preact';
-import { openSession } from './api/session';
 import { App } from './app';
 import { applyTheme } from './parts/theme';
+import { preload } from './preload';
 import { listenForSearchKey } from './search-key';
-import { isEtcdctl } from './settings';
 
-applyTheme();
-listenForSearchKey();
-const root = document.getElementById('app');
-void (isEtcdctl ? openSession() : Promise.resolve()).then(() => root && render(<App />, root));
+/** Painting an empty frame first would delay the content, so the frame appears alone only if the cluster takes longer than this. */
+const PRELOAD_WAIT_MS = 100;
+
+async function start(): Promise<void> {
+  const { session, replies } = preload();
+  applyTheme();
+  listenForSearchKey();
+  await session;
+  const timeout = new Promise<undefined>((resolve) => setTimeout(resolve, PRELOAD_WAIT_MS));
+  const first = await Promise.race([replies, timeout]);
+  const root = document.getElementById('app');
+  if (root) render(<App clusterId={first?.overview.header?.cluster_id} />, root);
+}
+
+void start();

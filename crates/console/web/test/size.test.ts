@@ -11,7 +11,7 @@ function withImports(name: string): string[] {
   return [name, ...[...named].flatMap(([, other = '']) => withImports(other))];
 }
 
-test('the first page takes less than 30 kB', () => {
+test('the first page of a member takes less than 30 kB', () => {
   const files = withImports('index.html');
   expect(files).toEqual(['index.html', 'console.js', 'console.css']);
   expect(files.reduce((sum, name) => sum + gzipSync(read(name)).length, 0)).toBeLessThan(30_000);

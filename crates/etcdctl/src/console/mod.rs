@@ -14,6 +14,7 @@ mod calls;
 mod cluster;
 mod etcd_keys;
 mod link;
+mod overview_page;
 
 use std::io::Write;
 use std::rc::Rc;
@@ -39,7 +40,7 @@ pub(crate) use self::cluster::Cluster;
 use crate::doctor;
 
 /// Members and the client have lower limits, and report them.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+const LIMITS: retcd_gateway::Limits = retcd_gateway::Limits { message_bytes_max: 64 << 20 };
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Console {
@@ -120,9 +121,10 @@ impl Console {
             no_session()
         } else if is_post && path == "/console/doctor" {
             json_response(StatusCode::OK, &self.examine().await)
+        } else if is_post && path == "/console/overview" {
+            Box::pin(overview_page::answer(&self.calls, request.into_body())).await.map(Body::from)
         } else {
-            let limits = retcd_gateway::Limits { message_bytes_max: MESSAGE_BYTES_MAX };
-            retcd_gateway::handle(request, &self.calls, limits).await.map(Body::from)
+            retcd_gateway::handle(request, &self.calls, LIMITS).await.map(Body::from)
         };
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         http_response::forbid_sniffing(response.headers_mut());

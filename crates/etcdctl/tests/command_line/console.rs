@@ -44,7 +44,7 @@ fn until<T>(mut attempt: impl FnMut() -> Result<T, String>, is_expected: impl Fn
 }
 
 fn overview(console: &Console) -> Result<Value, String> {
-    console.call("inspection/overview", &json!({}))
+    Ok(console.post("/console/overview", &json!({}))?["overview"].take())
 }
 
 /// The release of each member that has a status, in order.
@@ -94,6 +94,8 @@ fn only_the_browser_with_the_token_gets_in() {
         ("POST", "/v3/kv/range", host.clone(), 401),
         ("POST", "/v3beta/kv/range", host.clone(), 401),
         ("POST", "/console/doctor", host.clone(), 401),
+        ("POST", "/console/overview", format!("{host}{session}"), 200),
+        ("POST", "/console/overview", host.clone(), 401),
         ("POST", "/v3/kv/range", format!("{host}{token}"), 401),
         ("POST", "/console/session", format!("{host}{token}"), 401),
         ("POST", "/console/session", format!("{host}{session}"), 401),
@@ -316,6 +318,49 @@ fn every_user_gets_an_overview_and_a_missing_login_is_named() {
             },
         );
     }
+}
+
+#[test]
+fn the_overview_page_gets_the_responses_of_its_calls_or_their_error() {
+    let member = Member::start(&server_binary(), &[]);
+    let console = start(&member.endpoint(), &[]);
+    let request = json!({"curves": ["keys"]});
+    for name in ["kinds", "redundancy", "migration"] {
+        let both = || {
+            let page = console.post("/console/overview", &request)?;
+            Ok((page, console.call(&format!("inspection/{name}"), &json!({}))?))
+        };
+        let (page, _) = until(both, |(page, alone)| page[name] == *alone);
+        assert_eq!(page["overview"]["curves"].as_array().map(Vec::len), Some(1));
+    }
+    let error = console.post("/console/overview", &json!({"points": "many"})).unwrap_err();
+    assert!(error.starts_with("400"), "{error}");
+    drop(member);
+    let error = console.post("/console/overview", &request).unwrap_err();
+    assert!(error.starts_with("503"), "{error}");
+}
+
+#[tokio::test]
+async fn the_placeholder_of_a_revision_bump_is_not_a_key() {
+    let (source, dir) = (Member::start(&server_binary(), &[]), tempfile::tempdir().unwrap());
+    client(&source.endpoint()).put(Put::new("\0", "the first possible key")).await.unwrap();
+    let snapshot = dir.path().join("snapshot");
+    let save = format!("snapshot save {}", snapshot.display());
+    assert_eq!(Printed::by(&etcdctl(&source.endpoint()), &save).code, 0);
+    let member = Member::start_on(&server_binary(), &[], |member_dir| {
+        let restored = std::process::Command::new(binary("etcdutl"))
+            .args(["snapshot", "restore", "--bump-revision=100", "--mark-compacted", "--data-dir"])
+            .args([member_dir.join("data"), snapshot])
+            .output()
+            .unwrap();
+        assert!(restored.status.success(), "{restored:?}");
+    });
+    let console = start(&member.endpoint(), &[]);
+    let [usage, children] = ["inspection/usage", "inspection/children"]
+        .map(|path| until(|| console.call(path, &json!({})), |_| true));
+    assert_eq!([&usage["total"]["keys"], &usage["count"], &children["keys"]], ["1"; 3]);
+    assert_eq!(children["children"][0]["name"], base64("\0"));
+    until(|| overview(&console), |it| (latest(it, "keys") - 1.0).abs() < 0.5);
 }
 
 #[test]

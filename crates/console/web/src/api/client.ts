@@ -117,8 +117,8 @@ export async function callMember(id: string, path: string): Promise<void> {
 }
 
 /** Calls a function of `etcdctl console` itself. */
-export async function callEtcdctl<T>(name: string, signal: AbortSignal): Promise<T> {
-  return (await (await post(name, {}, signal, {})).json()) as T;
+export async function callEtcdctl<T>(name: string, body: object, signal?: AbortSignal): Promise<T> {
+  return (await (await post(name, body, signal, {})).json()) as T;
 }
 
 /** Watches until `signal` is triggered, or the member ends it. */

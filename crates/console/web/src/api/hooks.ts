@@ -10,7 +10,11 @@ export interface Read<T> {
   refresh: () => void;
 }
 
-interface Repetition {
+interface Schedule {
+  /** Nothing is read while this is false. */
+  isEnabled?: boolean;
+  /** Milliseconds before the first read for new inputs. `refresh` does not wait. */
+  delay?: number;
   /** Reads again after so many milliseconds, while the page is visible. */
   interval?: number;
   /** The part of the time that these reads may take. */
@@ -23,14 +27,16 @@ interface Repetition {
 const RETRY_MS = 2000;
 
 /** Reads when something in `inputs` changes. What was read for the same inputs stays until the next answer. */
-export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { interval, share = 1, version }: Repetition = {}): Read<T> {
+export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { isEnabled = true, delay = 0, interval, share = 1, version }: Schedule = {}): Read<T> {
   const question = useMemo(() => Symbol(), inputs);
   const [state, setState] = useState<{ question?: symbol; data?: T; error?: Error }>({});
   const [round, setRound] = useState(0);
+  const started = useRef<symbol | undefined>(undefined);
   const latest = useRef(read);
   latest.current = read;
   // `useEffect` would send the request only after the next paint.
   useLayoutEffect(() => {
+    if (!isEnabled) return;
     const stop = new AbortController();
     let timer: number | undefined;
     const runAfter = (pause: number) => {
@@ -50,12 +56,14 @@ export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: un
       }
       if (pause) runAfter(Math.max(pause, (performance.now() - start) / share));
     };
-    void run();
+    if (delay > 0 && started.current !== question) timer = window.setTimeout(() => void run(), delay);
+    else void run();
+    started.current = question;
     return () => {
       stop.abort();
       clearTimeout(timer);
     };
-  }, [question, round, interval, version]);
+  }, [question, round, isEnabled, interval, version]);
   const refresh = useCallback(() => setRound((number) => number + 1), []);
   const { data, error } = state.question === question ? state : {};
   return { data, error, refresh };

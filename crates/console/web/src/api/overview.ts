@@ -69,8 +69,12 @@ export function compareNames(a: string, b: string): number {
 /** The members are in the order of their names. */
 export async function readOverview(request: Request, signal: AbortSignal): Promise<Overview> {
   const overview = await call<Overview>('inspection/overview', request, signal);
-  overview.members.sort((a, b) => compareNames(nameOf(a.state), nameOf(b.state)));
+  sortMembers(overview);
   return overview;
+}
+
+export function sortMembers(overview: Overview): void {
+  overview.members.sort((a, b) => compareNames(nameOf(a.state), nameOf(b.state)));
 }
 
 const find = (owner: { curves?: Curve[] }, name: string) => owner.curves?.find((curve) => curve.name === name);

@@ -23,7 +23,11 @@ export async function openSession(): Promise<void> {
   addEventListener('hashchange', () => tokenInUrl() && location.reload());
   const token = tokenInUrl();
   if (!token) return;
-  history.replaceState(null, '', '#/');
   const response = await fetch('session', { method: 'POST', headers: { Authorization: token } }).catch(() => undefined);
   if (response?.ok) localStorage.setItem(KEPT, await response.text());
+}
+
+/** Removes the used token from the address bar. */
+export function hideToken(): void {
+  if (tokenInUrl()) history.replaceState(null, '', '#/');
 }

@@ -16,16 +16,16 @@ impl Run {
         self.until(PATIENCE, async |run| {
             let mut command =
                 run.settings.etcdctl(Program::Current, &[run.hosts[slot].addresses.client_url()]);
-            let overview = tokio::task::spawn_blocking(move || {
+            let page = tokio::task::spawn_blocking(move || {
                 let console = Console::start(command.arg("console"))?;
                 console.call("inspection/children", &json!({}))?;
                 console.post("/console/doctor", &json!({}))?;
-                console.call("inspection/overview", &json!({"range_seconds": 60, "clients": true}))
+                console.post("/console/overview", &json!({"range_seconds": 60, "clients": true}))
             });
-            let overview = overview.await.expect("the thread does not panic");
-            let overview = overview.map_err(|error| unmet("`etcdctl console` fails", error))?;
+            let page = page.await.expect("the thread does not panic");
+            let page = page.map_err(|error| unmet("`etcdctl console` fails", error))?;
             for host in run.slots(Host::is_working).into_iter().map(|slot| &run.hosts[slot]) {
-                let mut members = overview["members"].as_array().into_iter().flatten();
+                let mut members = page["overview"]["members"].as_array().into_iter().flatten();
                 let member = members.find(|it| it["state"]["member"]["name"] == *host.name);
                 let release = member.and_then(|it| it["release"].as_str()).unwrap_or_default();
                 if !release.starts_with(if host.program.is_etcd() { "etcd " } else { "retcd " }) {

@@ -1,43 +1,29 @@
 // The Overview page: the state of the cluster and its members, and what to do about problems.
 
 import { useState } from 'preact/hooks';
-import { call, Refused } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { useNeedsLeader } from '../../api/leader';
-import { alarmsOf, hex, type Kinds, type Migration, type Redundancy, type Reply } from '../../api/messages';
-import { nameOf, readOverview } from '../../api/overview';
+import { alarmsOf, hex } from '../../api/messages';
+import { nameOf, sortMembers } from '../../api/overview';
 import { useAdministration } from '../../api/rights';
 import { LoadGaps } from '../../parts/load-gaps';
 import { Problem } from '../../parts/notes';
+import { takePreloaded } from '../../preload';
 import { isEtcdctl } from '../../settings';
 import { Corrupt } from './alarms';
 import { type Change, ChangeDialog } from './changes';
 import { Doctor, useDoctor } from './doctor';
-import { CURVES, Figures, RecentLoad } from './figures';
+import { Figures, RecentLoad } from './figures';
 import { healthOf } from './health';
 import { MemberTable, RoundTrips } from './members';
 import { Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
+import { readReplies } from './replies';
 import { Consoles, Unreachable, Verdict } from './verdict';
 
-/** The answer to a call that etcd lacks is empty. */
-async function ifKnown<T extends Reply>(path: string, signal: AbortSignal): Promise<Partial<T>> {
-  try {
-    return await call<T>(path, {}, signal);
-  } catch (error) {
-    if (error instanceof Refused && error.code === 12) return {};
-    throw error;
-  }
-}
-
-/** Members answer all of this also while they have no leader. */
 async function readCluster(signal: AbortSignal) {
-  const [overview, kinds, redundancy, migration] = await Promise.all([
-    readOverview({ curves: CURVES, range_seconds: 600, points: 60, brief: true }, signal),
-    ifKnown<Kinds>('inspection/kinds', signal),
-    ifKnown<Redundancy>('inspection/redundancy', signal),
-    ifKnown<Migration>('inspection/migration', signal),
-  ]);
+  const { overview, kinds, redundancy, migration } = (await takePreloaded()) ?? (await readReplies(signal));
+  sortMembers(overview);
   const members = overview.members.map(({ state }) => state);
   const own = members.find(({ member }) => member.ID === overview.header?.member_id);
   if (!own) throw new Error('The member that answers is not part of the cluster.');
@@ -50,16 +36,17 @@ export function Cluster() {
   const { data, error, refresh } = useRead(readCluster, [], { interval: 2000 });
   const { isOffered, reason } = useAdministration();
   const [change, setChange] = useState<Change>();
-  const needsLeader = useNeedsLeader();
+  // Buttons are shown disabled until the user's rights are known, so that the table does not move.
+  const guard = { disabled: !isOffered, ...useNeedsLeader() };
   const examination = useDoctor(data && JSON.stringify([data.health.spare, data.members.map(({ status }) => status && [!status.leader, status.errors?.length]), [...data.releases]]));
-  const mayChange = isOffered && !error && data !== undefined;
+  const mayChange = !reason && !error && data !== undefined;
   const others = isEtcdctl ? [] : (data?.members.filter((state) => state !== data.own) ?? []);
   return (
     <>
       <div class="title">
         <h1>Overview</h1>
         {mayChange && (
-          <button type="button" {...needsLeader} onClick={() => setChange({ kind: 'add' })}>
+          <button type="button" {...guard} onClick={() => setChange({ kind: 'add' })}>
             Add a member
           </button>
         )}
@@ -76,7 +63,7 @@ export function Cluster() {
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}
           <State {...data} onChange={refresh} />
           <Figures {...data} arbiters={data.kinds.arbiters ?? []} report={examination.data} />
-          <MemberTable {...data} onChange={mayChange ? setChange : undefined} />
+          <MemberTable {...data} guard={guard} onChange={mayChange ? setChange : undefined} />
           {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
           <RecentLoad overview={data.overview} />
           <LoadGaps overview={data.overview} />

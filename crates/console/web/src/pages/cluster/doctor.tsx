@@ -1,6 +1,5 @@
 // The findings of `etcdctl doctor`. Only etcdctl can collect them, since it checks the members as a client.
 
-import { useEffect, useState } from 'preact/hooks';
 import { callEtcdctl } from '../../api/client';
 import { type Read, useRead } from '../../api/hooks';
 import { visible } from '../../api/invisible';
@@ -20,20 +19,14 @@ const INTERVAL_MS = 300_000;
 const DELAY_MS = 300;
 
 /** Examines the cluster once `state` is known, and whenever it changes. The findings of an earlier state are not shown meanwhile. */
-export function useDoctor(state: string | undefined): Read<Report | undefined> {
-  const [settled, setSettled] = useState<string>();
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(state), DELAY_MS);
-    return () => clearTimeout(timer);
-  }, [state]);
-  const isWanted = isEtcdctl && state !== undefined && state === settled;
-  const examine = async (signal: AbortSignal) => (isWanted ? { ...(await callEtcdctl<Report>('doctor', signal)), time: Date.now() } : undefined);
-  return useRead(examine, [state, isWanted], { interval: INTERVAL_MS });
+export function useDoctor(state: string | undefined): Read<Report> {
+  const examine = async (signal: AbortSignal) => ({ ...(await callEtcdctl<Report>('doctor', {}, signal)), time: Date.now() });
+  return useRead(examine, [state], { interval: INTERVAL_MS, isEnabled: isEtcdctl && state !== undefined, delay: DELAY_MS });
 }
 
 export const summaryOf = ({ findings }: Report) => `Doctor: ${findings.length > 0 ? things(findings.length, 'problem') : 'no problems'}`;
 
-export function Doctor(examination: Read<Report | undefined>) {
+export function Doctor(examination: Read<Report>) {
   return (
     <section class="doctor" aria-label="Doctor">
       {isEtcdctl ? (
@@ -51,7 +44,7 @@ export function Doctor(examination: Read<Report | undefined>) {
   );
 }
 
-function Findings({ data, error, refresh }: Read<Report | undefined>) {
+function Findings({ data, error, refresh }: Read<Report>) {
   const skipped = data?.checks.filter(({ name, result }) => result === 'skipped' && name !== 'hashes') ?? [];
   return (
     <>

@@ -11,9 +11,6 @@ import { type Report, summaryOf } from './doctor';
 import type { Health } from './health';
 import { fullness, Meter, NEARLY_FULL } from './quota';
 
-/** The curves that this file shows. */
-export const CURVES = ['keys', 'writes', 'reads', 'write_p50_seconds', 'write_p99_seconds', 'read_p50_seconds', 'read_p99_seconds'];
-
 const POINTS_MIN = 13;
 
 type Level = 'good' | 'warn' | 'bad' | 'dim';

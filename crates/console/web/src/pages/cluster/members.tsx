@@ -1,7 +1,6 @@
 // The tables of members and of the times between them.
 
 import { visible } from '../../api/invisible';
-import { useNeedsLeader } from '../../api/leader';
 import { hex, isAlarmText, type Kinds, type MemberState, number } from '../../api/messages';
 import { nameOf } from '../../api/overview';
 import { Table } from '../../parts/table';
@@ -17,6 +16,8 @@ interface Props {
   kinds: Kinds;
   /** By member ID. */
   releases: Map<string, string | undefined>;
+  /** The attributes of the buttons. */
+  guard: { disabled: boolean; title?: string };
   /** Undefined if no changes are offered. */
   onChange: ((change: Change) => void) | undefined;
 }
@@ -47,7 +48,7 @@ export function MemberTable(props: Props) {
   );
 }
 
-function MemberRow({ state, members, own, kinds, releases, onChange }: Props & { state: MemberState }) {
+function MemberRow({ state, members, own, kinds, releases, guard, onChange }: Props & { state: MemberState }) {
   const { member, status, error } = state;
   const committed = Math.max(...members.map((other) => number(other.status?.raftIndex)));
   const applied = number(status?.raftAppliedIndex);
@@ -56,7 +57,6 @@ function MemberRow({ state, members, own, kinds, releases, onChange }: Props & {
   const role = kind ?? (isLeader ? 'leader' : member.isLearner ? 'learner' : 'follower');
   // Alarms are the same at all members, and are explained above the table.
   const errors = error ? [error] : (status?.errors ?? []).filter((text) => !isAlarmText(text));
-  const needsLeader = useNeedsLeader();
   const cell = (label: string, content: preact.ComponentChildren) => (
     <td data-label={label} class="number">
       {status && content}
@@ -88,17 +88,17 @@ function MemberRow({ state, members, own, kinds, releases, onChange }: Props & {
       {onChange && (
         <td class="buttons">
           {role === 'learner' && (
-            <button type="button" {...needsLeader} onClick={() => onChange({ kind: 'promote', of: state })}>
+            <button type="button" {...guard} onClick={() => onChange({ kind: 'promote', of: state })}>
               Promote
             </button>
           )}
           {role === 'follower' && answers(state) && (
-            <button type="button" {...needsLeader} onClick={() => onChange({ kind: 'lead', of: state })}>
+            <button type="button" {...guard} onClick={() => onChange({ kind: 'lead', of: state })}>
               Make leader
             </button>
           )}
           {members.some((other) => other !== state && !other.member.isLearner) && (
-            <button type="button" {...needsLeader} class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
+            <button type="button" {...guard} class="danger" onClick={() => onChange({ kind: 'remove', of: state })}>
               Remove
             </button>
           )}
