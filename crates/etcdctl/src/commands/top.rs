@@ -22,6 +22,7 @@ mod view;
 
 use std::time::Duration;
 
+use retcd_api::retcdpb::LimitUse;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::keys::Keys;
@@ -84,14 +85,14 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     session.block_on(async {
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
-        show(&mut members, &session.client(), keys.as_ref(), pause, frames).await
+        show(&mut members, session.client(), keys, pause, frames).await
     })
 }
 
 async fn show(
     members: &mut Members,
-    client: &retcd_client::Client,
-    keys: Option<&Keys>,
+    mut client: retcd_client::Client,
+    mut keys: Option<Keys>,
     pause: Duration,
     frames: Option<u64>,
 ) -> Result<(), Failure> {
@@ -109,25 +110,25 @@ async fn show(
                 Input::Refresh => ticks.reset(),
             },
         }
-        let limits = tokio::time::timeout(EXTRAS_TIMEOUT, async {
-            // Members of etcd have none.
-            let mut limits = client.inspection().limits().await.unwrap_or_default().limits;
-            hide_passwords(client, &mut limits).await;
-            limits
-        });
-        let first_prefixes = tokio::time::timeout(EXTRAS_TIMEOUT, async {
-            if let Some(keys) = keys.filter(|_| shown == 0) {
-                keys.first_result().await;
+        let poll = async {
+            let is_first = shown == 0;
+            let ((), limits) =
+                tokio::join!(members.poll(), extras(&client, keys.as_ref().filter(|_| is_first)));
+            let Some(replacement) = members.replacement_client() else { return limits };
+            client = replacement;
+            if let Some(keys) = &mut keys {
+                keys.restart(&client);
             }
-        });
+            extras(&client, keys.as_ref().filter(|_| is_first)).await
+        };
         let limits = tokio::select! {
-            ((), limits, _) = async { tokio::join!(members.poll(), limits, first_prefixes) } => limits.unwrap_or_default(),
+            limits = poll => limits,
             () = interrupts.next() => return Ok(()),
         };
         if let Some(error) = members.permanent_error().filter(|_| shown == 0) {
             return Err(failure::request(error));
         }
-        let prefixes = keys.map(Keys::take);
+        let prefixes = keys.as_ref().map(Keys::take);
         let frame = view::frame(members, &limits, prefixes.as_ref(), screen.size());
         screen.show(&frame.lines)?;
         for note in &frame.stderr {
@@ -138,4 +139,20 @@ async fn show(
             return Ok(());
         }
     }
+}
+
+/// Reads the limits, and waits for the first prefixes of `keys`. Takes at most [`EXTRAS_TIMEOUT`].
+async fn extras(client: &retcd_client::Client, keys: Option<&Keys>) -> Vec<LimitUse> {
+    let limits = tokio::time::timeout(EXTRAS_TIMEOUT, async {
+        // Members of etcd have none.
+        let mut limits = client.inspection().limits().await.unwrap_or_default().limits;
+        hide_passwords(client, &mut limits).await;
+        limits
+    });
+    let first_prefixes = tokio::time::timeout(EXTRAS_TIMEOUT, async {
+        if let Some(keys) = keys {
+            keys.first_result().await;
+        }
+    });
+    tokio::join!(limits, first_prefixes).0.unwrap_or_default()
 }

@@ -201,3 +201,14 @@ async fn retcd_and_etcd_members_have_the_same_prefixes() {
     }
     assert_eq!(tables.first(), tables.last());
 }
+
+#[tokio::test]
+async fn prefixes_are_shown_while_the_first_endpoint_hangs() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    client(&cluster.endpoint(1)).put(Put::new("app/settings/color", "red")).await.unwrap();
+    cluster.pause(0);
+    let tool = etcdctl(&[0, 1].map(|slot| cluster.endpoint(slot)).join(","));
+    Printed::until(&tool, "top --count=1 --cluster=false", |it| {
+        it.stdout.contains("app/settings/")
+    });
+}

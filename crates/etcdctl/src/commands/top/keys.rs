@@ -32,6 +32,7 @@ const AGE_MAX: Duration = Duration::from_secs(45);
 /// The task that learns about keys. It ends when this is dropped.
 pub(super) struct Keys {
     statistics: Arc<Mutex<Statistics>>,
+    split: Split,
     task: AbortHandle,
 }
 
@@ -81,8 +82,17 @@ impl Keys {
     pub(super) fn start(client: &Client, separator: Vec<u8>, depth: usize) -> Self {
         let statistics = Arc::new(Mutex::new(Statistics::new()));
         let split = Split { separator, depth };
-        let task = tokio::spawn(learn(client.clone(), split, statistics.clone())).abort_handle();
-        Keys { statistics, task }
+        let task =
+            tokio::spawn(learn(client.clone(), split.clone(), statistics.clone())).abort_handle();
+        Keys { statistics, split, task }
+    }
+
+    /// Continues with another client. The sizes stay until new ones are read.
+    pub(super) fn restart(&mut self, client: &Client) {
+        self.task.abort();
+        let task = learn(client.clone(), self.split.clone(), self.statistics.clone());
+        lock(&self.statistics).updated = Arc::default();
+        self.task = tokio::spawn(task).abort_handle();
     }
 
     /// Waits for the first sizes, or the first error.

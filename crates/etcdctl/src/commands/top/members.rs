@@ -36,6 +36,10 @@ pub(super) struct Members {
     /// The given endpoints, then those of the other members.
     endpoints: Vec<(String, Client)>,
     timeout: Duration,
+    /// The given endpoints that answered the last poll.
+    answering: Vec<String>,
+    /// The endpoints of the client for prefixes and limits.
+    in_use: Vec<String>,
     /// The last one that a member has told.
     list: Option<MemberListResponse>,
     /// Names by id.
@@ -104,6 +108,8 @@ impl Members {
             shows_all,
             endpoints: Vec::new(),
             timeout: connector.command_timeout.min(TIMEOUT_MAX),
+            answering: Vec::new(),
+            in_use: connector.config.endpoints.clone(),
             list: None,
             names: BTreeMap::new(),
             states: Vec::new(),
@@ -129,6 +135,8 @@ impl Members {
     pub(super) async fn poll(&mut self) {
         let before = std::mem::take(&mut self.states);
         self.poll_rest().await;
+        let given = self.states.iter().take(self.connector.config.endpoints.len());
+        self.answering = given.filter(|it| it.answers()).map(|it| it.endpoint.clone()).collect();
         if self.shows_all {
             self.follow_list();
             self.poll_rest().await;
@@ -140,6 +148,15 @@ impl Members {
             state.rates = both.and_then(|(then, now)| rates(&then, &now));
         }
         self.summarize();
+    }
+
+    /// A client of the answering endpoints, if one of those in use has stopped answering. A call to a member that hangs would not end.
+    pub(super) fn replacement_client(&mut self) -> Option<Client> {
+        if self.answering.is_empty() || self.in_use.iter().all(|it| self.answering.contains(it)) {
+            return None;
+        }
+        self.in_use.clone_from(&self.answering);
+        self.connector.client_of(&self.in_use).ok()
     }
 
     fn summarize(&mut self) {
