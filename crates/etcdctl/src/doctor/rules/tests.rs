@@ -321,6 +321,13 @@ fn links_are_measured_against_a_known_election_timeout() {
         &format!("{name}{{To=\"2\",le=\"0.2048\"}} 4\n{name}{{To=\"2\",le=\"+Inf\"}} 9"),
     );
     assert_eq!(found(&facts), "Warning slow-link -");
+    let round_trips = std::mem::take(&mut facts.members[0].round_trips);
+    assert_eq!(
+        found(&facts),
+        "",
+        "an etcd member's average, which its retcd peer does not confirm"
+    );
+    facts.members[0].round_trips = round_trips;
     set_flag(&mut facts, "--election-timeout=5000");
     assert!(checks(&facts, "passed").contains(&"links"));
     set_flag(&mut facts, "--config-file=f");

@@ -84,6 +84,10 @@ pub(super) fn links(facts: &Facts, check: &mut Check) {
 
 fn link_speed(a: &MemberFacts, b: &MemberFacts, check: &mut Check) {
     let median = |from: &MemberFacts, to: &MemberFacts| {
+        // etcd records a moving average that begins with the handshakes, so a retcd member's measurement is preferred.
+        if from.round_trips.is_empty() && to.round_trips.contains_key(&from.id()) {
+            return None;
+        }
         let to = format!("{:x}", to.id());
         let buckets = from
             .seen
