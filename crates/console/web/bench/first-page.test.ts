@@ -67,7 +67,7 @@ async function measureVisit(page: Page, url: string): Promise<Visit> {
     const transfers = performance.getEntries().filter((entry) => entry instanceof PerformanceResourceTiming);
     return {
       // The empty frame may be painted earlier, and doctor's findings follow later.
-      ms: paints.find(({ element }) => element?.closest('main') && element.tagName !== 'H1')?.startTime ?? Infinity,
+      ms: paints.find(({ element }) => element?.closest('main') && !element.closest('.title'))?.startTime ?? Infinity,
       bytes: transfers.reduce((sum, { transferSize }) => sum + transferSize, 0),
       text: document.body.innerText,
     };

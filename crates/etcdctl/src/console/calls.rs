@@ -12,7 +12,7 @@ use retcd_client::{Client, EncodedStream, Error};
 use retcd_gateway::{Answers, Message, Requests};
 use retcd_http_server::grpc::MessageReader;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, no_answer};
 use super::etcd_keys;
 use super::link::Link;
 use crate::diagnosis::cause;
@@ -225,17 +225,11 @@ fn not_passed_on(method: &str) -> RpcError {
     RpcError::other(Code::PermissionDenied, format!("etcdctl console does not pass on {method}"))
 }
 
-/// A member's error stays as it is. Pages try again after `Unavailable`.
+/// A member's error stays as it is.
 fn for_page(error: Error) -> RpcError {
     match error {
         Error::Rpc(error) => error,
-        error => RpcError::other(
-            Code::Unavailable,
-            format!(
-                "No member answers: {}",
-                cause::of(&error).unwrap_or_else(|| error.to_string())
-            ),
-        ),
+        error => no_answer(&cause::of(&error).unwrap_or_else(|| error.to_string())),
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest, OverviewResponse};
 use retcd_client::Error;
@@ -155,13 +156,21 @@ impl Cluster {
 
     /// Why no member answers.
     pub(super) fn silence(&self) -> Error {
-        let errors = self.ranked(false).into_iter().filter_map(|(_, seen)| seen.error);
-        errors.min_by_key(|error| error.rpc().is_none()).unwrap_or_else(|| {
-            Error::ConnectionLost(
-                "the endpoints now belong to another cluster; start etcdctl console again"
-                    .to_owned(),
-            )
-        })
+        let state = self.state.lock();
+        let (mut refusal, mut causes) = (None, Vec::new());
+        for (link, _) in &state.links {
+            let seen = link.seen.lock();
+            if seen.current().and_then(|it| it.header).is_some_and(|it| it.cluster_id != state.id) {
+                let text = format!(
+                    "{} belongs to another cluster, and no member of this one answers. If the cluster was rebuilt, start etcdctl console again.",
+                    link.endpoint
+                );
+                return Error::Rpc(RpcError::other(Code::FailedPrecondition, text));
+            }
+            refusal = refusal.or_else(|| seen.error.clone().filter(|it| it.rpc().is_some()));
+            causes.extend(seen.error.as_ref().map(|error| cause::at(&link.endpoint, error)));
+        }
+        refusal.unwrap_or_else(|| Error::Rpc(no_answer(&causes.join("; "))))
     }
 
     /// Asks every member directly. One that is not reached from here, such as an arbiter, is described by a peer.
@@ -232,7 +241,7 @@ impl Cluster {
         inspection.overview(request).await.unwrap_or_default().members
     }
 
-    /// A member that has not answered. If it never has, but etcd members are connected to it, only its client URL is out of reach.
+    /// A member that has not answered. If it never has, but etcd members receive its messages, only its client URL is out of reach.
     fn absent(&self, member: &Member, request: &OverviewRequest) -> MemberOverview {
         let links = self.ranked(false);
         let own = links.iter().find(|(link, seen)| {
@@ -258,6 +267,11 @@ impl Cluster {
         }
         overview
     }
+}
+
+/// Pages try again after this error.
+pub(super) fn no_answer(cause: &str) -> RpcError {
+    RpcError::other(Code::Unavailable, format!("No member answers: {cause}"))
 }
 
 fn header_of(overview: &MemberOverview) -> Option<ResponseHeader> {

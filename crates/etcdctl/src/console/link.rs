@@ -1,5 +1,6 @@
 //! One endpoint: its client, and what the member there has said last.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use crate::overview::{self, Scraped};
 
 /// Every second poll of an etcd member also scrapes its metrics.
 pub(super) const POLL_INTERVAL: Duration = retcd_load::INTERVAL.checked_div(2).expect("2 is not 0");
+/// Rates and active peers need two scrapes, so the second follows after a few heartbeats.
+const FIRST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Link {
     pub(super) endpoint: String,
@@ -35,8 +38,10 @@ pub(super) struct Seen {
     pub(super) release: String,
     /// Whether the member reports its own overview.
     pub(super) reports: bool,
-    /// The members to which an etcd member has connections.
+    /// The members that sent messages to an etcd member between its last two scrapes. etcd's own gauge includes peers that hang.
     pub(super) active_peers: Vec<u64>,
+    /// By sender, at the last scrape.
+    received_bytes: BTreeMap<u64, f64>,
     /// Stands in for what the status of an etcd member lacks.
     from_metrics: Option<StatusResponse>,
 }
@@ -80,13 +85,14 @@ impl Link {
 
     /// Polls until it is dropped, so that no page waits for a member that hangs, and so that etcd members have a history.
     pub(super) async fn follow(self: Arc<Self>) {
-        for is_scraped in [true, false].into_iter().cycle() {
+        let regular = [(true, POLL_INTERVAL), (false, POLL_INTERVAL)].into_iter().cycle();
+        for (is_scraped, pause) in std::iter::once((true, FIRST_INTERVAL)).chain(regular) {
             if self.poll().await.is_err() {
                 self.scraped.lock().record(Err("the member does not answer"));
             } else if is_scraped && !self.seen.lock().reports {
                 self.scrape().await;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -157,11 +163,13 @@ impl Link {
         Ok(overview)
     }
 
-    /// The load of an etcd member that no longer answers.
+    /// The load of an etcd member that no longer answers. It has no current values.
     pub(super) fn report_past(&self, request: &OverviewRequest, overview: &mut MemberOverview) {
         if self.seen.lock().from_metrics.is_some() {
             self.scraped.lock().report(request, overview);
             overview.load_error.clear();
+            overview.curves.iter_mut().for_each(|curve| curve.latest = f64::NAN);
+            overview.distributions.iter_mut().for_each(|curve| curve.latest = None);
         }
     }
 
@@ -171,12 +179,22 @@ impl Link {
                 .await;
         let metrics = page.map(|page| Metrics::parse(&page.body));
         self.scraped.lock().record(metrics.as_ref().map_err(String::as_str));
-        let Ok(metrics) = metrics else { return };
         let mut seen = self.seen.lock();
-        seen.active_peers =
-            metrics.active("etcd_network_active_peers", "Remote").filter_map(parse_id).collect();
-        seen.from_metrics = status_of(&metrics);
+        let received = metrics.as_ref().map(received_bytes).unwrap_or_default();
+        let grown = received
+            .iter()
+            .filter(|(id, now)| seen.received_bytes.get(id).is_some_and(|before| before < now));
+        seen.active_peers = grown.map(|(id, _)| *id).collect();
+        seen.received_bytes = received;
+        if let Ok(metrics) = metrics {
+            seen.from_metrics = status_of(&metrics);
+        }
     }
+}
+
+fn received_bytes(metrics: &Metrics) -> BTreeMap<u64, f64> {
+    let samples = metrics.named("etcd_network_peer_received_bytes_total");
+    samples.filter_map(|it| Some((parse_id(it.label("From")?)?, it.value))).collect()
 }
 
 /// What the metrics say of a status. A follower's do not name the leader, which is then `u64::MAX`.

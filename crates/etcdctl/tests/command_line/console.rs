@@ -206,6 +206,30 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
 }
 
 #[tokio::test]
+async fn an_etcd_member_that_hangs_or_dies_counts_for_nothing() {
+    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster =
+        Cluster::start(Plan::of((0..3).map(|_| MemberPlan::of(&etcd)).collect())).await;
+    let leader = cluster.leader().await;
+    let followers = cluster.others(&[leader]);
+    let member = |overview: &Value, name: &str| {
+        let mut members = overview["members"].as_array().unwrap().iter();
+        members.find(|it| it["state"]["member"]["name"] == name).cloned().unwrap_or_default()
+    };
+    client(&cluster.endpoint(leader)).put(Put::new("a", "b")).await.unwrap();
+    cluster.pause(followers[0]);
+    let console = start(&cluster.endpoint(leader), &[]);
+    let [hanging, dying] = [0, 1].map(|at| cluster.name(followers[at]).to_owned());
+    let seen = until(|| overview(&console), |it| latest(&member(it, &dying), "keys") > 0.0);
+    let error = member(&seen, &hanging)["state"]["error"].to_string();
+    assert!(!error.contains(retcd_load::ETCD_MEMBER), "{error}");
+
+    cluster.kill(followers[1]);
+    let seen = until(|| overview(&console), |it| releases(it).len() == 1);
+    assert!(latest(&member(&seen, &dying), "keys") < 0.5, "{seen}");
+}
+
+#[tokio::test]
 async fn the_keys_of_etcd_are_listed_as_those_of_retcd() {
     let Some(etcd) = real_etcd() else { return };
     let answers = async |server| {
@@ -361,6 +385,19 @@ async fn the_placeholder_of_a_revision_bump_is_not_a_key() {
     assert_eq!([&usage["total"]["keys"], &usage["count"], &children["keys"]], ["1"; 3]);
     assert_eq!(children["children"][0]["name"], base64("\0"));
     until(|| overview(&console), |it| (latest(it, "keys") - 1.0).abs() < 0.5);
+}
+
+#[test]
+fn an_endpoint_of_another_cluster_is_named_when_no_member_answers() {
+    let [old, mut new] = [(); 2].map(|()| Member::start(&server_binary(), &[]));
+    new.process().kill();
+    let console = start(&format!("{},{}", old.endpoint(), new.endpoint()), &[]);
+    let error = || Ok(overview(&console).err().unwrap_or_default());
+    let endpoints = [old.endpoint(), new.endpoint()];
+    drop(old);
+    until(error, |it| endpoints.iter().all(|endpoint| it.contains(endpoint)));
+    new.crash_and_restart();
+    until(error, |it| it.contains("start etcdctl console again"));
 }
 
 #[test]

@@ -45,6 +45,7 @@ export function Cluster() {
     <>
       <div class="title">
         <h1>Overview</h1>
+        {!data && !error && <span class="dim">Waiting for the members…</span>}
         {mayChange && (
           <button type="button" {...guard} onClick={() => setChange({ kind: 'add' })}>
             Add a member
@@ -57,7 +58,7 @@ export function Cluster() {
           The other members may know more: <Consoles members={others} />.
         </p>
       )}
-      {isEtcdctl && data && error?.message.startsWith('No member answers') && <Unreachable members={data.members} />}
+      {isEtcdctl && error?.message.startsWith('No member answers') && <Unreachable members={data?.members ?? []} />}
       {data && !error && (
         <>
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}

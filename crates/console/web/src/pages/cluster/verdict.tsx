@@ -49,7 +49,7 @@ export function Verdict({ health, hasLeader }: { health: Health; hasLeader: bool
             </li>
             <li>
               Only if they are permanently lost: stop the remaining members and create a new cluster from their data. Writes that only the missing
-              members had are lost. <code>etcdutl recover DATA_DIR… --data-dir new.etcd</code>
+              members had are lost. “Disaster recovery” in the manual has the steps for <code>etcdutl recover</code>.
             </li>
           </ol>
         </>
