@@ -5,7 +5,7 @@ import { expect } from 'vitest';
 import { audit } from './audit';
 import { test } from './browser';
 import { Cluster } from './cluster';
-import { button, confirm, dialog, go, insist, item, logIn, row, value, visible, visit } from './steps';
+import { button, confirm, dialog, editable, go, insist, item, logIn, row, value, visible, visit } from './steps';
 
 test('the page says whether one more loss stops writes, while the leadership moves and a member is replaced', async ({ open }) => {
   const cluster = await Cluster.start(3, ['--console=edit', '--console-name=production <eu>', '--console-color=#c00']);
@@ -16,7 +16,8 @@ test('the page says whether one more loss stops writes, while the leadership mov
 
   const identity = page.getByRole('banner').getByRole('link', { name: 'production <eu> m2' });
   expect(await identity.evaluate((link) => getComputedStyle(link).backgroundColor)).toBe('rgb(204, 0, 0)');
-  expect(await page.title()).toBe('Overview · production <eu> · retcd');
+  await editable(page);
+  await expect.poll(() => page.title()).toBe('Overview · production <eu> · retcd');
   await audit(page, 'cluster');
 
   const follower = row(page, /^m[12].*follower/).first();
@@ -51,7 +52,7 @@ test('with two of three members dead, a user learns who is missing and what to d
   await cluster.call('auth/enable');
   const [page, limited] = await Promise.all([open(cluster), open(cluster, 'keys')]);
   await Promise.all([logIn(page, 'root'), logIn(limited, 'billing')]);
-  await Promise.all([button(page, 'Add a member').waitFor(), button(limited, 'New').waitFor()]);
+  await Promise.all([editable(page), button(limited, 'New').waitFor()]);
   await Promise.all([cluster.kill(1), cluster.kill(2)]);
 
   await visible(page, 'No quorum: writes have stopped');

@@ -6,7 +6,7 @@ import { audit, clippedFocusRings } from './audit';
 import { test } from './browser';
 import { Cluster } from './cluster';
 import { fill, pod } from './data';
-import { button, confirm, dialog, differences, go, item, row, value, visible, visit } from './steps';
+import { button, confirm, dialog, differences, editable, go, item, row, value, visible, visit } from './steps';
 
 const cluster = Cluster.shared(1, ['--console=edit', '--console-name=staging', '--console-color=yellow'], fill);
 
@@ -127,6 +127,7 @@ test('Page Down scrolls right after a page was opened', async ({ open }) => {
 
 test.for([1280, 390])('no focus ring is cut off at %i pixels', async (width, { open }) => {
   const page = await open(cluster, '', { width });
+  await editable(page);
   const places = { cluster: 'Add a member', load: 'Backend commits', clients: 'Slow requests', 'keys?find=limits': '1 key', keys: 'config/', 'keys?key=app/limits': 'clients:', watch: 'Waiting for events', space: 'config/', leases: 'Revoke', access: 'no limits' };
   for (const [place, text] of Object.entries(places)) {
     await visit(page, place);

@@ -22,6 +22,9 @@ export const value = (page: Page) => page.getByRole('region', { name: 'Value' })
 export const differences = (page: Page) => page.getByRole('region', { name: 'Differences' });
 export const visible = (within: Pick<Page, 'getByText'>, text: string | RegExp) => within.getByText(text).first().waitFor();
 
+/** Waits until the Overview page knows that the user may change the cluster. */
+export const editable = (page: Page) => page.getByRole('button', { name: 'Add a member', disabled: false }).waitFor();
+
 /** Confirms the open dialog, and waits until that has succeeded. */
 export async function confirm(page: Page, action: string): Promise<void> {
   await button(dialog(page), action).click();
