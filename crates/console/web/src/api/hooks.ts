@@ -17,7 +17,7 @@ interface Schedule {
   delay?: number;
   /** Reads again after so many milliseconds, while the page is visible. */
   interval?: number;
-  /** The part of the time that these reads may take. */
+  /** The fraction of the time that these reads may take. A slower read stretches the interval. */
   share?: number;
   /** Reads again when this changes. */
   version?: unknown;
@@ -25,6 +25,8 @@ interface Schedule {
 
 /** How soon a read is repeated that has failed for want of a leader or of the member. */
 const RETRY_MS = 2000;
+/** The longest pause, in intervals. A read may have been slow because of a stalled member or network rather than its cost. */
+const STRETCH_MAX = 24;
 
 /** Reads when something in `inputs` changes. What was read for the same inputs stays until the next answer. */
 export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { isEnabled = true, delay = 0, interval, share = 1, version }: Schedule = {}): Read<T> {
@@ -49,12 +51,13 @@ export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: un
         const data = await latest.current(stop.signal);
         if (stop.signal.aborted) return;
         setState({ question, data });
+        if (interval) pause = Math.min(Math.max(interval, (performance.now() - start) / share), STRETCH_MAX * interval);
       } catch (error) {
         if (stop.signal.aborted) return;
         setState((before) => ({ ...(before.question === question && before), question, error: error as Error }));
         if (error instanceof Refused && error.isUnavailable) pause ??= RETRY_MS;
       }
-      if (pause) runAfter(Math.max(pause, (performance.now() - start) / share));
+      if (pause) runAfter(pause);
     };
     if (delay > 0 && started.current !== question) timer = window.setTimeout(() => void run(), delay);
     else void run();
