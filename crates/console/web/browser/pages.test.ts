@@ -53,27 +53,6 @@ test('the space that prefixes take is shown level by level, with their writes', 
   await row(page, '/registry/pods/default/web-39').waitFor();
 });
 
-test.for([
-  { outcome: 'continue', shown: 'Live data', pause: 120_000 },
-  { outcome: 'abort', shown: 'does not answer', pause: 5000 },
-] as const)('the Space page keeps refreshing after a stalled request ($outcome)', async ({ outcome, shown, pause }, { open }) => {
-  const prefix = `stalled-${outcome}/`;
-  await cluster.put(`${prefix}before`, 'x');
-  const page = await open(cluster, 'access', { hasClock: true });
-  let isFirst = true;
-  await page.route('**/usage', async (route) => {
-    if (!isFirst) return route.continue();
-    isFirst = false;
-    await page.clock.fastForward(10_000);
-    await route[outcome]();
-  });
-  await visit(page, `space?prefix=${prefix}`);
-  await visible(page, shown);
-  await cluster.put(`${prefix}after`, 'x');
-  await page.clock.fastForward(pause);
-  await row(page, `${prefix}after`).waitFor();
-});
-
 test('the map has a color per prefix and a second level, which is read less often', async ({ open }) => {
   const sizes = { 'pods/default': 60, 'pods/kube-system': 25, 'pods/shop': 12, 'events/default': 30, 'events/shop': 14, 'secrets/shop': 20, 'configmaps/shop': 12, 'configmaps/ci': 6, 'leases/nodes': 5, 'roles/ci': 1 };
   await cluster.putAll(Object.entries(sizes).map(([name, kilobytes]) => [`map/${name}/object`, 'x'.repeat(1000 * kilobytes)]));

@@ -16,6 +16,8 @@ import { clusterName, isEtcdctl } from './settings';
 
 /** How long the frame's own work waits for the browser to paint a preloaded page. */
 const PAINT_MS = 200;
+/** A request to a hanging server or over a dead link does not fail, so a late status is reported too. */
+const OVERDUE_SECONDS = 5;
 
 /** `clusterId` is given if the Overview page has been preloaded. */
 export function App({ clusterId }: { clusterId: string | undefined }) {
@@ -26,9 +28,16 @@ export function App({ clusterId }: { clusterId: string | undefined }) {
   const [denial, setDenial] = useState<Refused>();
   useLayoutEffect(() => whenLoginNeeded(isEtcdctl ? setDenial : () => setNeedsLogin(true)), []);
   const delay = clusterId ? PAINT_MS : 0;
+  const [isOverdue, setOverdue] = useState(false);
   const status = useRead(
-    // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
-    (signal) => call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal),
+    (signal) => {
+      const timer = setTimeout(() => setOverdue(true), OVERDUE_SECONDS * 1000);
+      // The state of authentication is all that a member tells before a login. Asking for it writes to the log, so that is done once.
+      return call<Reply & Status>(needsLogin ? 'auth/status' : 'maintenance/status', {}, signal).finally(() => {
+        clearTimeout(timer);
+        setOverdue(false);
+      });
+    },
     [needsLogin],
     needsLogin ? {} : { delay, interval: 2000 },
   );
@@ -53,6 +62,11 @@ export function App({ clusterId }: { clusterId: string | undefined }) {
         }}
       />
       <main class={needsLogin ? undefined : name}>
+        {isOverdue && !status.error && (
+          <p class="notice bad trouble" role="alert">
+            {isEtcdctl ? 'etcdctl console' : 'This member'} has not answered for more than {OVERDUE_SECONDS} seconds. What you see may be old.
+          </p>
+        )}
         {trouble && (
           <p class="notice bad trouble" role="alert">
             {trouble} <a href={linkTo('cluster')}>What to do</a>

@@ -17,7 +17,7 @@ interface Schedule {
   delay?: number;
   /** Reads again after so many milliseconds, while the page is visible. */
   interval?: number;
-  /** The fraction of the time that these reads may take. A slower read stretches the interval. */
+  /** The fraction of the time that these reads may take. Slower reads stretch the interval. */
   share?: number;
   /** Reads again when this changes. */
   version?: unknown;
@@ -25,11 +25,11 @@ interface Schedule {
 
 /** How soon a read is repeated that has failed for want of a leader or of the member. */
 const RETRY_MS = 2000;
-/** The longest pause, in intervals. A read may have been slow because of a stalled member or network rather than its cost. */
+/** The longest pause, in intervals. */
 const STRETCH_MAX = 24;
 
 /** Reads when something in `inputs` changes. What was read for the same inputs stays until the next answer. */
-export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { isEnabled = true, delay = 0, interval, share = 1, version }: Schedule = {}): Read<T> {
+export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: unknown[], { isEnabled = true, delay = 0, interval, share, version }: Schedule = {}): Read<T> {
   const question = useMemo(() => Symbol(), inputs);
   const [state, setState] = useState<{ question?: symbol; data?: T; error?: Error }>({});
   const [round, setRound] = useState(0);
@@ -41,6 +41,7 @@ export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: un
     if (!isEnabled) return;
     const stop = new AbortController();
     let timer: number | undefined;
+    let lastDuration = Infinity;
     const runAfter = (pause: number) => {
       timer = window.setTimeout(() => (document.hidden ? runAfter(pause) : void run()), pause);
     };
@@ -51,7 +52,11 @@ export function useRead<T>(read: (signal: AbortSignal) => Promise<T>, inputs: un
         const data = await latest.current(stop.signal);
         if (stop.signal.aborted) return;
         setState({ question, data });
-        if (interval) pause = Math.min(Math.max(interval, (performance.now() - start) / share), STRETCH_MAX * interval);
+        const duration = performance.now() - start;
+        // A stalled member or network only adds time, so the faster of two reads is closer to their cost.
+        const cost = Math.min(duration, lastDuration);
+        lastDuration = duration;
+        if (interval && share) pause = Math.min(Math.max(interval, cost / share), STRETCH_MAX * interval);
       } catch (error) {
         if (stop.signal.aborted) return;
         setState((before) => ({ ...(before.question === question && before), question, error: error as Error }));

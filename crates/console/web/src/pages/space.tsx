@@ -8,6 +8,7 @@ import { number, type Usage, type Usages } from '../api/messages';
 import { linkTo } from '../location';
 import { KeyName } from '../parts/name';
 import { Fact, Nothing, Problem } from '../parts/notes';
+import { ReadTime } from '../parts/read-time';
 import { ReadablePrefixes } from '../parts/readable-prefixes';
 import { Table } from '../parts/table';
 import { count, short, size, things } from '../parts/text';
@@ -22,7 +23,7 @@ interface Part {
 
 const INTERVAL_MS = 5000;
 /** A sum over all keys takes the member's CPU. Both levels together get less than 1 % of a core. */
-const SHARE = 0.005;
+const SHARE = 0.004;
 /** The second level of the map takes another pass over the keys, so it is read less often. */
 const SECOND_LEVEL = { interval: 6 * INTERVAL_MS, share: SHARE / 3 };
 const isFolderName = (name: string) => name.endsWith('/');
@@ -37,6 +38,7 @@ function onlyFolder({ names = [], count: all }: Usages): Base64 | undefined {
 export function Space({ query }: { query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
   const [order, setOrder] = useState<'size' | 'writes'>('size');
+  const [round, setRound] = useState(0);
   const before = useRef<{ prefix: string; revision: string; at: number } | undefined>(undefined);
   const { data, error } = useRead(
     async (signal) => {
@@ -57,10 +59,10 @@ export function Space({ query }: { query: URLSearchParams }) {
         const text = keyText(name);
         return { name: text, usage, isFolder: isFolderName(text), writes: seconds > 0 ? number(usage.changes) / seconds : 0 };
       });
-      return { parent, total: reply.total ?? {}, parts, names: number(reply.count), hasRates: seconds > 0 };
+      return { parent, total: reply.total ?? {}, parts, names: number(reply.count), hasRates: seconds > 0, time: Date.now() };
     },
     [prefix],
-    { interval: INTERVAL_MS, share: SHARE },
+    { interval: INTERVAL_MS, share: SHARE, version: round },
   );
   const parts = [...(data?.parts ?? [])].sort((a, b) =>
     order === 'writes' ? b.writes - a.writes : bytesOf(b.usage) - bytesOf(a.usage),
@@ -72,7 +74,8 @@ export function Space({ query }: { query: URLSearchParams }) {
       <div class="title">
         <h1>Space</h1>
         <Path prefix={prefix} />
-        {prefix !== '' && <a class="browse" href={linkTo('keys', { prefix })}>Browse keys</a>}
+        {prefix !== '' && <a href={linkTo('keys', { prefix })}>Browse keys</a>}
+        {data && <ReadTime time={data.time} onRefresh={() => setRound(round + 1)} />}
       </div>
       {error && <Problem error={error} />}
       {error && <ReadablePrefixes page="space" error={error} />}
@@ -88,7 +91,7 @@ export function Space({ query }: { query: URLSearchParams }) {
       {data && parts.length === 0 && <Nothing>There are no keys.</Nothing>}
       {data && parts.length > 0 && (
         <>
-          <SpaceMap parent={data.parent} parts={parts} bytes={bytesOf(total)} colors={colors} />
+          <SpaceMap parent={data.parent} parts={parts} bytes={bytesOf(total)} colors={colors} round={round} />
           {number(total.old_bytes) > 0 && (
             <p class="dim with-swatch">
               <i class="swatch hatched" />
@@ -174,15 +177,17 @@ interface MapProps {
   parts: Part[];
   bytes: number;
   colors: Map<string, string>;
+  /** Changes when the user refreshes the page's data. */
+  round: number;
 }
 
-function SpaceMap({ parent, parts, bytes, colors }: MapProps) {
+function SpaceMap({ parent, parts, bytes, colors, round }: MapProps) {
   const hasFolders = parts.some(({ isFolder }) => isFolder);
   // If this call fails, the map has one level.
   const { data } = useRead(
     async (signal) => (hasFolders ? call<Usages>('inspection/usage', { prefix: parent, depth: 2, limit: 500 }, signal) : undefined),
     [parent, hasFolders],
-    SECOND_LEVEL,
+    { ...SECOND_LEVEL, version: round },
   );
   const inner = (data?.names ?? []).map(({ name, usage = {} }) => areaOf(keyText(name), usage));
   const areas = parts.map(({ name, usage, isFolder }): Area => {

@@ -8,6 +8,7 @@ import { type Child, number } from '../../api/messages';
 import { useMayWrite } from '../../api/rights';
 import { Escapes } from '../../parts/name';
 import { Nothing, Problem } from '../../parts/notes';
+import { ReadTime } from '../../parts/read-time';
 import { count, size } from '../../parts/text';
 import { isNode, type Node, type Row, Tree } from './tree-nodes';
 
@@ -27,13 +28,18 @@ interface Props {
 
 export function KeyTree(props: Props) {
   const { prefix, separator } = props;
-  const { data: tree, error } = useRead(async () => {
-    const read = new Tree(prefix, separator);
-    await read.start();
-    return read;
+  const { data, error, refresh } = useRead(async () => {
+    const tree = new Tree(prefix, separator);
+    await tree.start();
+    return { tree, time: Date.now() };
   }, [prefix, separator]);
-  if (!tree) return error ? <Problem error={error} what="Finding the keys that you may read" /> : null;
-  return tree.rows().length === 0 ? <Nothing>There are no keys.</Nothing> : <Rows tree={tree} {...props} />;
+  return (
+    <>
+      {error && <Problem error={error} what="Finding the keys that you may read" />}
+      {data && (data.tree.rows().length === 0 ? <Nothing>There are no keys.</Nothing> : <Rows key={data.time} tree={data.tree} {...props} />)}
+      {data && <ReadTime time={data.time} onRefresh={refresh} />}
+    </>
+  );
 }
 
 function Rows({ tree, chosen, listed, onChoose, onDelete }: Props & { tree: Tree }) {

@@ -1,0 +1,1 @@
+import{a as e,timestamp as t}from"./console.js";function n({time:n,onRefresh:r}){return e(`div`,{class:`bar read-time`,children:[e(`span`,{class:`dim`,children:[`As of `,t(n)]}),e(`button`,{type:`button`,onClick:r,children:`Refresh`})]})}export{n as ReadTime};
