@@ -63,7 +63,7 @@ spec:
                 matchLabels: {app: etcd}
       containers:
         - name: etcd
-          image: retcd:0.2.2
+          image: retcd:0.2.3
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

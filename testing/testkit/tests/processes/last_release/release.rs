@@ -32,28 +32,21 @@ impl Release {
 
     /// A file of the repository, by its path from the root.
     pub(super) fn source_file(&self, path: &str) -> Vec<u8> {
-        self.try_source_file(path).unwrap()
-    }
-
-    /// A page of `docs/reference`. Releases before 0.2.2 have it in `docs`.
-    pub(super) fn reference_page(&self, name: &str) -> String {
-        let page = self.try_source_file(&format!("docs/reference/{name}"));
-        let page = page.unwrap_or_else(|_| self.source_file(&format!("docs/{name}")));
-        String::from_utf8(page).unwrap()
-    }
-
-    fn try_source_file(&self, path: &str) -> Result<Vec<u8>, String> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         if matches!(self, Release::Current) {
-            return std::fs::read(root.join(path)).map_err(|error| format!("{path}: {error}"));
+            return std::fs::read(root.join(path))
+                .unwrap_or_else(|error| panic!("{path}: {error}"));
         }
         let commit = std::fs::read_to_string(root.join("packaging/last-release")).unwrap();
         let object = format!("{}:{path}", commit.trim());
         let shown = Command::new("git").current_dir(root).args(["show", &object]).output().unwrap();
-        if !shown.status.success() {
-            return Err(String::from_utf8_lossy(&shown.stderr).into_owned());
-        }
-        Ok(shown.stdout)
+        assert!(shown.status.success(), "{}", String::from_utf8_lossy(&shown.stderr));
+        shown.stdout
+    }
+
+    /// A page of `docs/reference`.
+    pub(super) fn reference_page(&self, name: &str) -> String {
+        String::from_utf8(self.source_file(&format!("docs/reference/{name}"))).unwrap()
     }
 }
 
