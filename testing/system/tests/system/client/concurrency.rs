@@ -1,0 +1,417 @@
+//! Sessions, locks, elections and transactions against a real server.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RangeResponse};
+use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm, transact};
+use retcd_client::{Client, Txn, prefix_end};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::client::fixture::{TIMEOUT, also_with_etcd, client, member, until_count};
+
+also_with_etcd!();
+
+async fn session(client: &Client) -> Session {
+    Session::start(client).await.unwrap()
+}
+
+async fn under(client: &Client, prefix: &str) -> RangeResponse {
+    let request = RangeRequest {
+        key: Bytes::copy_from_slice(prefix.as_bytes()),
+        range_end: prefix_end(prefix.as_bytes()).into(),
+        ..Default::default()
+    };
+    client.range(request).await.unwrap()
+}
+
+async fn put(client: &Client, key: &'static str, value: &'static str) -> i64 {
+    let put = PutRequest { key: key.into(), value: value.into(), ..Default::default() };
+    client.put(put).await.unwrap().header.unwrap().revision
+}
+
+#[tokio::test]
+async fn a_session_lives_until_it_is_closed() {
+    let member = member();
+    let client = client(&member);
+    let session = Session::with_ttl(&client, 4).await.unwrap();
+    let key = PutRequest { key: "s".into(), lease: session.lease(), ..Default::default() };
+    client.put(key).await.unwrap();
+    // Longer than the lease would live by itself.
+    assert!(timeout(Duration::from_secs(7), session.done()).await.is_err());
+    assert_eq!(under(&client, "s").await.count, 1);
+
+    session.close().await.unwrap();
+    assert!(session.is_done());
+    assert_eq!(under(&client, "s").await.count, 0);
+    session.close().await.expect("closing twice does no harm");
+}
+
+#[tokio::test]
+async fn a_session_notices_that_its_lease_is_gone() {
+    let member = member();
+    let client = client(&member);
+    let session = Session::with_ttl(&client, 1).await.unwrap();
+    client.lease_revoke(session.lease()).await.unwrap();
+    timeout(TIMEOUT, session.done()).await.expect("the next renewal fails");
+    let late = Mutex::new(&session, "m").lock().await.unwrap_err();
+    assert_eq!(late.to_string(), "etcdserver: requested lease not found");
+}
+
+#[tokio::test]
+async fn a_dropped_session_lets_its_lease_expire() {
+    let member = member();
+    let client = client(&member);
+    let session = Session::with_ttl(&client, 4).await.unwrap();
+    let key = PutRequest { key: "s".into(), lease: session.lease(), ..Default::default() };
+    client.put(key).await.unwrap();
+    drop(session);
+    until_count(&client, "s", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mutex_has_one_owner_at_a_time_and_growing_tokens() {
+    let member = member();
+    let client = client(&member);
+    let is_held: &'static AtomicBool = Box::leak(Box::new(AtomicBool::new(false)));
+    let rounds: &'static AtomicUsize = Box::leak(Box::new(AtomicUsize::new(0)));
+    let mut owners = JoinSet::new();
+    for _ in 0..4 {
+        let client = client.clone();
+        owners.spawn(async move {
+            let session = session(&client).await;
+            let mut tokens = Vec::new();
+            for _ in 0..5 {
+                let locked = Mutex::new(&session, "m").lock().await.unwrap();
+                assert!(!is_held.swap(true, Ordering::SeqCst), "two owners");
+                let check = Txn::new().when(locked.is_owner()).into_request();
+                assert!(client.txn(check).await.unwrap().succeeded);
+                tokens.push((rounds.fetch_add(1, Ordering::SeqCst), locked.fencing_token()));
+                is_held.store(false, Ordering::SeqCst);
+                locked.unlock().await.unwrap();
+            }
+            tokens
+        });
+    }
+    let all = timeout(TIMEOUT, owners.join_all()).await.expect("all owners finish in time");
+    let mut tokens = all.concat();
+    tokens.sort_unstable();
+    assert_eq!(tokens.len(), 20);
+    assert!(tokens.is_sorted_by(|a, b| a.1 < b.1), "tokens grow from owner to owner: {tokens:?}");
+    assert_eq!(under(&client, "m/").await.count, 0);
+}
+
+#[tokio::test]
+async fn lock_keys_are_those_of_go() {
+    let member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let locked = Mutex::new(&one, "m").lock().await.unwrap();
+    assert_eq!(locked.key(), &Bytes::from(format!("m/{:x}", one.lease())));
+    let kv = &under(&client, "m/").await.kvs[0];
+    assert_eq!((kv.lease, kv.create_revision), (one.lease(), locked.fencing_token()));
+    assert!(kv.value.is_empty());
+
+    assert_eq!(Mutex::new(&other, "m").try_lock().await.unwrap_err(), Error::Locked);
+    assert_eq!(under(&client, "m/").await.count, 1, "a failed try_lock leaves the queue");
+    locked.unlock().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_session_keeps_a_mutex_until_its_last_task_releases_it() {
+    let member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let mutex = Mutex::new(&one, "m");
+    let first = mutex.lock().await.unwrap();
+    let second = mutex.try_lock().await.unwrap();
+    assert_eq!(second.fencing_token(), first.fencing_token());
+    drop(second);
+    mutex.lock().await.unwrap().unlock().await.unwrap();
+    let others = Mutex::new(&other, "m");
+    assert_eq!(others.try_lock().await.unwrap_err(), Error::Locked);
+
+    // Neither does one of two waiting tasks take the place from the other.
+    let waiting = || {
+        let others = others.clone();
+        tokio::spawn(async move { others.lock().await })
+    };
+    let (given_up, patient) = (waiting(), waiting());
+    put(&client, "other", "").await;
+    given_up.abort();
+    put(&client, "other", "").await;
+    first.unlock().await.unwrap();
+    let held = timeout(TIMEOUT, patient).await.expect("it is the next").unwrap().unwrap();
+    assert_eq!(mutex.try_lock().await.unwrap_err(), Error::Locked);
+
+    // Each release and each attempt may meet at the server.
+    held.unlock().await.unwrap();
+    let mut tasks = JoinSet::new();
+    for _ in 0..4 {
+        let (client, mutex) = (client.clone(), mutex.clone());
+        tasks.spawn(async move {
+            for _ in 0..25 {
+                let locked = mutex.lock().await.unwrap();
+                let check = Txn::new().when(locked.is_owner());
+                assert!(client.txn(check).await.unwrap().succeeded, "the mutex is held");
+                locked.unlock().await.unwrap();
+            }
+        });
+    }
+    tasks.join_all().await;
+}
+
+#[tokio::test]
+async fn a_resumed_lease_has_the_locks_that_it_had() {
+    let member = member();
+    let client = client(&member);
+    let before = session(&client).await;
+    let locked = Mutex::new(&before, "m").lock().await.unwrap();
+    let after = Session::with_lease(&client, before.lease());
+    let again = Mutex::new(&after, "m").try_lock().await.unwrap();
+    assert_eq!(again.fencing_token(), locked.fencing_token());
+}
+
+#[tokio::test]
+async fn giving_up_leaves_the_queue() {
+    let member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let locked = Mutex::new(&one, "m").lock().await.unwrap();
+    let mutex = Mutex::new(&other, "m");
+    let mut waiting = Box::pin(mutex.lock());
+    let queued = async { until_count(&client, "m/", 2).await };
+    tokio::select! {
+        _ = &mut waiting => panic!("the mutex is held"),
+        () = queued => {}
+    }
+    drop(waiting);
+    until_count(&client, "m/", 1).await;
+
+    // Dropped before the key was put, and locked again at once: the old deletion must not hit the new key.
+    for _ in 0..20 {
+        let mut waiting = Box::pin(mutex.lock());
+        tokio::select! {
+            biased;
+            _ = &mut waiting => panic!("the mutex is held"),
+            () = tokio::task::yield_now() => {}
+        }
+        drop(waiting);
+    }
+    drop(locked);
+    let locked =
+        timeout(TIMEOUT, mutex.lock()).await.expect("a dropped mutex is released").unwrap();
+    locked.unlock().await.expect("it was still ours");
+}
+
+#[tokio::test]
+async fn a_lost_lease_ends_waiting_and_ownership() {
+    let member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let locked = Mutex::new(&one, "m").lock().await.unwrap();
+    let mutex = Mutex::new(&other, "m");
+    let lose = async {
+        until_count(&client, "m/", 2).await;
+        client.lease_revoke(other.lease()).await.unwrap();
+        client.lease_revoke(one.lease()).await.unwrap();
+    };
+    let both = Box::pin(async { tokio::join!(mutex.lock(), lose) });
+    let (waited, ()) = timeout(TIMEOUT, both).await.expect("waiting ends with the lease");
+    assert_eq!(waited.unwrap_err(), Error::SessionExpired);
+    let check = Txn::new().when(locked.is_owner()).into_request();
+    assert!(!client.txn(check).await.unwrap().succeeded, "the lock is lost");
+    assert_eq!(locked.unlock().await.unwrap_err(), Error::SessionExpired);
+}
+
+#[tokio::test]
+async fn waiting_survives_a_restart_and_a_compaction() {
+    let mut member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let locked = Mutex::new(&one, "m").lock().await.unwrap();
+    let mutex = Mutex::new(&other, "m");
+    let waiting = tokio::spawn(async move { mutex.lock().await });
+    until_count(&client, "m/", 2).await;
+    member.crash_and_restart();
+    until_count(&client, "m/", 2).await;
+    let revision = under(&client, "m/").await.header.unwrap().revision;
+    client.compact(CompactionRequest { revision, ..Default::default() }).await.unwrap();
+    locked.unlock().await.unwrap();
+    let locked = timeout(TIMEOUT, waiting).await.expect("its turn").unwrap().unwrap();
+    locked.unlock().await.unwrap();
+}
+
+#[tokio::test]
+async fn candidates_lead_one_after_the_other() {
+    let member = member();
+    let client = client(&member);
+    let (one, other) = (session(&client).await, session(&client).await);
+    let first = Election::new(&one, "e");
+    let second = Election::new(&other, "e");
+    assert_eq!(first.leader().await.unwrap_err(), Error::NoLeader);
+    let mut observer = second.observe();
+    let next = async |observer: &mut retcd_client::concurrency::Observer| {
+        timeout(TIMEOUT, observer.next()).await.expect("news").unwrap().value
+    };
+
+    let leadership = first.campaign("a").await.unwrap();
+    assert_eq!(next(&mut observer).await, "a");
+    leadership.proclaim("b").await.unwrap();
+    assert_eq!(next(&mut observer).await, "b");
+    assert_eq!(second.leader().await.unwrap().value, "b");
+
+    let campaign = tokio::spawn(async move { second.campaign("c").await });
+    until_count(&client, "e/", 2).await;
+    let resumed = first.resume(leadership.key().clone(), leadership.create_revision());
+    resumed.resign().await.unwrap();
+    let next_leadership = timeout(TIMEOUT, campaign).await.unwrap().unwrap().unwrap();
+    assert!(next_leadership.create_revision() > leadership.create_revision());
+    assert_eq!(next(&mut observer).await, "c");
+    assert_eq!(leadership.proclaim("d").await.unwrap_err(), Error::NotLeader);
+    leadership.resign().await.expect("nothing is left to give up");
+    other.close().await.unwrap();
+    assert_eq!(first.leader().await.unwrap_err(), Error::NoLeader);
+}
+
+#[tokio::test]
+async fn a_second_campaign_replaces_the_value() {
+    let member = member();
+    let client = client(&member);
+    let session = session(&client).await;
+    let election = Election::new(&session, "e");
+    let before = election.campaign("a").await.unwrap();
+    let after = election.campaign("b").await.unwrap();
+    assert_eq!(before.create_revision(), after.create_revision());
+    assert_eq!(election.leader().await.unwrap().value, "b");
+}
+
+/// Adds one to a counter, as a transaction of the given isolation.
+async fn increment(client: &Client, isolation: Isolation) {
+    let counted = transact(client, isolation, async |stm: &mut Stm| {
+        let text = stm.get("counter").await?.unwrap_or_default();
+        let count: u32 = std::str::from_utf8(&text).unwrap().parse().unwrap_or(0);
+        stm.put("counter", (count + 1).to_string());
+        Ok::<_, retcd_client::Error>(())
+    });
+    assert!(counted.await.unwrap().response.succeeded);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_increment_is_lost() {
+    let member = member();
+    let client = client(&member);
+    let levels =
+        [Isolation::SerializableSnapshot, Isolation::Serializable, Isolation::RepeatableReads];
+    let mut tasks = JoinSet::new();
+    for isolation in levels {
+        let client = client.clone();
+        tasks.spawn(async move {
+            for _ in 0..10 {
+                increment(&client, isolation).await;
+            }
+        });
+    }
+    timeout(TIMEOUT, tasks.join_all()).await.expect("one transaction always commits");
+    assert_eq!(under(&client, "counter").await.kvs[0].value, "30");
+}
+
+/// Reads `x`, lets another client write `x` and `y`, reads `y`: what is seen in the first run, and how many runs it
+/// takes.
+async fn interrupted(client: &Client, isolation: Isolation) -> (String, usize) {
+    put(client, "x", "old").await;
+    put(client, "y", "old").await;
+    let (mut runs, mut seen) = (0, String::new());
+    let done = transact(client, isolation, async |stm: &mut Stm| {
+        runs += 1;
+        stm.get("x").await?;
+        if runs == 1 {
+            put(client, "x", "new").await;
+            put(client, "y", "new").await;
+        }
+        let y = stm.get("y").await?.unwrap();
+        if runs == 1 {
+            seen = String::from_utf8(y.to_vec()).unwrap();
+        }
+        assert_eq!(stm.get("y").await?, Some(y), "reading again gives the same");
+        stm.put("z", "done");
+        Ok::<_, retcd_client::Error>(())
+    });
+    done.await.unwrap();
+    (seen, runs)
+}
+
+#[tokio::test]
+async fn isolation_levels_differ_in_what_they_see_and_check() {
+    let member = member();
+    let client = client(&member);
+    let expected = [
+        (Isolation::SerializableSnapshot, "old", 2),
+        (Isolation::Serializable, "old", 2),
+        (Isolation::RepeatableReads, "new", 2),
+        (Isolation::ReadCommitted, "new", 1),
+    ];
+    for (isolation, seen, runs) in expected {
+        assert_eq!(interrupted(&client, isolation).await, (seen.to_owned(), runs), "{isolation:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_snapshot_isolation_minds_blind_writes() {
+    let member = member();
+    let client = client(&member);
+    for (isolation, expected) in
+        [(Isolation::SerializableSnapshot, 2), (Isolation::Serializable, 1)]
+    {
+        let mut runs = 0;
+        let done = transact(&client, isolation, async |stm: &mut Stm| {
+            runs += 1;
+            stm.get("read").await?;
+            if runs == 1 {
+                put(&client, "written", "by another").await;
+            }
+            stm.put("written", "by us");
+            Ok::<_, retcd_client::Error>(())
+        });
+        done.await.unwrap();
+        assert_eq!(runs, expected, "{isolation:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_starts_over_when_its_snapshot_is_compacted() {
+    let member = member();
+    let client = client(&member);
+    put(&client, "x", "1").await;
+    let mut runs = 0;
+    let done = transact(&client, Isolation::Serializable, async |stm: &mut Stm| {
+        runs += 1;
+        stm.get("x").await?;
+        if runs == 1 {
+            let revision = put(&client, "y", "1").await;
+            client.compact(CompactionRequest { revision, physical: true }).await?;
+        }
+        let y = stm.get("y").await?;
+        stm.delete("x");
+        assert_eq!(stm.get("x").await?, None, "writes are seen by later reads");
+        assert_ne!(stm.revision("y").await?, 0);
+        Ok::<_, retcd_client::Error>(y)
+    });
+    assert_eq!(done.await.unwrap().value.unwrap(), "1");
+    assert_eq!(runs, 2);
+    assert_eq!(under(&client, "x").await.count, 0);
+}
+
+#[tokio::test]
+async fn a_failing_body_writes_nothing() {
+    let member = member();
+    let client = client(&member);
+    let refused = transact(&client, Isolation::default(), async |stm: &mut Stm| {
+        stm.put("x", "1");
+        Err::<(), _>(retcd_client::Error::NoEndpoints)
+    });
+    assert_eq!(refused.await.unwrap_err(), retcd_client::Error::NoEndpoints);
+    assert_eq!(under(&client, "x").await.count, 0);
+}

@@ -1,0 +1,16 @@
+//! The client library against real servers: ours, and releases of etcd.
+
+mod authentication;
+mod concurrency;
+mod conveniences;
+mod examples;
+mod faults;
+mod fixture;
+mod go_naming;
+mod go_recipes;
+mod naming;
+mod outages;
+mod pages;
+mod recipes;
+mod released;
+mod retry_rule;

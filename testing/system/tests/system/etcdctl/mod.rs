@@ -1,0 +1,19 @@
+//! etcdctl as its users see it: in scripts, in shells and on terminals, with real servers.
+
+mod causes;
+mod completion;
+mod console;
+mod declared;
+mod discovery;
+mod doctor;
+mod golden;
+mod interactive;
+mod lasting;
+mod lock_and_elect;
+mod maintenance;
+mod majority;
+mod new_member;
+mod printed;
+mod restored_values;
+mod tls;
+mod top;

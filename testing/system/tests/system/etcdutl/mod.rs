@@ -1,0 +1,5 @@
+//! etcdutl as its users run it.
+
+mod check;
+mod command_line;
+mod files;
