@@ -1,8 +1,11 @@
 //! Injected bugs, built into the code that ships and switched on by tests only.
 //!
 //! Each shows that a test would find such a bug. The simulation switches one on for its thread. A process test names one in the
-//! variable `RETCD_MUTANT` of a server. Without the feature `switch`, which only builds for tests have, [`is_on`] is `false` for
-//! the compiler, too, and a server has no trace of them.
+//! variable `RETCD_MUTANT` of a server.
+//!
+//! They need both the feature `switch`, which only tests enable, and debug assertions. In any other
+//! build [`is_on`] is a constant `false`. The feature alone would not do: `cargo test --release`
+//! writes its programs to the same paths as `cargo build --release`.
 
 macro_rules! mutants {
     ($($(#[$mistake:meta])+ $name:ident,)+) => {
@@ -183,43 +186,45 @@ mutants! {
     ResumeTooEarly,
 }
 
-#[cfg(feature = "switch")]
+/// Whether this build contains the injected bugs.
+pub const ARE_BUILT_IN: bool = cfg!(all(feature = "switch", debug_assertions));
+
 thread_local! {
     static ACTIVE: std::cell::Cell<Option<Mutant>> = std::cell::Cell::new(from_environment());
 }
 
-#[cfg(feature = "switch")]
 fn from_environment() -> Option<Mutant> {
-    let name = std::env::var("RETCD_MUTANT").ok()?;
+    let name = ARE_BUILT_IN.then(|| std::env::var("RETCD_MUTANT"))?.ok()?;
     Mutant::ALL.iter().copied().find(|mutant| format!("{mutant:?}") == name)
 }
 
-/// Whether this thread makes a mistake on purpose.
-#[cfg(feature = "switch")]
+/// Whether a bug is switched on for this thread.
 #[inline]
 pub fn is_on(mutant: Mutant) -> bool {
-    ACTIVE.get() == Some(mutant)
-}
-
-/// No mistake is made on purpose.
-#[cfg(not(feature = "switch"))]
-#[inline]
-pub fn is_on(_mutant: Mutant) -> bool {
-    false
+    ARE_BUILT_IN && ACTIVE.get() == Some(mutant)
 }
 
 /// Whether to check invariants: in debug builds, unless a bug is injected, which the simulation's own checks must find.
 #[inline]
 pub fn checks_invariants() -> bool {
-    #[cfg(feature = "switch")]
-    if ACTIVE.get().is_some() {
-        return false;
-    }
-    cfg!(debug_assertions)
+    cfg!(debug_assertions) && !(ARE_BUILT_IN && ACTIVE.get().is_some())
 }
 
-/// Has this thread make a mistake from now on, or none.
-#[cfg(feature = "switch")]
+/// Switches a bug on for this thread, or all off. It has no effect unless [`ARE_BUILT_IN`].
 pub fn switch(mutant: Option<Mutant>) {
     ACTIVE.set(mutant);
+}
+
+#[cfg(all(test, feature = "switch"))]
+mod tests {
+    use super::*;
+
+    /// CI also runs this test with `--release`.
+    #[test]
+    fn bugs_can_be_switched_on_only_in_a_debug_build() {
+        for &mutant in Mutant::ALL {
+            switch(Some(mutant));
+            assert_eq!(is_on(mutant), cfg!(debug_assertions), "{mutant:?}");
+        }
+    }
 }
