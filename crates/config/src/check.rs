@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use retcd_console::{Color, Mode};
 use retcd_go_format::{duration, quote::quote_list};
 use retcd_net::{InitialCluster, Url, UrlList};
 use retcd_tokens::AuthToken;
@@ -22,6 +21,7 @@ use super::tls;
 use super::value::is_negative_duration;
 use super::warnings::Warning;
 use super::{joining, protection};
+use crate::console::{self, Color, Mode};
 use crate::logging;
 use crate::logging::rotation::Rotation;
 
@@ -270,7 +270,7 @@ fn discovery(settings: &Settings) -> Option<Discovery> {
     })))
 }
 
-fn console(settings: &Settings) -> Result<retcd_console::Settings, Error> {
+fn console(settings: &Settings) -> Result<console::Settings, Error> {
     let color = match settings.text("console-color") {
         text if text.is_empty() => None,
         text => Some(Color::parse(&text).ok_or(Error::ConsoleColor(text))?),
@@ -281,7 +281,7 @@ fn console(settings: &Settings) -> Result<retcd_console::Settings, Error> {
         _ => Mode::Read,
     };
     let (cluster, member) = (settings.text("console-name"), settings.text("name"));
-    Ok(retcd_console::Settings { mode, cluster, member, color, is_etcdctl: false })
+    Ok(console::Settings { mode, cluster, member, color, is_etcdctl: false })
 }
 
 fn backup(settings: &Settings) -> Option<Backup> {

@@ -17,6 +17,7 @@ mod allow_list;
 mod cgroup;
 mod check;
 mod command_line;
+pub mod console;
 mod diagnosis;
 mod environment;
 mod error;

@@ -141,7 +141,7 @@ pub struct Config {
     /// See [`compresses_values`](Self::compresses_values).
     pub compress_values: bool,
     /// The pages under `/console/`.
-    pub console: retcd_console::Settings,
+    pub console: crate::console::Settings,
 
     /// RAM for current values; see [`Config::value_cache_bytes`].
     pub(super) value_cache_bytes: u64,

@@ -14,8 +14,7 @@ use http::header::{
     X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS,
 };
 use http::{Method, Request, Response, StatusCode};
-
-pub use self::page::{Color, Mode, Settings};
+pub use retcd_config::console::{Mode, Settings};
 
 /// Name, content and compressed content of each file beside the page.
 const FILES: &[(&str, &[u8], &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
@@ -86,7 +85,7 @@ fn plain(status: StatusCode, text: &'static str) -> Response<Bytes> {
 
 fn file(path: &str, settings: &Settings) -> Option<(&'static str, Ready)> {
     if path.is_empty() || path == "index.html" {
-        return Some(("text/html; charset=utf-8", Ready::compress(settings.page().into())));
+        return Some(("text/html; charset=utf-8", Ready::compress(page::render(settings).into())));
     }
     let (_, plain, compressed) = FILES.iter().find(|(name, ..)| *name == path)?;
     let content_type = match path.rsplit('.').next() {
