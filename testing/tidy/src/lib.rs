@@ -7,6 +7,7 @@ use std::fmt;
 
 pub mod callers;
 pub mod cycles;
+pub mod doctests;
 pub mod error_texts;
 pub mod manual;
 pub mod references;

@@ -60,7 +60,8 @@ impl Tree {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             let metadata = entry.metadata()?;
-            let is_hidden = name.starts_with('.') && ![".ci", ".cargo"].contains(&name.as_str());
+            let is_hidden = name.starts_with('.')
+                && ![".ci", ".cargo", ".config", ".github"].contains(&name.as_str());
             let is_left =
                 NOT_OURS.contains(&name.as_str()) || ["etcd", "log"].contains(&extension(&name));
             if is_hidden || is_left {

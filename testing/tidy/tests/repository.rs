@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use retcd_tidy::{
-    Finding, Tree, callers, cycles, error_texts, manual, references, size, vocabulary,
+    Finding, Tree, callers, cycles, doctests, error_texts, manual, references, size, vocabulary,
 };
 
 static TREE: LazyLock<Tree> =
@@ -12,7 +12,7 @@ static TREE: LazyLock<Tree> =
 /// Beginnings of paths whose words stay, with the reason.
 const OTHER_WORDS: &[(&str, &str)] = &[
     ("crates/console/dist/", "built from `web/`, with the licences of libraries"),
-    ("testing/testkit/tests/data/", "a user in the kept data directories has such a name"),
+    ("testing/system/tests/data/", "a user in the kept data directories has such a name"),
     ("testing/tidy/src/vocabulary.rs", "it lists the words"),
 ];
 
@@ -78,6 +78,11 @@ fn crates_are_small_enough() {
 #[test]
 fn the_modules_of_the_server_form_no_cycle() {
     check("imports point down", cycles::among_modules(&TREE, "crates/server/src/"));
+}
+
+#[test]
+fn all_doctests_run() {
+    check("a crate with `doctest = false` has no doctests", doctests::disabled(&TREE));
 }
 
 fn check(rule: &str, mut findings: Vec<Finding>) {
