@@ -27,6 +27,8 @@ pub mod model;
 mod network;
 mod shorten;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod watch;
 mod workload;
 mod world;
@@ -390,6 +392,26 @@ fn run(plan: Plan, left_out: &BTreeSet<u64>, is_traced: bool) -> Run {
     let violations = std::mem::take(&mut world.environment.checkers.violations);
     let actions = world.environment.actions();
     Run { violations, counts, actions, trace: world.environment.into_trace() }
+}
+
+/// Runs a seed that must pass.
+///
+/// # Panics
+/// A check fails. The message has the shortest history that still fails.
+pub fn check(plan: Plan) -> Counts {
+    let seed = plan.seed;
+    let result = std::panic::catch_unwind(|| simulate(plan, false));
+    if let Ok(Run { violations, counts, .. }) = &result
+        && violations.is_empty()
+    {
+        return *counts;
+    }
+    if let Some(Run { violations, trace, .. }) = shortest(plan) {
+        let is_shown = |line: &&str| !line.contains(" output ");
+        let history: Vec<&str> = trace.lines().filter(is_shown).collect();
+        panic!("seed {seed}: the shortest history found:\n{}\n{violations:#?}", history.join("\n"));
+    }
+    panic!("seed {seed}: {:#?}", result.map(|run| run.violations));
 }
 
 fn counts(world: &World) -> Counts {

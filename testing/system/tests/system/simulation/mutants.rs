@@ -107,7 +107,6 @@ fn find(mutant: Mutant, seed: u64) -> Option<String> {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "what is searched is chosen by environment variables")]
 fn from_environment(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
@@ -123,6 +122,7 @@ fn silence_panics_of_mutants() {
 }
 
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 fn every_mutant_is_found() {
     silence_panics_of_mutants();
     let only = from_environment("SIM_MUTANT");

@@ -4,42 +4,19 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use retcd_sim::{Counts, Plan, Run, shortest, simulate};
+use retcd_sim::{Counts, Plan, Run, check, simulate};
 
 /// How long seeds are run with `LONG_TESTS`: enough for hundreds.
 const DURATION: Duration = Duration::from_secs(20);
 /// So many are always run.
 const SEEDS_MIN: u64 = 100;
 
-#[allow(clippy::disallowed_methods, reason = "the seeds are chosen by environment variables")]
 fn from_environment(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
 }
 
-/// Runs a seed that must be good.
-fn check(plan: Plan) -> Counts {
-    let seed = plan.seed;
-    let result = std::panic::catch_unwind(|| simulate(plan, false));
-    if let Ok(Run { violations, counts, .. }) = &result
-        && violations.is_empty()
-    {
-        return *counts;
-    }
-    if let Some(Run { violations, trace, .. }) = shortest(plan) {
-        let is_shown = |line: &&str| !line.contains(" output ");
-        let history: Vec<&str> = trace.lines().filter(is_shown).collect();
-        panic!("seed {seed}: the shortest history found:\n{}\n{violations:#?}", history.join("\n"));
-    }
-    panic!("seed {seed}: {:#?}", result.map(|run| run.violations));
-}
-
 /// Runs as many seeds as are wanted; with `LONG_TESTS`, as many as fit into `duration`.
-#[allow(
-    clippy::disallowed_types,
-    clippy::print_stdout,
-    reason = "how many seeds are run depends on the time, what they do does not; tests say what they did"
-)]
 fn run_seeds(plan: fn(u64) -> Plan, duration: Duration) -> Counts {
     if let Some(seed) = from_environment("SIM_SEED") {
         let Run { violations, counts, trace, .. } = simulate(plan(seed), true);
@@ -130,14 +107,6 @@ fn lost_disks_and_removals_leave_one_cluster_with_all_data() {
     assert!(seeds < 100 || sum.simultaneous_losses > seeds && sum.removals > seeds / 50, "{sum:?}");
 }
 
-/// A proposal of a wiped host arrives late (4084). A leader's own disk lags (6885). A new leader's commit index is old (8870, 9445).
-#[test]
-fn seeds_with_rare_faults_of_membership_pass() {
-    for seed in [4084, 6885, 8870, 9445] {
-        check(Plan::with_lost_disks(seed));
-    }
-}
-
 /// The same variables choose the seeds.
 #[test]
 fn leaders_that_are_cut_off_answer_nothing_stale() {
@@ -159,17 +128,6 @@ fn encryption_stamps_and_limits_lose_nothing() {
     let sum = run_seeds(Plan::with_protection, Duration::ZERO);
     assert!(sum.acknowledged_writes > sum.runs * 20, "{sum:?}");
     assert!(simulate(Plan::with_protection(2), true) == simulate(Plan::with_protection(2), true));
-}
-
-#[test]
-fn a_seed_always_gives_the_same_history() {
-    for seed in [3, 10, 15] {
-        let first = simulate(Plan::of(seed), true);
-        let second = simulate(Plan::of(seed), true);
-        assert!(first == second, "seed {seed} gave two histories");
-        assert!(first.trace.lines().count() > 1000);
-    }
-    assert_ne!(simulate(Plan::of(4), true).trace, simulate(Plan::of(6), true).trace);
 }
 
 /// The same variables choose the seeds.

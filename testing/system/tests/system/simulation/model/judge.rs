@@ -3,9 +3,9 @@
 use std::io::{BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::LazyLock;
 
 use retcd_sim::model::Line;
+use retcd_testkit::skip_without;
 
 const TLC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../sim/model/tlc.sh");
 /// The script's exit code when a program is missing, or a download fails.
@@ -31,7 +31,6 @@ impl Refusal {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the traces are chosen by environment variables")]
 pub(crate) fn from_environment<T: std::str::FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} cannot be {text}")))
@@ -43,20 +42,13 @@ pub(crate) fn json(line: &Line) -> String {
 
 /// Gets TLC and etcd's model. Without them the tests are skipped, unless the variable `CI` is set.
 pub(crate) fn is_available() -> bool {
-    static IS_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
-        let output = Command::new(TLC).output().unwrap();
-        if output.status.success() {
-            return true;
-        }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let may_skip = from_environment::<String>("CI").is_none();
-        assert!(output.status.code() == Some(MISSING) && may_skip, "{said}");
-        // Not `eprintln`: the test harness keeps what a passed test prints to itself.
-        let notice = format!("skipped: etcd's model of Raft judges no traces: {said}");
-        std::io::stderr().write_all(notice.as_bytes()).unwrap();
-        false
-    });
-    *IS_AVAILABLE
+    let output = Command::new(TLC).output().unwrap();
+    if !output.status.success() {
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(MISSING), "{error}");
+        skip_without(format_args!("TLC and etcd's model of Raft: {}", error.trim()));
+    }
+    output.status.success()
 }
 
 /// Visits all states of a module, within the bounds of its `.cfg` file.
@@ -67,7 +59,6 @@ pub(crate) fn check_module(name: &str) {
 }
 
 /// Judges traces in one run of TLC. `None` stands for an accepted one.
-#[allow(clippy::disallowed_types, reason = "TLC reads a file")]
 pub(crate) fn judge(traces: &[Vec<Line>]) -> Vec<Option<Refusal>> {
     if traces.is_empty() {
         return Vec::new();

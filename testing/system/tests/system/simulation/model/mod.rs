@@ -132,6 +132,7 @@ fn count_lines(trace: &[Line], counts: &mut BTreeMap<&str, usize>) {
 }
 
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 fn the_model_refuses_known_mistakes() {
     if !is_available() {
         return;
