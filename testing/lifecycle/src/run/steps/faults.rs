@@ -107,9 +107,8 @@ impl Run {
         holders.retain(|slot| self.hosts[*slot].is_working());
         for slot in lost {
             let host = &self.hosts[slot];
-            // Without a sign of the cluster, empty hosts rightly bootstrap a new one. The last release takes only an answer as a sign.
-            let is_sign = |it: &usize| host.program == Program::Current || self.hosts[*it].is_seed;
-            let has_sign = self.pin_of(slot).is_some() || holders.iter().any(is_sign);
+            // Without a sign of the cluster, empty hosts rightly bootstrap a new one.
+            let has_sign = self.pin_of(slot).is_some() || !holders.is_empty();
             if has_sign && host.is_retcd() && matches!(host.bootstrap, Bootstrap::Join { .. }) {
                 self.join(slot, true).await?;
             }
