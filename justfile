@@ -1,4 +1,4 @@
-# Tests, formatting, lints and API documentation.
+# The quick tier, formatting, lints and API documentation.
 check:
     .ci/run checks
 
@@ -10,9 +10,13 @@ release *ARCH:
 push *ARGS:
     packaging/push.sh {{ARGS}}
 
-# Tests of all crates, or of one: `just test -p retcd-storage`.
+# The quick tier of all crates, or of one: `just test -p retcd-storage`.
 test *ARGS="--workspace":
     cargo test --locked {{ARGS}}
+
+# Both tiers.
+test-all: test
+    testing/system/run.sh
 
 # Runs clients in other languages against a release build. interop/README.md lists what they need.
 interop:
@@ -55,14 +59,14 @@ lifecycle *ARGS:
 
 # Runs one simulated cluster and prints its trace.
 sim SEED:
-    SIM_SEED={{SEED}} cargo test --locked -p retcd-sim --test simulation clusters_survive -- --nocapture
+    SIM_SEED={{SEED}} cargo test-system clusters_survive -- --nocapture
 
 # Runs for hours: many simulated clusters, deliberate bugs that they must find, etcd's model of Raft, longer faults, etcd's robustness suite.
 prove SEEDS="100000" ROUNDS="25" TRACES="10000":
-    SIM_SEEDS={{SEEDS}} cargo test --release --locked -p retcd-sim --test simulation seeds:: -- --nocapture
-    SIM_MUTANT_SEEDS=10000 cargo test --release --locked -p retcd-sim --test simulation mutants:: -- --nocapture
-    MODEL_TRACES={{TRACES}} cargo test --release --locked -p retcd-sim --test simulation model:: -- --nocapture
+    SIM_SEEDS={{SEEDS}} cargo test-system --profile simulation simulation::seeds:: -- --nocapture
+    SIM_MUTANT_SEEDS=10000 cargo test-system --profile simulation simulation::mutants:: -- --nocapture
+    MODEL_TRACES={{TRACES}} cargo test-system --profile simulation simulation::model:: -- --nocapture
     for bounds in testing/sim/model/Small*.cfg; do testing/sim/model/tlc.sh Small -workers auto -config $(basename $bounds) || exit; done
-    FAULT_SECONDS=60 cargo test --locked -p retcd-testkit --test processes faults:: -- --nocapture
+    FAULT_SECONDS=60 cargo test-system faults:: -- --nocapture
     cargo build --locked --bin etcd --bin etcdctl --bin etcdutl --features retcd-etcd/failpoints
     ETCD_BIN=$PWD/target/debug/etcd ROUNDS={{ROUNDS}} interop/run.sh etcd-robustness

@@ -11,11 +11,13 @@ ETCD_BIN=$(realpath "$ETCD_BIN")
 export COLUMNS=160 ETCD_BIN GOFLAGS="${GOFLAGS:-} -mod=mod" PYTHONDONTWRITEBYTECODE=1 PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python
 cache=$PWD/.cache bad=0 etcd_source=https://raw.githubusercontent.com/etcd-io/etcd/v3.7.4
 mkdir -p "$cache"
+# shellcheck source=packaging/cache.sh
+. ../packaging/cache.sh
 
 # suite NAME TOOL PASS-PATTERN FAIL-PATTERN SKIP-PATTERN: runs the function run_NAME and prints one line.
 suite() {
   local name=$1 log=$cache/$1.log code
-  command -v "$2" >/dev/null || { echo "$name: skipped, there is no \`$2\` here"; return; }
+  command -v "$2" >/dev/null || { echo "$name: skipped, there is no \`$2\` here"; [ -z "${CI:-}" ] || bad=1; return; }
   "run_${name//-/_}" >"$log" 2>&1
   code=$?
   local passed failed skipped
@@ -29,23 +31,23 @@ suite() {
   fi
 }
 
-venv() {
-  cmp -s python/requirements.txt "$cache/venv/installed" || { python3 -m venv "$cache/venv" &&
-    "$cache/venv/bin/pip" install -q -r python/requirements.txt && cp python/requirements.txt "$cache/venv/installed"; }
+# link_venv NAME KEY REQUIREMENT...: links $cache/NAME to a cached Python environment.
+link_venv() {
+  local entry
+  entry=$(cached "interop-$1-$(digest <<<"$(python3 --version) $2")" python_environment "${@:3}") &&
+    rm -rf "${cache:?}/$1" && ln -s "$entry" "$cache/$1"
 }
+venv() { link_venv venv "$(cat python/requirements.txt)" -r python/requirements.txt; }
 sdist() {
   [ -d "$cache/etcd3-0.12.0" ] || { "$cache/venv/bin/pip" download -q --no-deps --no-binary :all: -d "$cache" etcd3==0.12.0 &&
     tar xzf "$cache/etcd3-0.12.0.tar.gz" -C "$cache"; }
 }
-gateway_venv() {
-  cmp -s gateway/requirements.txt "$cache/gateway-venv/installed" || { python3 -m venv "$cache/gateway-venv" &&
-    "$cache/gateway-venv/bin/pip" install -q -r gateway/requirements.txt && cp gateway/requirements.txt "$cache/gateway-venv/installed"; }
-}
+gateway_venv() { link_venv gateway-venv "$(cat gateway/requirements.txt)" -r gateway/requirements.txt; }
 etcd3gw_sdist() {
   [ -d "$cache/etcd3gw-2.7.0" ] || { "$cache/gateway-venv/bin/pip" download -q --no-deps --no-binary :all: -d "$cache" etcd3gw==2.7.0 &&
     tar xzf "$cache/etcd3gw-2.7.0.tar.gz" -C "$cache"; }
 }
-compiler() { command -v protoc || { venv >&2 && echo "$cache/venv/bin/protoc"; }; }
+find_protoc() { command -v protoc || { venv >&2 && echo "$cache/venv/bin/protoc"; }; }
 
 # Go prints the reason for skipping a test on the line before; join both.
 run_go() { (cd go && go test -v -count=1 ./... | awk '/^--- SKIP/ { $0 = $0 last } { last = $0; print }'); }
@@ -116,7 +118,7 @@ run_python_upstream() { venv && sdist && (cd "$cache/etcd3-0.12.0" && PYTHONPATH
 run_node() { (cd node && npm ci --silent && npm test --silent); }
 # Maven prints escape sequences even without colours.
 run_java() { (cd java && mvn -q -B test 2>&1 | sed $'s/\e\\[[0-9;]*m//g'); }
-run_rust() { local protoc; protoc=$(compiler) && (cd rust && PROTOC=$protoc cargo test --locked -- ${INTEROP_ALL:+--include-ignored}); }
+run_rust() { local protoc; protoc=$(find_protoc) && (cd rust && PROTOC=$protoc cargo test --locked -- ${INTEROP_ALL:+--include-ignored}); }
 run_etcd3gw() { gateway_venv && etcd3gw_sdist && (cd "$cache/etcd3gw-2.7.0" && python3 "$OLDPWD/gateway/with_server.py" "$cache/gateway-venv/bin/python" -m pytest $pytest etcd3gw/tests); }
 # Excluded: streams, which do not end; locks and campaigns, which may wait forever; new members, without which there would be no quorum.
 run_openapi() {
@@ -128,14 +130,14 @@ run_openapi() {
 
 # The continuous backup to an object store on this machine, and back after all disks are lost.
 run_object_store() {
-  local port server code
-  [ -x "$cache/moto/bin/moto_server" ] || { python3 -m venv "$cache/moto" && "$cache/moto/bin/pip" install -q 'moto[s3]==5.2.7' flask flask-cors; } || return
+  local port server code moto='moto[s3]==5.2.7'
+  link_venv moto "$moto" "$moto" flask flask-cors || return
   port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
   "$cache/moto/bin/moto_server" -H 127.0.0.1 -p "$port" &
   server=$!
   curl -fsS --retry 50 --retry-connrefused --retry-delay 1 -X PUT "http://127.0.0.1:$port/backups" &&
     (cd .. && AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test AWS_REGION=us-east-1 AWS_ENDPOINT=http://127.0.0.1:$port \
-      BACKUP_URL=s3://backups/cluster cargo test --workspace --locked --test processes comes_back_from_its_backup)
+      BACKUP_URL=s3://backups/cluster cargo test-system comes_back_from_its_backup)
   code=$?
   kill "$server"
   return $code
@@ -153,7 +155,7 @@ run_minio() {
   server=$!
   curl -fsS --retry 50 --retry-connrefused --retry-delay 1 --aws-sigv4 aws:amz:us-east-1:s3 \
     --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -X PUT "$AWS_ENDPOINT_URL/backups" &&
-    (cd .. && BACKUP_URL='s3://backups/~ops/für uns' cargo test --workspace --locked --test processes disasters:: -- --show-output)
+    (cd .. && BACKUP_URL='s3://backups/~ops/für uns' cargo test-system disasters:: -- --show-output)
   code=$?
   kill "$server"
   return $code

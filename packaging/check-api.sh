@@ -3,22 +3,22 @@
 # release may no longer compile, or if a new public type is not `#[non_exhaustive]`.
 # usage: packaging/check-api.sh [COMMIT]
 #
-# The first run compiles two tools into target/tools/api. Both read rustdoc's JSON, whose format changes with the compiler: after
+# The first run compiles two tools into the cache. Both read rustdoc's JSON, whose format changes with the compiler: after
 # an update of Rust, they may need newer versions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 CRATES=(retcd-api retcd-client retcd)
 TOOLS=(cargo-semver-checks@0.51.0 cargo-public-api@0.52.0)
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-tools=$target/tools/api work=$target/api
+# shellcheck source=packaging/cache.sh
+. packaging/cache.sh
+work=$(realpath -m "${CARGO_TARGET_DIR:-target}/api")
 
-if [ "$(cat "$tools/installed" 2>/dev/null)" != "${TOOLS[*]}" ]; then
+install_tools() {
   # Optimization would take longer than it saves.
-  CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo install --quiet --locked --force --root "$tools" --target-dir "$tools/build" \
-    --debug --config 'profile.dev.package."*".opt-level=0' "${TOOLS[@]}"
-  rm -r "$tools/build"
-  echo "${TOOLS[*]}" >"$tools/installed"
-fi
+  CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0 cargo install --quiet --locked --root "$1" --target-dir "$1/build" \
+    --debug --config 'profile.dev.package."*".opt-level=0' "${TOOLS[@]}" && rm -r "$1/build"
+}
+tools=$(cached "api-tools-$(digest <<<"${TOOLS[*]}")" install_tools)
 PATH=$tools/bin:$PATH
 release=$(git rev-parse --verify "${1:-$(cat packaging/last-release)}^{commit}")
 
@@ -36,19 +36,20 @@ document() {
   for crate in "${CRATES[@]}"; do
     if grep -qxF "name = \"$crate\"" "$1"/crates/*/Cargo.toml; then packages+=(--package "$crate"); fi
   done
-  rm -rf "$work/build/doc" "$2"
+  # Cargo compares modification times, so it could take one source's output for the other's.
+  rm -rf "$work/build/doc" "$work"/build/debug/.fingerprint/retcd* "$2"
   (cd "$1" && env -u PROTOC CC=true AR=true RUSTDOC="$work/rustdoc" \
     RUSTDOCFLAGS="-Z unstable-options --output-format json --cap-lints allow" \
-    cargo doc --quiet --locked --lib --no-deps --all-features --target-dir "$work/build" "${packages[@]}")
-  mv "$work/build/doc" "$2"
+    cargo doc --quiet --locked --lib --no-deps --all-features --target-dir "$work/build" "${packages[@]}") &&
+    mv "$work/build/doc" "$2"
 }
 
-old=$work/$release new=$work/current
-if [ ! -d "$old/json" ]; then
-  mkdir -p "$old/source"
-  git archive "$release" | tar x -m -C "$old/source"
-  document "$old/source" "$old/json"
-fi
+document_release() {
+  mkdir "$1/source" && git archive "$release" | tar x -m -C "$1/source" &&
+    document "$1/source" "$1/json" && rm -r "$1/source"
+}
+old=$(cached "api-${release:0:12}-$(compiler)" document_release)
+new=$work/current
 document . "$new"
 
 failed=()

@@ -105,7 +105,7 @@ shellcheck --external-sources packaging/*.sh
 python_files=(packaging/*.py packaging/notices/*.py)
 ruff check --config packaging/helm/pyproject.toml --config 'src = ["packaging/notices"]' --no-cache --quiet "${python_files[@]}"
 ruff format --config packaging/helm/pyproject.toml --no-cache --quiet --diff "${python_files[@]}"
-mypy --config-file packaging/helm/pyproject.toml --cache-dir "$provided/mypy" "${python_files[@]}"
+mypy --config-file packaging/helm/pyproject.toml "${python_files[@]}"
 for manifest in packaging/kubernetes/*.yaml; do kubernetes-validate --strict "$manifest"; done
 
 (cd "$packages" && sha256sum --quiet -c SHA256SUMS)

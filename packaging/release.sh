@@ -6,7 +6,7 @@
 #
 # SIGN is called with the path of SHA256SUMS, as `SIGN='gpg --detach-sign --armor'`.
 # The same commit and the same tools give the same files. Needs rustup, Go, and Python 3.11 with pip; the rest is fetched from their
-# registries into target/tools.
+# registries into the cache.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PROFILE=${PROFILE:-dist} LC_ALL=C TZ=UTC PYTHONDONTWRITEBYTECODE=1
@@ -26,20 +26,17 @@ for field in version appVersion; do
   grep -qxF "$field: $VERSION" packaging/helm/retcd/Chart.yaml || { echo "set $field in the chart's Chart.yaml to $VERSION" >&2 && exit 1; }
 done
 target=${CARGO_TARGET_DIR:-$PWD/target}
-tools=$target/tools packages=$target/packages
+packages=$target/packages
 rm -rf "$packages" "$target/package"
 mkdir -p "$packages"
 
 # zig is the C compiler for both processors and brings musl; nfpm writes the packages; certifi has the CA bundle for the image.
-python_tools="cargo-zigbuild==0.24.1 ziglang==0.17.1 certifi==2026.10.19.post1"
+python_tools=(cargo-zigbuild==0.24.1 ziglang==0.17.1 certifi==2026.10.19.post1)
 nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.0
-if [ "$(cat "$tools/installed" 2>/dev/null)" != "$python_tools $nfpm" ]; then
-  python3 -m venv "$tools"
-  # shellcheck disable=SC2086
-  "$tools/bin/pip" install -q $python_tools
-  GOBIN=$tools/bin go install "$nfpm"
-  echo "$python_tools $nfpm" >"$tools/installed"
-fi
+# shellcheck source=packaging/cache.sh
+. packaging/cache.sh
+install_tools() { python_environment "${python_tools[@]}" "$1" && GOBIN=$1/bin go install "$nfpm"; }
+tools=$(cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" install_tools)
 export PATH=$tools/bin:$PATH
 CERTIFICATES=$("$tools/bin/python" -m certifi)
 export CERTIFICATES

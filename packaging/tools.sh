@@ -1,20 +1,27 @@
 # shellcheck shell=bash
-# Functions that put tools on the PATH, for scripts that run in the root of the repository. They install into target/tools.
-provided=$(realpath -m "${CARGO_TARGET_DIR:-target}/tools/provided")
+# Functions that put cached tools on the PATH, for scripts that run in the root of the repository.
 
-# provide PACKAGE=VERSION PROGRAM...: from conda-forge, with micromamba. Without micromamba the programs must be on the PATH.
+# shellcheck source=packaging/cache.sh
+. packaging/cache.sh
+export MYPY_CACHE_DIR=$PWD/target/mypy
+
+# provide PACKAGE=VERSION PROGRAM...: from conda-forge, with micromamba. Without micromamba the
+# programs must be on the PATH.
 provide() {
-  local package=$1 prefix=$provided/${1/=/-} program
+  local package=$1 entry program
   shift
-  if [ ! -e "$prefix/installed" ] && command -v micromamba >/dev/null; then
-    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$package"
-    touch "$prefix/installed"
+  if command -v micromamba >/dev/null; then
+    entry=$(cached "${package/=/-}" conda_environment "$package") || return
+    PATH=$entry/env/bin:$PATH
   fi
-  PATH=$prefix/bin:$PATH
   for program; do
     command -v "$program" >/dev/null ||
-      { echo "$program is missing: put it on the PATH, or install micromamba, which fetches $package" >&2; exit 1; }
+      { echo "$program is missing: put it on the PATH, or install micromamba, which fetches $package" >&2; return 1; }
   done
+}
+
+conda_environment() {
+  micromamba create --yes --quiet --prefix "$2/env" --override-channels --channel conda-forge "$1"
 }
 
 provide_crane() { provide crane=0.21.6 crane; }
@@ -22,14 +29,11 @@ provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 
 # Linters and validators: shellcheck, and a Python with the packages below.
 provide_checkers() {
-  local python_tools=(
+  local key entry python_tools=(
     "cyclonedx-python-lib[json-validation]==11.12.0" kubernetes-validate==1.37.0 mypy==2.5.0 ruff==0.17.8 types-PyYAML==6.0.12.20261223
   )
-  if [ "$(cat "$provided/python/installed" 2>/dev/null)" != "${python_tools[*]}" ]; then
-    python3 -m venv "$provided/python"
-    "$provided/python/bin/pip" install --quiet --disable-pip-version-check "${python_tools[@]}"
-    echo "${python_tools[*]}" >"$provided/python/installed"
-  fi
+  key=$({ python3 --version && echo "${python_tools[*]}"; } | digest)
+  entry=$(cached "python-checkers-$key" python_environment "${python_tools[@]}")
   provide shellcheck=0.11.0 shellcheck
-  PATH=$provided/python/bin:$PATH
+  PATH=$entry/bin:$PATH
 }

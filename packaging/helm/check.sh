@@ -20,7 +20,7 @@ shellcheck --external-sources packaging/helm/check.sh
 cd packaging/helm
 ruff check --no-cache --quiet checks
 ruff format --no-cache --quiet --diff checks
-mypy --cache-dir "$provided/mypy" checks
+mypy checks
 for values in checks/values/*.yaml; do
   report=$(helm lint --strict retcd --values "$values" 2>&1) || { echo "$report"; echo "helm lint fails with $values"; exit 1; }
 done

@@ -18,7 +18,7 @@ shellcheck --external-sources testing/manual/*.sh
 settings=packaging/helm/pyproject.toml
 ruff check --no-cache --quiet --config $settings testing/manual
 ruff format --no-cache --quiet --diff --config $settings testing/manual
-mypy --cache-dir "$provided/mypy" --config-file $settings testing/manual
+mypy --config-file $settings testing/manual
 
 # The hosts have no route to the outside, and their processes and mounts end with the test.
 unshare --net --pid --mount-proc --fork --kill-child python testing/manual/scenarios.py "$@"

@@ -2,32 +2,26 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
+use std::sync::Once;
 
 use crate::skip::skip_without;
 
-/// Names of the programs that this process has built.
-static BUILT: Mutex<Vec<String>> = Mutex::new(Vec::new());
-
-/// The path of a program of this workspace, in the same target directory as the running test.
+/// The path of a program of this workspace, in the same target directory as the running test. An
+/// example is named `examples/NAME`.
 ///
-/// Builds it first, once per process: Cargo does not build the programs of other packages for a test, and a program of
-/// an earlier build would be tested in place of the current one. With `PROGRAMS_ARE_BUILT` it is taken as it is.
+/// Builds all programs first, once per process, unless `PROGRAMS_ARE_BUILT` is set. Cargo does not
+/// build the programs of other packages for a test, so an outdated one would be tested.
 ///
 /// # Panics
 /// The program cannot be built.
 pub fn binary(name: &str) -> PathBuf {
+    static BUILD: Once = Once::new();
     let profile_dir = profile_dir();
-    let path = profile_dir.join(name);
-    let mut built = BUILT.lock().expect("a failed build ends the test process");
-    if !built.iter().any(|other| other == name) {
-        if std::env::var_os("PROGRAMS_ARE_BUILT").is_none() {
-            build(name, &profile_dir);
-        }
-        built.push(name.to_owned());
+    if std::env::var_os("PROGRAMS_ARE_BUILT").is_none() {
+        BUILD.call_once(|| build_programs(&profile_dir));
     }
-    drop(built);
-    assert!(path.exists(), "{} is missing; run `cargo test`", path.display());
+    let path = profile_dir.join(name);
+    assert!(path.exists(), "{} has not been built", path.display());
     path
 }
 
@@ -39,20 +33,12 @@ pub(crate) fn profile_dir() -> PathBuf {
     dir.expect("tests run from a target directory").to_owned()
 }
 
-/// Cargo builds a program with each test of its package. In this way dependencies have the same features as in a test of the
-/// workspace, and are not built twice.
-fn test_of(name: &str) -> &'static str {
-    match name {
-        "etcd" | "etcdctl" | "etcdutl" => "failed_starts",
-        "etcd-bench" => "workloads",
-        _ => panic!("no program is called {name}"),
-    }
-}
-
-fn build(name: &str, profile_dir: &Path) {
+fn build_programs(profile_dir: &Path) {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["test", "--quiet", "--no-run", "--workspace", "--test", test_of(name)]);
+    // With `--examples`, dependencies have the same features as in tests, and are not built again.
+    command.args(["build", "--quiet", "--locked", "--workspace", "--bins", "--examples"]);
+    command.arg("--target-dir").arg(profile_dir.parent().expect("a target directory"));
     command.current_dir(env!("CARGO_MANIFEST_DIR"));
     // Cargo sets these for the running test. A build script that tracks them would make the server compile again.
     for (variable, _) in std::env::vars_os() {
@@ -61,11 +47,11 @@ fn build(name: &str, profile_dir: &Path) {
             command.env_remove(variable);
         }
     }
-    if profile_dir.file_name().is_some_and(|profile| profile == "release") {
-        command.arg("--release");
+    if let Some(profile) = profile_dir.file_name().filter(|profile| *profile != "debug") {
+        command.arg("--profile").arg(profile);
     }
     let status = command.status().expect("cargo can be run");
-    assert!(status.success(), "building {name} failed: {status}");
+    assert!(status.success(), "building the programs failed: {status}");
 }
 
 /// The server under test: `ETCD_SERVER`, or this workspace's `etcd`.

@@ -6,10 +6,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::skip::skip;
+use crate::skip::skip_without;
 
-/// The exit code of a test program whose test has failed.
-const TEST_FAILED: i32 = 101;
+/// The extension of a file beside the disk, which shows that the test has started on it.
+const STARTED: &str = "started";
 
 /// Runs a test on a disk of so many megabytes, in memory: its directory is passed, and temporary files are there, too.
 ///
@@ -75,14 +75,16 @@ fn fsfreeze(action: &str, dir: &Path) -> bool {
 fn on_own_disk(mount: &str, run: impl FnOnce(&Path)) {
     const DIR: &str = "RETCD_OWN_DISK";
     if let Some(dir) = std::env::var_os(DIR) {
-        return run(Path::new(&dir));
+        let dir = Path::new(&dir);
+        std::fs::write(dir.with_extension(STARTED), "").expect("a file can be written");
+        return run(dir);
     }
     let thread = std::thread::current();
     let test = thread.name().expect("the thread of a test has its name");
     let parent = tempfile::tempdir().expect("a temporary directory can be made");
     let dir = parent.path().join("disk");
     std::fs::create_dir(&dir).expect("a directory can be made");
-    let script = format!("{mount} && exec \"$0\" --exact {test} --nocapture");
+    let script = format!("{mount} && exec \"$0\" --exact {test} --include-ignored --nocapture");
     let program = std::env::current_exe().expect("the test program has a path");
     let status = Command::new("unshare")
         .args(["--mount", "sh", "-c", &script])
@@ -90,9 +92,11 @@ fn on_own_disk(mount: &str, run: impl FnOnce(&Path)) {
         .env(DIR, &dir)
         .env("TMPDIR", &dir)
         .status();
-    match status.map(|status| status.code()) {
-        Ok(Some(0)) => {}
-        Ok(Some(TEST_FAILED) | None) => panic!("the test has failed on its own disk"),
-        Ok(Some(_)) | Err(_) => skip("a disk of its own needs root and unshare"),
+    let has_passed = status.is_ok_and(|status| status.success());
+    if dir.with_extension(STARTED).exists() {
+        assert!(has_passed, "the test has failed on its own disk");
+    } else {
+        assert!(!has_passed, "no test is named {test}");
+        skip_without("root and unshare, to mount a disk");
     }
 }

@@ -1,16 +1,13 @@
 //! Go programs made of etcd's own packages, to test against.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 
 use crate::binaries::profile_dir;
 use crate::skip::skip_without;
 
-/// Held during a build: two tests of one process may want the same program.
-static BUILDING: Mutex<()> = Mutex::new(());
-
-/// Builds the Go program in a directory, for instance `tests/go/wal`; relative ones begin at the crate's own directory,
+/// Builds the Go program in a directory, for instance `go/server/wal`; relative ones begin at the crate's own directory,
 /// in which Cargo runs its tests.
 ///
 /// Returns `None`, and skips the test, on a machine without Go or without the modules that the program needs.
@@ -20,13 +17,15 @@ static BUILDING: Mutex<()> = Mutex::new(());
 pub fn go_program(source: &str) -> Option<PathBuf> {
     let source = Path::new(source);
     assert!(source.join("main.go").exists(), "{} has no program", source.display());
-    let name = source.file_name().expect("the path ends with a name").to_string_lossy();
-    let program = profile_dir().join("go").join(format!("{}-{name}", test_name()));
+    let dir = profile_dir().join("go");
+    let program = dir.join(source.file_name().expect("the path ends with a name"));
+    std::fs::create_dir_all(&dir).expect("the target directory is writable");
+    // Tests in other threads and processes may need the same program.
+    let lock = File::create(program.with_extension("lock")).expect("a lock file can be created");
+    lock.lock().expect("a file can be locked");
     let mut build = Command::new("go");
-    build.current_dir(source).arg("build").arg("-o").arg(&program);
-    let building = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let built = build.output();
-    drop(building);
+    let built =
+        build.current_dir(source).args(["build", "-buildvcs=false", "-o"]).arg(&program).output();
     match built {
         Err(error) => skip_without(format_args!("Go, which cannot be run: {error}")),
         Ok(output) if output.status.success() => return Some(program),
@@ -38,15 +37,4 @@ pub fn go_program(source: &str) -> Option<PathBuf> {
         }
     }
     None
-}
-
-/// The name of the running test program, so that no other one writes the same file. Without the hash that Cargo
-/// appends, since Go links only what has changed.
-fn test_name() -> String {
-    let test = std::env::current_exe().expect("a running test has a path");
-    let name = test.file_name().expect("a program has a name").to_string_lossy().into_owned();
-    match name.rsplit_once('-') {
-        Some((name, _hash)) => name.to_owned(),
-        None => name,
-    }
 }

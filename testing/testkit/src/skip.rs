@@ -1,9 +1,11 @@
 //! Tests that cannot run on this machine. When the test program ends, it prints which they were.
+//! nextest hides that output, so they are appended to the file `SKIPPED_TESTS` instead, if it is set.
 //!
 //! Where the variable `CI` is set, everything that can be installed has to be there: then such a test fails.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::fs::File;
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
@@ -22,6 +24,11 @@ pub fn skip_without(what: impl Display) {
 pub fn skip(reason: impl Display) {
     let thread = std::thread::current();
     let line = format!("skipped: {}: {reason}\n", thread.name().unwrap_or("a test"));
+    if let Some(path) = std::env::var_os("SKIPPED_TESTS") {
+        let file = File::options().append(true).create(true).open(path);
+        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        return written.expect("SKIPPED_TESTS names a writable file");
+    }
     let mut skipped = SKIPPED.lock().unwrap_or_else(PoisonError::into_inner);
     if skipped.is_empty() {
         at_exit(print_skipped);

@@ -10,6 +10,7 @@ import { fill } from './data';
 import { button, confirm, differences, go, insist, item, row, value, visible, visit } from './steps';
 
 const ETCD = process.env['ETCD_REAL'] && `${process.env['ETCD_REAL']}/etcd`;
+if (process.env['CI'] && !ETCD) throw new Error('these tests need ETCD_REAL, a directory with etcd');
 const NEEDS_RETCD = 'This view needs a retcd member.';
 
 const tile = (page: Page, name: string) => page.getByRole('group', { name, exact: true });

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Keeps data of a release for tests/processes/upgrade.rs: NAME.tar.gz, a data dir with a little of everything, and NAME.txt, what
+# Keeps data of a release for tests/system/server/upgrade.rs: NAME.tar.gz, a data dir with a little of everything, and NAME.txt, what
 # that release itself answers about it.
 # usage: make.sh DIRECTORY-OF-ITS-PROGRAMS NAME
 # If there is a file NAME.keys, the data is encrypted with it, and has a limit.

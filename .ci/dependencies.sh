@@ -1,0 +1,38 @@
+# shellcheck shell=bash
+# Keeps compiled third-party crates in the cache. No output of this workspace's crates is kept, and
+# Cargo still checks the fingerprint of everything that is restored.
+
+# The second one is that of packaging/check-api.sh.
+BUILD_DIRS=(debug api/build/debug)
+
+dependencies_key() {
+  echo "crates-$(compiler)-$({ grep '^checksum' Cargo.lock && cat Cargo.toml .cargo/config.toml; } | digest)"
+}
+
+restore_dependencies() {
+  local entry
+  entry=${cache_root:?}/$(dependencies_key)
+  if [ -e "$entry/.complete" ] && [ ! -e target/debug ]; then
+    mkdir -p target
+    cp -a "$entry"/* target
+  fi
+}
+
+# An entry takes gigabytes, so only the newest is kept.
+save_dependencies() {
+  local key
+  key=$(dependencies_key)
+  cached "$key" copy_dependencies >/dev/null
+  find "$cache_root" -maxdepth 1 -name 'crates-*' ! -name "$key" ! -name "$key.lock" -exec rm -r {} +
+}
+
+# Every file of a compilation unit has the hash of the unit's fingerprint directory in its name.
+copy_dependencies() (
+  cd target || exit
+  for dir in "${BUILD_DIRS[@]}"; do
+    [ -d "$dir" ] || continue
+    hashes=$(find "$dir/.fingerprint" -mindepth 1 -maxdepth 1 ! -name 'retcd-*' ! -name 'protobuf-build-*' | sed 's/.*-//')
+    find "$dir"/{.fingerprint,build,deps} -mindepth 1 -maxdepth 1 | grep -F "$hashes" |
+      xargs cp -a --parents -t "$1" || exit
+  done
+)
