@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use retcd_api::error::Code;
 use retcd_telemetry::rpc::Rpc;
 
-use super::line::{Line, TEXT_BYTES_MAX};
-use super::prefetch::prefetch;
-use super::subject::Subject;
+use crate::line::{Line, TEXT_BYTES_MAX};
+use crate::prefetch::prefetch;
+use crate::subject::Subject;
 
 #[derive(Default)]
-pub(super) struct Calls {
+pub(crate) struct Calls {
     heads: Vec<Head>,
     /// For each call its user, address, keys with their range ends, names and error message; each with a `u16` length prefix.
     texts: Vec<u8>,
@@ -35,22 +35,22 @@ struct Head {
 }
 
 impl Calls {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         size_of_val(&*self.heads) + self.texts.len() + self.operations.len()
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.heads.clear();
         self.texts.clear();
         self.operations.clear();
     }
 
     #[inline]
-    pub(super) fn push(&mut self, line: &Line<'_>) {
+    pub(crate) fn push(&mut self, line: &Line<'_>) {
         let Line { started, took, user, address, rpc, subject, revision, error } = *line;
         let (mut ranges, mut names) = (0, 0);
         self.push_text(user);
@@ -98,7 +98,7 @@ impl Calls {
         }
     }
 
-    pub(super) fn for_each(&self, mut take: impl FnMut(&Line<'_>)) {
+    pub(crate) fn for_each(&self, mut take: impl FnMut(&Line<'_>)) {
         let mut rest = &self.texts[..];
         let mut next = || {
             let (len, after) = rest.split_first_chunk().expect("the head has counted the texts");

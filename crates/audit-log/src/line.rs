@@ -7,27 +7,27 @@ use retcd_api::error::Code;
 use retcd_go_format::time::format_rfc3339;
 use retcd_telemetry::rpc::Rpc;
 
-use super::subject::Subject;
+use crate::subject::Subject;
 
 /// Longer strings are truncated, and end with `…`.
-pub(super) const TEXT_BYTES_MAX: usize = 1024;
+pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Line<'a> {
-    pub(crate) started: Instant,
-    pub(crate) took: Duration,
-    pub(crate) user: &'a [u8],
-    pub(crate) address: &'a [u8],
-    pub(crate) rpc: Rpc,
-    pub(crate) subject: &'a Subject<'a>,
+pub struct Line<'a> {
+    pub started: Instant,
+    pub took: Duration,
+    pub user: &'a [u8],
+    pub address: &'a [u8],
+    pub rpc: Rpc,
+    pub subject: &'a Subject<'a>,
     /// 0 if the call has no revision.
-    pub(crate) revision: i64,
+    pub revision: i64,
     /// The status code and message of a failed call.
-    pub(crate) error: Option<(Code, &'a [u8])>,
+    pub error: Option<(Code, &'a [u8])>,
 }
 
 /// Formats the lines of calls that ended shortly before the formatter was created.
-pub(super) struct Formatter {
+pub(crate) struct Formatter {
     /// The creation time, on the monotonic clock and on the wall clock.
     created: Instant,
     since_epoch: Duration,
@@ -37,13 +37,13 @@ pub(super) struct Formatter {
 }
 
 impl Formatter {
-    pub(super) fn now() -> Self {
+    pub(crate) fn now() -> Self {
         let since_epoch =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         Formatter { created: Instant::now(), since_epoch, second: u64::MAX, prefix: Vec::new() }
     }
 
-    pub(super) fn append(&mut self, line: &Line<'_>, out: &mut Vec<u8>) {
+    pub(crate) fn append(&mut self, line: &Line<'_>, out: &mut Vec<u8>) {
         let ended = (self.since_epoch + line.took).saturating_sub(self.created - line.started);
         if self.second != ended.as_secs() {
             self.second = ended.as_secs();
@@ -178,7 +178,7 @@ fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
 
 #[cfg(test)]
 impl<'a> Line<'a> {
-    pub(super) fn example(subject: &'a Subject<'a>) -> Self {
+    pub(crate) fn example(subject: &'a Subject<'a>) -> Self {
         let (started, took) = (Instant::now(), Duration::from_micros(1500));
         let (user, address) = (b"ci", b"10.0.0.1:4000");
         Line { started, took, user, address, rpc: Rpc::Put, subject, revision: 7, error: None }

@@ -5,7 +5,7 @@
 /// Prefetches the memory at `address`, which need not be valid. Does nothing except on x86-64.
 #[inline]
 #[allow(unsafe_code, reason = "std has no safe function for it yet")]
-pub(crate) fn prefetch<T>(address: *const T) {
+pub fn prefetch<T>(address: *const T) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: every x86-64 has the instruction. It neither faults nor changes what the program sees.
     unsafe {

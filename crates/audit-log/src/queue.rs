@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::calls::Calls;
-use super::line::{Formatter, Line};
+use crate::calls::Calls;
+use crate::line::{Formatter, Line};
 
 /// The queue's capacity: over half a second of calls at full load. Further lines are dropped.
 const BYTES_MAX: usize = 8 << 20;
@@ -19,7 +19,7 @@ const PIECE_BYTES: usize = 128 << 10;
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(crate) struct Queue {
+pub struct Queue {
     state: Mutex<State>,
     changed: Condvar,
     dropped: AtomicU64,
@@ -34,7 +34,7 @@ struct State {
 
 impl Queue {
     #[inline]
-    pub(crate) fn push(&self, line: &Line<'_>) {
+    pub fn push(&self, line: &Line<'_>) {
         let mut state = self.state.lock();
         if state.calls.bytes() >= BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
@@ -46,11 +46,11 @@ impl Queue {
         state.calls.push(line);
     }
 
-    pub(super) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         let mut state = self.state.lock();
         state.is_finishing = true;
         self.changed.notify_all();
@@ -58,7 +58,7 @@ impl Queue {
     }
 
     /// The writer thread's loop: formats and writes the queued calls until [`finish`](Self::finish).
-    pub(super) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
+    pub(crate) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
         let (mut calls, mut piece) = (Calls::default(), Vec::new());
         let (mut has_failed, mut reported) = (false, 0);
         while self.take(&mut calls) {

@@ -6,14 +6,14 @@ use retcd_state_machine::mvcc::KeyRange;
 use retcd_telemetry::metrics::is_read_only_txn;
 use retcd_telemetry::rpc::{Effect, Rpc};
 
-use super::line::TEXT_BYTES_MAX;
+use crate::line::TEXT_BYTES_MAX;
 
 /// Deeper transactions are refused before they are served.
 const TXN_LEVELS_MAX: usize = 64;
 
 /// The effect of a call, which for two methods depends on the request.
 #[inline]
-pub(super) fn effect(rpc: Rpc, request: &Bytes) -> Effect {
+pub(crate) fn effect(rpc: Rpc, request: &Bytes) -> Effect {
     match rpc {
         Rpc::Txn if is_read_only_txn(request) => Effect::Read,
         // The action is GET.
@@ -26,27 +26,27 @@ pub(super) fn effect(rpc: Rpc, request: &Bytes) -> Effect {
 type Range<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Subject<'a> {
+pub struct Subject<'a> {
     /// Most calls have a single range, which needs no allocation.
     first: Option<Range<'a>>,
     others: Vec<Range<'a>>,
     /// The key is a prefix.
     is_prefix: bool,
     /// Names of users and roles, or URLs of members.
-    pub(super) names: Vec<&'a [u8]>,
+    pub(crate) names: Vec<&'a [u8]>,
     /// The field name and the ID of a lease or a member.
-    pub(super) id: Option<(&'static str, u64)>,
+    pub(crate) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
-    pub(super) succeeded: Option<bool>,
+    pub(crate) succeeded: Option<bool>,
     /// A transaction's operation on each range, as a field number of `RequestOp`.
-    pub(super) operations: Vec<u8>,
+    pub(crate) operations: Vec<u8>,
     /// How many ranges [`truncate`](Self::truncate) has removed.
-    pub(super) omitted: u32,
+    pub(crate) omitted: u32,
 }
 
 impl<'a> Subject<'a> {
     /// Parses a call. `answer` is the response without its header. The field numbers are those in `proto/`.
-    pub(crate) fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
+    pub fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
         let names = |numbers: &[u32]| numbers.iter().map(|field| bytes(request, *field)).collect();
         let none = Subject::default();
         match rpc {
@@ -105,7 +105,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    pub(super) fn of_range(key: &'a [u8], end: &'a [u8]) -> Self {
+    pub(crate) fn of_range(key: &'a [u8], end: &'a [u8]) -> Self {
         Subject { first: Some((key, end)), ..Subject::default() }
     }
 
@@ -144,7 +144,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Keeps the first range, and as many others as fit into `bytes_max`.
-    pub(crate) fn truncate(&mut self, bytes_max: usize) {
+    #[inline]
+    pub fn truncate(&mut self, bytes_max: usize) {
         /// The JSON overhead per range: quotes, commas and the operation's name.
         const RANGE_BYTES: usize = 16;
         let mut bytes = 0;
@@ -160,19 +161,21 @@ impl<'a> Subject<'a> {
     }
 
     #[inline]
-    pub(super) fn add_range(&mut self, range: Range<'a>) {
+    pub(crate) fn add_range(&mut self, range: Range<'a>) {
         match self.first {
             None => self.first = Some(range),
             Some(_) => self.others.push(range),
         }
     }
 
-    pub(crate) fn ranges(&self) -> impl Iterator<Item = Range<'a>> {
+    #[inline]
+    pub fn ranges(&self) -> impl Iterator<Item = Range<'a>> {
         self.first.iter().chain(&self.others).copied()
     }
 
     /// Whether the call has no keys, or has keys under one of these prefixes. An empty list matches all keys.
-    pub(crate) fn concerns(&self, prefixes: &[String]) -> bool {
+    #[inline]
+    pub fn concerns(&self, prefixes: &[String]) -> bool {
         let overlaps = |prefix: &[u8], (key, end): Range<'_>| {
             key.starts_with(prefix)
                 || KeyRange::new(key, end).contains(prefix)

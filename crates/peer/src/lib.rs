@@ -51,6 +51,7 @@ mod ids;
 pub mod joining;
 mod kept_connections;
 mod metrics;
+mod minor_version;
 mod network;
 mod outbox;
 mod own_requests;
@@ -80,6 +81,7 @@ pub use callbacks::{
 pub use chunks::{ChunkSender, Chunks, chunks};
 pub use ids::Ids;
 pub use kept_connections::ConnectionPool;
+pub use minor_version::Minor;
 pub use network::Network;
 pub use shared::Settings;
 pub use snapshot_stream::snapshot_index;

@@ -11,7 +11,7 @@ use retcd_net::{Dialer, Stream, Url};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use super::{Report, Topic};
+use crate::{Report, Topic};
 
 /// A certificate that expires within this time gets a warning.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -19,7 +19,7 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 const PIPE_BYTES: usize = 1 << 20;
 
 /// Returns the dialer for other members, unless its settings are refused.
-pub(super) async fn check(config: &Config, report: &mut Report) -> Option<Dialer> {
+pub(crate) async fn check(config: &Config, report: &mut Report) -> Option<Dialer> {
     let client = settings(config, "client", &config.client_security, report);
     let urls =
         [&config.listen_client_urls, &config.listen_client_http_urls, &config.listen_metrics_urls];

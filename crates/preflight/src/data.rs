@@ -13,6 +13,9 @@ use retcd_api::walpb;
 use retcd_config::Config;
 use retcd_conversion::{DryRun, History, LiveFile, check_storage_version, open_stored};
 use retcd_replica::start;
+use retcd_startup::bootstrap;
+use retcd_startup::files::{database_options, state_machine_config};
+use retcd_startup::member_profile::MemberProfile;
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, meta, parse_number};
@@ -24,10 +27,7 @@ use retcd_storage::fs::{DryRunFs, RealFs};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Replayed};
 
-use super::{Contents, Report, Topic};
-use crate::bootstrap;
-use crate::member_profile::MemberProfile;
-use crate::server::{database_options, state_machine_config};
+use crate::{Contents, Report, Topic};
 
 /// An error is final after so many consecutive reads have returned it.
 const EQUAL_ERRORS: usize = 4;
@@ -39,26 +39,26 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 type AnyError = Box<dyn std::error::Error>;
 
 /// What the dry run has found out about a migration.
-pub(super) struct Migration {
-    pub(super) is_restore: bool,
-    pub(super) database: DryRun,
+pub(crate) struct Migration {
+    pub(crate) is_restore: bool,
+    pub(crate) database: DryRun,
     /// The size of etcd's database.
-    pub(super) source_bytes: u64,
+    pub(crate) source_bytes: u64,
     /// The state afterwards, without keys.
-    pub(super) state: Reader,
+    pub(crate) state: Reader,
     /// The size of the entries that the start reads.
-    pub(super) log_bytes: u64,
+    pub(crate) log_bytes: u64,
     /// The other members, if they may run etcd 3.4.
-    pub(super) old_peers: Vec<Member>,
+    pub(crate) old_peers: Vec<Member>,
 }
 
 /// Returns `None` if there is nothing to convert, or if the database cannot be read.
-pub(super) fn check_data_dir(
+pub(crate) fn check_data_dir(
     config: &Config,
     keys: &Keys,
     report: &mut Report,
 ) -> Option<Migration> {
-    report.require(Topic::Data, crate::exclusive_dir::check(config));
+    report.require(Topic::Data, retcd_startup::exclusive_dir::check(config));
     let layout = report.require(Topic::Data, MemberProfile::of(config))?.layout;
     let path = layout.backend_path();
     let is_converted = report.require(Topic::Data, is_lmdb(&path))?;
@@ -127,7 +127,7 @@ fn check_owner(config: &Config, state: &Reader, own: u64, report: &mut Report) {
 }
 
 /// Returns `None` if the snapshot cannot be read.
-pub(super) fn check_snapshot(
+pub(crate) fn check_snapshot(
     path: &Path,
     config: &Config,
     keys: &Keys,

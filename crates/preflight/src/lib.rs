@@ -1,7 +1,7 @@
 //! Pre-flight check: a dry run of a member's start, for `etcdutl check`.
 //!
 //! It calls the functions of the real start, but collects their errors. It changes no file, takes no lock and binds no port. A new
-//! refusal in `server/start.rs` or `bootstrap.rs` needs a call here.
+//! refusal in `server/src/server/start.rs` or [`retcd_startup`] needs a call here.
 //!
 //! | file | checks |
 //! |---|---|
@@ -22,9 +22,9 @@ use std::path::{Path, PathBuf};
 
 use retcd_config::{Diagnosis, Sources};
 use retcd_ports::runtime;
+use retcd_startup::bootstrap;
 
 pub use self::report::{Contents, Estimate, Finding, Report, Topic};
-use crate::bootstrap;
 
 /// The data to check. By default it is the data directory of the configuration.
 #[derive(Debug, Default)]

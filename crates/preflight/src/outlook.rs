@@ -5,10 +5,10 @@ use retcd_conversion::Version;
 use retcd_go_format::size::format as size;
 use retcd_net::Url;
 
-use super::data::Migration;
-use super::{Report, Topic};
+use crate::data::Migration;
+use crate::{Report, Topic};
 
-pub(super) fn describe(config: &Config, migration: &Migration, report: &mut Report) {
+pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Report) {
     let version = migration.state.cluster_version().and_then(|text| text.parse::<Version>().ok());
     let has_v2_api = version.is_none_or(|version| version <= Version::V3_5);
     if migration.is_restore && has_v2_api {

@@ -12,8 +12,8 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::wal::SEGMENT_BYTES;
 
-use super::data::Migration;
-use super::{Estimate, Report, Topic, check_writable, existing_ancestor};
+use crate::data::Migration;
+use crate::{Estimate, Report, Topic, check_writable, existing_ancestor};
 
 /// With less free space the log cannot create even its smallest segment.
 const LOG_BYTES_MIN: u64 = SEGMENT_BYTES / 8;
@@ -26,7 +26,7 @@ const RECORD_MEMORY_BYTES: u64 = 160;
 const BYTES_PER_SECOND: u64 = 150_000_000;
 const RECORDS_PER_SECOND: u64 = 500_000;
 
-pub(super) fn check(config: &Config, migration: &Migration, report: &mut Report) {
+pub(crate) fn check(config: &Config, migration: &Migration, report: &mut Report) {
     let (database, records) = (migration.database.size, migration.database.records);
     let database_bytes = database.file_bytes + database.reserve_bytes;
     // A restore creates the first segment, too.

@@ -6,15 +6,14 @@ use retcd_backup::BackupLocation;
 use retcd_config::logging::{self, LineOutput, Output};
 use retcd_config::{Config, Warning};
 use retcd_ports::connection_limit::Shares;
+use retcd_startup::auth_file;
 use retcd_storage::encryption::{Keys, Source};
 use retcd_tokens::Tokens;
 
-use super::{Report, Topic, check_writable, existing_ancestor};
-use crate::server::Error;
-use crate::services::required_auth;
+use crate::{Report, Topic, check_writable, existing_ancestor};
 
 /// Returns the encryption keys; none if they cannot be read.
-pub(super) fn check(config: &Config, report: &mut Report) -> Keys {
+pub(crate) fn check(config: &Config, report: &mut Report) -> Keys {
     for ignored in config.warnings.iter().filter_map(Warning::ignored_setting) {
         report.warn(Topic::Settings, ignored);
     }
@@ -28,15 +27,16 @@ pub(super) fn check(config: &Config, report: &mut Report) -> Keys {
     report.require(Topic::Settings, Shares::new(1 + config.client_threads()));
     let tokens = Tokens::load(&config.auth_token);
     report.require(Topic::Settings, tokens.map_err(|error| format!("--auth-token: {error}")));
-    report.require(Topic::Settings, required_auth::check_file(config));
+    report.require(Topic::Settings, auth_file::check(config));
     for output in config.log.outputs.iter().chain(config.access_log.iter().map(|log| &log.output)) {
         report.require(Topic::Settings, check_output(output));
     }
     if let Some(backup) = &config.backup {
+        let with_flag = |error: retcd_backup::Error| format!("--backup-url: {error}");
         let keys = backup.key_file.as_deref().map(retcd_backup::Keys::read).transpose();
-        report.require(Topic::Settings, keys.map_err(Error::Backup));
+        report.require(Topic::Settings, keys.map_err(with_flag));
         let location = BackupLocation::new(&backup.location, &config.data_dir);
-        report.require(Topic::Settings, location.map_err(Error::Backup));
+        report.require(Topic::Settings, location.map_err(with_flag));
     }
     let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
     let keys = source.and_then(|source| report.require(Topic::Settings, source.read()));

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use retcd_ports::listeners::Listeners;
 use tokio_util::sync::CancellationToken;
 
-pub use crate::bootstrap::Files;
 use crate::control::Control;
-pub use crate::lifeline::Failed;
+pub use retcd_startup::Files;
+pub use retcd_startup::lifeline::Failed;
 
 /// Everything that [`run`](crate::server::run) needs beside the configuration.
 pub struct Host {

@@ -7,9 +7,9 @@ use retcd_replica::replacement::{self, Reason, Refusal, Task};
 use retcd_state_machine::cluster::Vacancy;
 use retcd_storage::data_dir::Layout;
 
-use super::{History, PAUSE, ask_vacancy, forget, load, save};
 use crate::node::leader_requests::Unknown;
 use crate::services::Services;
+use retcd_startup::replacement::{History, PAUSE, ask_vacancy, forget, load, save};
 
 const WAITING_FOR_DATA: &str =
     "this member has joined, and waits until it has all data from the others";

@@ -8,17 +8,15 @@
 //! from the other members, close the proposal queue, let the commit thread finish what is in it, flush the database,
 //! unlock the data dir. A halt drops all connections instead of the first five steps.
 
-mod announced_urls;
 mod client_thread;
 mod error;
-mod files;
 mod key_rotation;
-mod mounts;
 mod start;
 mod threads;
 
 use std::sync::Arc;
 
+use retcd_audit_log::AccessLog;
 use retcd_config::Config;
 use retcd_net::Bound;
 use retcd_peer::Callbacks;
@@ -27,28 +25,26 @@ use retcd_ports::client_threads::ClientThreads;
 use retcd_ports::connection_limit::{ConnectionLimit, Shares};
 use retcd_ports::listeners::{ClientListener, Listeners, Scope, TlsMode};
 use retcd_ports::runtime;
+use retcd_startup::waiting_ports::READY_TIMEOUT;
 use retcd_state_machine::backend::Failure;
+use retcd_storage_thread::{Importer, damage, encryption};
 use retcd_telemetry::traces::Tracer;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use self::error::Error;
-pub(crate) use self::files::{database_options, state_machine_config};
 use self::threads::Threads;
-use crate::access_log::AccessLog;
 use crate::background::{self, Inconsistent};
 use crate::control::Control;
-use crate::database_files::MemberFiles;
+use crate::database_transfer::{CheckedReceiver, MemberFiles};
 use crate::host::{Host, Supervisor};
 use crate::node::background_commit;
 use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
+use crate::replacement;
 use crate::services::peer_requests::PeerService;
 use crate::services::{Services, conditions, inspection, limits, required_auth};
-use crate::storage_thread::Importer;
-use crate::waiting_ports::READY_TIMEOUT;
-use crate::{damage, encryption, etcd_members, replacement};
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -287,7 +283,7 @@ impl Member {
             inbox: Arc::new(NodeInbox { node: self.services.node.clone() }),
             requests: Arc::new(PeerService { services: self.services.clone() }),
             snapshot_source: Arc::new(self.services.node.exporter()),
-            snapshot_receiver: Arc::new(etcd_members::CheckedReceiver {
+            snapshot_receiver: Arc::new(CheckedReceiver {
                 importer: self.importer.clone(),
                 node: self.services.node.clone(),
             }),

@@ -8,7 +8,7 @@ use retcd_config::Config;
 use retcd_net::Url;
 
 /// `known_peer_urls` are this member's URLs in the cluster membership. After the first start they override the flag.
-pub(super) fn check(config: &Config, client_urls: &[String], known_peer_urls: Option<Vec<String>>) {
+pub fn check(config: &Config, client_urls: &[String], known_peer_urls: Option<Vec<String>>) {
     let peer_urls =
         known_peer_urls.unwrap_or_else(|| config.initial_advertise_peer_urls.to_strings());
     let listening: Vec<&Url> = config.listen_peer_urls.iter().collect();

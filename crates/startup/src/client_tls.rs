@@ -3,7 +3,7 @@
 use retcd_client::Tls;
 use retcd_net::tls::Settings;
 
-pub(crate) fn from_settings(settings: &Settings, skips_verification: bool) -> Tls {
+pub fn from_settings(settings: &Settings, skips_verification: bool) -> Tls {
     let mut tls = Tls::new();
     if !settings.client_cert_file.as_os_str().is_empty() {
         tls = tls.identity_files(&settings.client_cert_file, &settings.client_key_file);

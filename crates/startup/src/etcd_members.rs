@@ -1,18 +1,13 @@
-//! Checks for incompatible etcd members: those that run 3.4 or older, and those with v2 API keys.
+//! The check for etcd members that run 3.4 or older.
 
-use std::io;
 use std::time::Duration;
 
 use retcd_config::Config;
 use retcd_net::{Dialer, Url};
+use retcd_peer::Minor;
 use retcd_peer::client::Client;
-use retcd_peer::{BoxFuture, IncomingSnapshot, SnapshotReceiver};
 use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
-
-use crate::background::Minor;
-use crate::node::NodeHandle;
-use crate::storage_thread::Importer;
 
 /// A member that is down must not delay a start for long.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,22 +30,4 @@ pub(crate) async fn find_old(
     }
     let is_old = |version: &str| Minor::parse(version).is_some_and(|it| it < Minor::OLDEST_PEER);
     requests.join_all().await.into_iter().flatten().find(|(_, version)| is_old(version))
-}
-
-/// Receives snapshots, but fails the member instead of accepting one that contains v2 API keys.
-pub(crate) struct CheckedReceiver {
-    pub(crate) importer: Importer,
-    pub(crate) node: NodeHandle,
-}
-
-impl SnapshotReceiver for CheckedReceiver {
-    fn receive(&self, incoming: IncomingSnapshot) -> BoxFuture<io::Result<()>> {
-        let snapshot = incoming.message.snapshot.as_ref();
-        let Some(Err(error)) = snapshot.map(retcd_conversion::check_snapshot) else {
-            return self.importer.receive(incoming);
-        };
-        let refusal = io::Error::other(error.to_string());
-        self.node.fail(&error.into());
-        Box::pin(std::future::ready(Err(refusal)))
-    }
 }

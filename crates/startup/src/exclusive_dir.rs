@@ -27,7 +27,7 @@ pub enum Error {
     File(#[from] data_dir::Error),
 }
 
-pub(crate) fn check(config: &Config) -> Result<(), Error> {
+pub fn check(config: &Config) -> Result<(), Error> {
     let Some(dir) = &config.exclusive_dir else { return Ok(()) };
     let layouts = [Layout::new(&config.data_dir, None), Layout::of_arbiter(&config.data_dir)];
     for database in layouts.iter().map(Layout::backend_path) {

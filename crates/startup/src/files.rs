@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use retcd_api::error::RpcError;
 use retcd_api::walpb;
 use retcd_config::Config;
 use retcd_consensus::InitialState;
@@ -11,21 +12,70 @@ use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::{self, DataDir, Layout};
-use retcd_storage::encryption::Keys;
+use retcd_storage::encryption::{Keys, Source};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
+use retcd_storage_thread::encryption::{self, Encryption};
+use retcd_storage_thread::{self as storage_thread, damage};
+use retcd_telemetry::reminder::Reminder;
 
-use super::Error;
-use crate::bootstrap::{self, Boot, StartContext};
-use crate::reminder::Reminder;
+use crate::bootstrap::{self, Boot};
+use crate::context::StartContext;
+use crate::member_profile::MemberProfile;
 use crate::replacement::{self, Prepared};
-use crate::{damage, storage_thread};
+use crate::waiting_ports::WaitingPorts;
 
 /// The interval between two checkpoints of a long lease's remaining time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
+/// Why the member's files cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    DataDir(#[from] data_dir::Error),
+    #[error(transparent)]
+    Bootstrap(#[from] bootstrap::Error),
+    #[error(transparent)]
+    Failure(#[from] Failure),
+    #[error(transparent)]
+    Backend(#[from] backend::Error),
+    #[error(
+        "{damage}; `etcdutl recover` creates a new cluster from what is intact in this data directory and in others"
+    )]
+    Unforced { damage: String },
+    #[error(transparent)]
+    Replacement(#[from] replacement::Error),
+}
+
+impl Error {
+    /// Whether the error means that the member's files are damaged.
+    fn is_damage(&self) -> bool {
+        match self {
+            Error::Bootstrap(error) => error.is_damage(),
+            Error::Failure(failure) => failure.is_damage,
+            Error::Backend(error) => error.is_damage(),
+            _ => false,
+        }
+    }
+}
+
+/// Reads the encryption keys. While that is retried, `ports` tells clients the reason.
+pub async fn load_keys(
+    config: &Config,
+    profile: &MemberProfile,
+    ports: WaitingPorts<'_>,
+) -> Result<Encryption, encryption::Error> {
+    let settings = encryption::Settings {
+        source: Source::of(&config.encryption.key_file, &config.encryption.key_command),
+        layout: &profile.layout,
+        holds_keys: profile.holds_keys,
+        has_unencrypted_backup: config.backup.as_ref().is_some_and(|it| it.key_file.is_none()),
+    };
+    Encryption::load(settings, &|reason| ports.set_reason(reason, RpcError::NoLeader)).await
+}
+
 /// Locks the data dir. If `waits` is set, retries while another process holds the lock: the previous one may still be exiting.
-pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
+pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
     const PAUSE: Duration = Duration::from_millis(100);
     let mut warning = Reminder::default();
     loop {
@@ -46,7 +96,7 @@ pub(super) fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Er
 
 /// Reads the member's files. If they are damaged, or a damage note says so, the member is replaced and starts with empty files,
 /// or the start fails. This is decided only at startup: a running member reports damage and exits.
-pub(super) fn boot(
+pub fn boot(
     config: &Config,
     data_dir: &DataDir,
     context: &StartContext<'_>,
@@ -147,14 +197,14 @@ fn try_boot(
     Ok((boot, backend.expect("the state machine was opened")))
 }
 
-pub(super) fn backend_options(config: &Config, context: &StartContext<'_>) -> backend::Options {
+pub fn backend_options(config: &Config, context: &StartContext<'_>) -> backend::Options {
     backend::Options {
         map_bytes: context.files.map_bytes,
         ..database_options(config, context.keys)
     }
 }
 
-pub(crate) fn database_options(config: &Config, keys: &Keys) -> backend::Options {
+pub fn database_options(config: &Config, keys: &Keys) -> backend::Options {
     backend::Options {
         compresses: config.compresses_values(),
         expands_up_to: (!config.compress_values)
@@ -163,10 +213,7 @@ pub(crate) fn database_options(config: &Config, keys: &Keys) -> backend::Options
     }
 }
 
-pub(crate) fn state_machine_config(
-    config: &Config,
-    holds_keys: bool,
-) -> retcd_state_machine::Config {
+pub fn state_machine_config(config: &Config, holds_keys: bool) -> retcd_state_machine::Config {
     let minimum_ttl =
         config.heartbeat_interval * u32::try_from(config.election_ticks()).unwrap_or(u32::MAX) * 3
             / 2;

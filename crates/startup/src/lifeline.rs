@@ -5,17 +5,17 @@ use std::sync::Arc;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-/// The fields come from the [`Host`](crate::host::Host).
+/// The fields come from the server's `Host`.
 #[derive(Clone)]
-pub(crate) struct Lifeline {
-    pub(crate) report_failure: Arc<dyn Fn(Failed) + Send + Sync>,
-    pub(crate) stop: CancellationToken,
-    pub(crate) halt: CancellationToken,
+pub struct Lifeline {
+    pub report_failure: Arc<dyn Fn(Failed) + Send + Sync>,
+    pub stop: CancellationToken,
+    pub halt: CancellationToken,
 }
 
 impl Lifeline {
     /// Runs a startup task, unless the member is stopped or halted first.
-    pub(crate) fn block_on<T, E: From<Cancelled>>(
+    pub fn block_on<T, E: From<Cancelled>>(
         &self,
         runtime: &Runtime,
         task: impl Future<Output = Result<T, E>>,

@@ -1,6 +1,6 @@
 //! [`MemberProfile`]: how a member's kind changes what it stores and serves. No other file of the server reads `--arbiter`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use prost::Message;
 use retcd_api::etcdserverpb::Metadata;
@@ -10,31 +10,31 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
-use crate::shadow::record::Record;
+use crate::shadow_record::Record;
 
 const SEGMENT_BYTES_MIN: u64 = 4_000_000;
 /// A longer log gets larger segments, since a reader keeps all of them open.
 const SEGMENTS_MAX: u64 = 150;
 
-pub(crate) struct MemberProfile {
+pub struct MemberProfile {
     /// The kind that the flags ask for. The cluster may have added an observer that has no such flag.
-    pub(crate) kind: MemberKind,
+    pub kind: MemberKind,
     /// Without keys, a member neither serves data nor compares it with other members.
-    pub(crate) holds_keys: bool,
-    pub(crate) layout: Layout,
+    pub holds_keys: bool,
+    pub layout: Layout,
     pub(crate) segment_bytes: u64,
     /// WAL bytes that an arbiter keeps for lagging members. `None`: `--max-wals` applies.
-    pub(crate) retained_log_bytes: Option<u64>,
+    pub retained_log_bytes: Option<u64>,
     /// Applied entries that stay in memory for followers that lag.
-    pub(crate) catch_up_entries: u64,
+    pub catch_up_entries: u64,
     /// The client URLs to publish. Clients that use all members skip a member without any.
-    pub(crate) client_urls: Vec<String>,
+    pub client_urls: Vec<String>,
 }
 
 impl MemberProfile {
     /// # Errors
     /// The data directory has the files of another kind of member.
-    pub(crate) fn of(config: &Config) -> Result<Self, OtherKind> {
+    pub fn of(config: &Config) -> Result<Self, OtherKind> {
         let dir = &config.data_dir;
         let (member, arbiter) = (Layout::new(dir, config.wal_dir.clone()), Layout::of_arbiter(dir));
         let is_used = |layout: &Layout| wal::exists(&RealFs, &layout.wal_dir());
@@ -77,7 +77,7 @@ impl MemberProfile {
 }
 
 /// The member ID in the WAL's metadata.
-pub(crate) fn own_id(layout: &Layout) -> Option<u64> {
+pub fn own_id(layout: &Layout) -> Option<u64> {
     let mut log = wal::Reader::open(&RealFs, &layout.wal_dir()).ok()?;
     while let Some(item) = log.next_item().ok()? {
         if item.kind == wal::RecordType::Metadata {
@@ -98,37 +98,4 @@ pub enum OtherKind {
     Shadow(PathBuf),
     #[error("{} has the files of a member that is not a shadow: give the shadow a new data directory", .0.display())]
     NoShadow(PathBuf),
-}
-
-/// How many WAL segments in `dir` hold the newest `log_bytes`. Uses the file sizes, since a large write extends a segment.
-/// Returns 0 (keep all) if `dir` cannot be read.
-pub(crate) fn segments_kept(dir: &Path, log_bytes: u64) -> usize {
-    let Ok(files) = std::fs::read_dir(dir) else { return 0 };
-    let mut segments: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
-    segments.retain(|path| path.extension().is_some_and(|ending| ending == "wal"));
-    segments.sort();
-    let mut bytes = 0;
-    let is_needed = |path: &&PathBuf| {
-        let newer = bytes;
-        bytes += path.metadata().map_or(0, |file| file.len());
-        newer < log_bytes
-    };
-    // The newest segment is preallocated and may be empty, so its size does not count.
-    1 + segments.iter().rev().skip(1).take_while(is_needed).count()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fewer_segments_stay_if_they_are_long() {
-        for (bytes, kept) in [(SEGMENT_BYTES_MIN, 15), (20_000_000, 4)] {
-            let dir = tempfile::tempdir().unwrap();
-            for name in (10..40).map(|number| format!("{number}.wal")).chain(["9.tmp".to_owned()]) {
-                std::fs::File::create(dir.path().join(name)).unwrap().set_len(bytes).unwrap();
-            }
-            assert_eq!(segments_kept(dir.path(), 56_000_000), kept);
-        }
-    }
 }

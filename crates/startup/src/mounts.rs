@@ -9,16 +9,16 @@ use std::time::Duration;
 use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_storage::data_dir::{Layout, has_member_files};
+use retcd_telemetry::reminder::Reminder;
 
 use crate::lifeline::Cancelled;
-use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
 const MOUNT_UNITS: &str = "/etc/systemd/system";
 const POLL: Duration = Duration::from_millis(500);
 
 /// Waits while the member's files may be on a disk that is not mounted.
-pub(super) async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(), Cancelled> {
+pub async fn wait(config: &Config, ports: WaitingPorts<'_>) -> Result<(), Cancelled> {
     let mut warning = Reminder::default();
     while let Some(mount_point) = missing_mount(config) {
         let reason = format!(

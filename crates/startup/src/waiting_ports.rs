@@ -28,12 +28,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 /// How long the member waits for a leader before it serves without one. It still becomes ready later.
-pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(5);
+pub const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections per listener. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
 
 /// Serves the ports from the first [`set_reason`](Self::set_reason) until it is dropped.
-pub(crate) struct WaitingPorts<'a> {
+pub struct WaitingPorts<'a> {
     config: &'a Config,
     listeners: &'a [ClientListener],
     began: Instant,
@@ -49,7 +49,7 @@ struct WaitingHost {
 }
 
 impl<'a> WaitingPorts<'a> {
-    pub(crate) fn new(config: &'a Config, listeners: &'a [ClientListener]) -> Self {
+    pub fn new(config: &'a Config, listeners: &'a [ClientListener]) -> Self {
         WaitingPorts { config, listeners, began: Instant::now(), serving: Mutex::default() }
     }
 

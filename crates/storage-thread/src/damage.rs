@@ -8,7 +8,7 @@
 //!  the next start                              ─► reads note and files, and decides
 //! ```
 //!
-//! At the next start, [`server`](crate::server) and [`replacement`](crate::replacement) decide how to handle the note.
+//! At the next start, `startup/src/files.rs` decides how to handle the note.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ const REPLACED_SECS: i64 = 2;
 
 /// Collects damage reports; clones share them. The default reporter is for a member that is never replaced, and leaves no note.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Reporter(Arc<Shared>);
+pub struct Reporter(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -37,36 +37,36 @@ struct Shared {
 
 impl Reporter {
     /// For a member that is replaced when its files are damaged.
-    pub(crate) fn new(data_dir: &Path) -> Self {
+    pub fn new(data_dir: &Path) -> Self {
         let data_dir = Some(data_dir.to_path_buf());
         Reporter(Arc::new(Shared { data_dir, reported: SetOnce::new() }))
     }
 
     /// Whether the next start may replace this member.
-    pub(crate) fn is_enabled(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.0.data_dir.is_some()
     }
 
     /// Reports damage that no answer to a client depends on: the member keeps serving until it can be replaced. Only the
     /// first report counts.
-    pub(crate) fn report(&self, damage: String) {
+    pub fn report(&self, damage: String) {
         if !self.0.reported.initialized() {
             tracing::error!(damage, "files of this member are damaged");
             let _ = self.0.reported.set(damage);
         }
     }
 
-    pub(crate) fn first_report(&self) -> Option<&str> {
+    pub fn first_report(&self) -> Option<&str> {
         self.0.reported.get().map(String::as_str)
     }
 
     /// Waits for a report.
-    pub(crate) async fn reported(&self) -> &str {
+    pub async fn reported(&self) -> &str {
         self.0.reported.wait().await
     }
 
     /// Leaves a note for the next start, durably. Returns true if the note was written.
-    pub(crate) fn leave_note(&self, damage: &str) -> bool {
+    pub fn leave_note(&self, damage: &str) -> bool {
         let Some(data_dir) = &self.0.data_dir else { return false };
         let written = write_durably(&data_dir.join(NOTE), damage.as_bytes());
         if let Err(error) = &written {
@@ -78,7 +78,7 @@ impl Reporter {
 
 /// The damage note of an earlier run.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Note {
+pub enum Note {
     /// Damage in the member's files, which may have been repaired since.
     Files(String),
     /// The data differed from that of a majority. A check of the files cannot detect this.
@@ -86,10 +86,10 @@ pub(crate) enum Note {
 }
 
 /// The note's text if this member's data differ from a majority's.
-pub(crate) const OTHER_DATA: &str = "the data of this member differ from those of the others";
+pub const OTHER_DATA: &str = "the data of this member differ from those of the others";
 
 /// Reads the note of an earlier run, even if the note itself is damaged.
-pub(crate) fn read_note(layout: &Layout) -> Option<Note> {
+pub fn read_note(layout: &Layout) -> Option<Note> {
     let path = layout.data_dir().join(NOTE);
     let text = String::from_utf8_lossy(&std::fs::read(&path).ok()?).into_owned();
     if !text.starts_with(OTHER_DATA) {
@@ -105,7 +105,7 @@ pub(crate) fn read_note(layout: &Layout) -> Option<Note> {
 ///
 /// # Errors
 /// I/O.
-pub(crate) fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
+pub fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
     let path = data_dir.join(NOTE);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -118,7 +118,7 @@ pub(crate) fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
 ///
 /// # Errors
 /// I/O.
-pub(crate) fn write_durably(path: &Path, content: &[u8]) -> Result<(), data_dir::Error> {
+pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), data_dir::Error> {
     let write = || {
         let temporary = path.with_extension("tmp");
         let mut file = File::create(&temporary)?;

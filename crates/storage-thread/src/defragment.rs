@@ -7,14 +7,11 @@ use retcd_config::logging;
 use retcd_state_machine::backend::{Backend, Failure, Size};
 use retcd_storage::backend::{Error, LmdbBackend};
 
-use super::handle::Reply;
+use crate::handle::Reply;
 
 /// Defragments the database of a member that does not serve yet, if its free pages have `threshold_bytes` or more. If
 /// that fails, the member starts with the file as it is.
-pub(crate) fn defragment_at_start(
-    backend: &LmdbBackend,
-    threshold_bytes: u64,
-) -> Result<(), Failure> {
+pub fn defragment_at_start(backend: &LmdbBackend, threshold_bytes: u64) -> Result<(), Failure> {
     let size = backend.size()?;
     if size.total_bytes - size.in_use_bytes >= threshold_bytes {
         let running = Defragmentation::start(backend)?;
@@ -33,25 +30,25 @@ pub(crate) fn defragment_at_start(
 }
 
 /// A running defragmentation and its waiters.
-pub(super) struct Defragmentation {
+pub(crate) struct Defragmentation {
     started: Instant,
     before: Size,
     waiting: Vec<Reply<()>>,
 }
 
 impl Defragmentation {
-    pub(super) fn start(backend: &LmdbBackend) -> Result<Self, Failure> {
+    pub(crate) fn start(backend: &LmdbBackend) -> Result<Self, Failure> {
         tracing::info!("starting defragment");
         let before = backend.size()?;
         Ok(Defragmentation { started: Instant::now(), before, waiting: Vec::new() })
     }
 
-    pub(super) fn add(&mut self, reply: Reply<()>) {
+    pub(crate) fn add(&mut self, reply: Reply<()>) {
         self.waiting.push(reply);
     }
 
     /// Logs the result and answers the waiters. After an error the database is unchanged.
-    pub(super) fn end(self, error: Option<&Error>, backend: &LmdbBackend) -> Result<(), Failure> {
+    pub(crate) fn end(self, error: Option<&Error>, backend: &LmdbBackend) -> Result<(), Failure> {
         let (before, after) = (self.before, backend.size()?);
         let diff = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
         match error {

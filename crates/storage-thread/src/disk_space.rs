@@ -20,7 +20,7 @@ use retcd_storage::wal::Shortage;
 
 /// Whether this member's files can grow, as reported by the threads that write them.
 #[derive(Debug, Default)]
-pub(crate) struct DiskSpace {
+pub struct DiskSpace {
     log: Shortage,
     /// A log write waits for free space.
     is_log_full: AtomicBool,
@@ -30,24 +30,28 @@ pub(crate) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(crate) fn new(log: Shortage) -> Self {
+    pub fn new(log: Shortage) -> Self {
         DiskSpace { log, ..DiskSpace::default() }
     }
 
-    pub(crate) fn is_log_short(&self) -> bool {
+    #[inline]
+    pub fn is_log_short(&self) -> bool {
         self.log.is_on() || self.is_log_full()
     }
 
-    pub(crate) fn is_log_full(&self) -> bool {
+    #[inline]
+    pub fn is_log_full(&self) -> bool {
         self.is_log_full.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_database_short(&self) -> bool {
+    #[inline]
+    pub fn is_database_short(&self) -> bool {
         self.is_database_short.load(Ordering::Relaxed)
     }
 
     /// Returns true if the value changed.
-    pub(crate) fn set_log_full(&self, is_full: bool) -> bool {
+    #[inline]
+    pub fn set_log_full(&self, is_full: bool) -> bool {
         set(&self.is_log_full, is_full)
     }
 
@@ -57,12 +61,14 @@ impl DiskSpace {
     }
 
     /// Refuses a write that needs space while the disk is full.
-    pub(crate) fn check(&self) -> Result<(), RpcError> {
+    #[inline]
+    pub fn check(&self) -> Result<(), RpcError> {
         self.shortage().map_or(Ok(()), |text| Err(RpcError::other(Code::ResourceExhausted, text)))
     }
 
     /// The error message for clients and operators, if the log or the database is short of space.
-    pub(crate) fn shortage(&self) -> Option<&'static str> {
+    #[inline]
+    pub fn shortage(&self) -> Option<&'static str> {
         if self.is_log_short() {
             Some(LOG_IS_FULL)
         } else if self.is_database_short() {
@@ -74,7 +80,7 @@ impl DiskSpace {
 
     /// Whether a leader should transfer the leadership now. It does so once per shortage, because the other disks may be full
     /// too.
-    pub(crate) fn may_hand_over(&self) -> bool {
+    pub fn may_hand_over(&self) -> bool {
         if self.shortage().is_none() {
             self.has_handed_over.store(false, Ordering::Relaxed);
             return false;
@@ -82,7 +88,7 @@ impl DiskSpace {
         !self.has_handed_over.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn handed_over(&self) {
+    pub fn handed_over(&self) {
         self.has_handed_over.store(true, Ordering::Relaxed);
     }
 }

@@ -1,7 +1,7 @@
 //! [`Encryption`]: the keys of the data directory while the member runs.
 //!
 //! A task reloads the keys periodically. A new current key is used for new data at once, and the storage thread retires the
-//! former keys (`storage_thread/rekeying.rs`). The remaining work is derived from the files, so a crash loses no step.
+//! former keys (`rekeying.rs`). The remaining work is derived from the files, so a crash loses no step.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,18 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use retcd_api::error::RpcError;
 use retcd_api::retcdpb::EncryptionState;
-use retcd_config::Config;
 use retcd_storage::backend::{self, LmdbBackend};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::{KeyId, KeyList, Keys, Source, SourceError};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
-
-use crate::member_profile::MemberProfile;
-use crate::waiting_ports::WaitingPorts;
 
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between runs of the key command. A key service may meter its calls.
@@ -41,47 +36,55 @@ pub enum Error {
     Backend(#[from] backend::Error),
 }
 
+/// What [`Encryption::load`] needs to know about the member.
+pub struct Settings<'a> {
+    /// The file or command that provides the keys.
+    pub source: Option<Source>,
+    pub layout: &'a Layout,
+    /// False for an arbiter.
+    pub holds_keys: bool,
+    /// Causes a warning if the data directory is encrypted.
+    pub has_unencrypted_backup: bool,
+}
+
 /// The default has no keys.
 #[derive(Default)]
-pub(crate) struct Encryption {
-    pub(crate) keys: Keys,
+pub struct Encryption {
+    pub keys: Keys,
     source: Option<Source>,
     /// Why the last attempt to read the keys has failed.
-    pub(crate) problem: Mutex<Option<String>>,
+    pub problem: Mutex<Option<String>>,
     /// Former keys that files may still be encrypted with.
     former: Mutex<Vec<KeyId>>,
     /// The number of key changes, which also reveals a change back to an earlier key.
     changes: AtomicU64,
     /// Log segments use former keys, and can be removed only after newer entries are written.
-    pub(crate) needs_entries: AtomicBool,
+    pub needs_entries: AtomicBool,
     /// Key rotation may purge log entries up to this index. An arbiter must keep the entries that other members lack.
-    pub(crate) purgeable_index: AtomicU64,
+    pub purgeable_index: AtomicU64,
 }
 
 impl Encryption {
     /// Reads the keys, and checks that none that the WAL or the database needs is missing.
-    pub(crate) async fn load(
-        config: &Config,
-        profile: &MemberProfile,
-        ports: WaitingPorts<'_>,
-    ) -> Result<Self, Error> {
-        let source = Source::of(&config.encryption.key_file, &config.encryption.key_command);
+    /// `report_wait` gets the reason each time a failed key command is retried.
+    pub async fn load(settings: Settings<'_>, report_wait: &dyn Fn(&str)) -> Result<Self, Error> {
+        let Settings { source, layout, holds_keys, has_unencrypted_backup } = settings;
         let keys = match &source {
-            Some(source) => Keys::new(&read_at_start(source, ports).await?),
+            Some(source) => Keys::new(&read_at_start(source, report_wait).await?),
             None => Keys::default(),
         };
-        let mut former = wal::check_keys(&RealFs, &profile.layout.wal_dir(), &keys)?;
-        former.extend(LmdbBackend::check_keys(&profile.layout.backend_path(), &keys)?);
+        let mut former = wal::check_keys(&RealFs, &layout.wal_dir(), &keys)?;
+        former.extend(LmdbBackend::check_keys(&layout.backend_path(), &keys)?);
         let encryption = Encryption {
             keys,
             source,
-            purgeable_index: AtomicU64::new(if profile.holds_keys { u64::MAX } else { 0 }),
+            purgeable_index: AtomicU64::new(if holds_keys { u64::MAX } else { 0 }),
             ..Encryption::default()
         };
         encryption.add_former(former);
         if encryption.is_on() {
             tracing::info!(key_id = %encryption.keys.current(), "new data is encrypted");
-            if config.backup.as_ref().is_some_and(|backup| backup.key_file.is_none()) {
+            if has_unencrypted_backup {
                 tracing::warn!(
                     "the data directory is encrypted, but the backup is not: set --backup-key-file"
                 );
@@ -91,16 +94,16 @@ impl Encryption {
     }
 
     /// Whether the member was given any keys.
-    pub(crate) fn has_source(&self) -> bool {
+    pub fn has_source(&self) -> bool {
         self.source.is_some()
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    pub fn is_on(&self) -> bool {
         self.keys.current() != KeyId::NONE
     }
 
     /// The current key, and how often it has changed.
-    pub(crate) fn current(&self) -> (KeyId, u64) {
+    pub fn current(&self) -> (KeyId, u64) {
         let _no_change = self.former.lock();
         (self.keys.current(), self.changes.load(Ordering::Relaxed))
     }
@@ -149,14 +152,14 @@ impl Encryption {
         Ok(())
     }
 
-    pub(crate) fn state(&self) -> EncryptionState {
+    pub fn state(&self) -> EncryptionState {
         let (mut state, current) = (EncryptionState::default(), self.keys.current());
         state.key_id = if current == KeyId::NONE { String::new() } else { current.to_string() };
         state.is_changing = !self.former.lock().is_empty();
         state
     }
 
-    pub(crate) fn sample(&self, metrics: &Metrics) {
+    pub fn sample(&self, metrics: &Metrics) {
         metrics.encryption_key.clear();
         let former = self.former.lock();
         let current = [(self.keys.current(), "current")];
@@ -175,7 +178,10 @@ fn kept_files(layout: &Layout) -> impl Iterator<Item = PathBuf> {
     files.filter(move |file| is_kept(&file.file_name().to_string_lossy())).map(|file| file.path())
 }
 
-async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyList, SourceError> {
+async fn read_at_start(
+    source: &Source,
+    report_wait: &dyn Fn(&str),
+) -> Result<KeyList, SourceError> {
     let mut first_failure = None;
     loop {
         match read(source).await {
@@ -185,7 +191,7 @@ async fn read_at_start(source: &Source, ports: WaitingPorts<'_>) -> Result<KeyLi
             {
                 let reason = format!("waiting for the encryption keys: {error}");
                 tracing::warn!("{reason}");
-                ports.set_reason(&reason, RpcError::NoLeader);
+                report_wait(&reason);
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             result => return result,
@@ -208,7 +214,7 @@ async fn read(source: &Source) -> Result<KeyList, SourceError> {
 }
 
 /// Periodically reloads the keys from their file or command. Runs until it is dropped.
-pub(crate) async fn follow_source(encryption: Arc<Encryption>) {
+pub async fn follow_source(encryption: Arc<Encryption>) {
     let Some(source) = encryption.source.clone().filter(Source::can_be_read_again) else { return };
     let interval = if matches!(source, Source::File(_)) { FILE_INTERVAL } else { COMMAND_INTERVAL };
     loop {

@@ -53,7 +53,7 @@ pub(crate) enum Error {
 
 impl Error {
     /// Whether the cause was a lack of disk space or file descriptors, so that a retry may succeed.
-    pub(super) fn is_shortage(&self) -> bool {
+    pub(crate) fn is_shortage(&self) -> bool {
         match self {
             Error::Io { source, .. }
             | Error::Conversion(retcd_conversion::Error::Io { source, .. }) => is_shortage(source),
@@ -74,7 +74,7 @@ impl Error {
     }
 
     /// Whether the error means that the member's own files are damaged.
-    pub(super) fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         match self {
             Error::Backend(error) | Error::Conversion(retcd_conversion::Error::Backend(error)) => {
                 error.is_damage()
@@ -86,7 +86,7 @@ impl Error {
         }
     }
 
-    pub(super) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_path_buf();
         move |source| Error::Io { operation, path, source }
     }

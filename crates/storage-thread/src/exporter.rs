@@ -21,10 +21,10 @@ use retcd_storage::backend::Pinned;
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::error::Error;
-use super::exports::Hold;
-use super::handle::StorageHandle;
 use crate::damage;
+use crate::error::Error;
+use crate::exports::Hold;
+use crate::handle::StorageHandle;
 
 /// The maximum size of a piece of the file. A few pieces are queued for the connection.
 const PIECE_BYTES_MAX: usize = 128 << 10;
@@ -34,7 +34,7 @@ const EXPORT_BYTES: usize = 2 << 20;
 
 /// Opens exports. Clones share the limits.
 #[derive(Clone)]
-pub(crate) struct Exporter {
+pub struct Exporter {
     storage: StorageHandle,
     metrics: Arc<Metrics>,
     damage: damage::Reporter,
@@ -42,7 +42,7 @@ pub(crate) struct Exporter {
 
 /// The recipient of an export, which determines its format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Destination {
+pub enum Destination {
     Member(Encoding),
     /// Gets a bbolt file.
     Client,
@@ -51,25 +51,21 @@ pub(crate) enum Destination {
 }
 
 /// A database that is being sent.
-pub(crate) struct Export {
+pub struct Export {
     /// The applied index, term and Raft configuration of the exported state.
-    pub(crate) state: DurableState,
+    pub state: DurableState,
     /// The membership, encoded as the data of a Raft snapshot.
-    pub(crate) membership: Vec<u8>,
+    pub membership: Vec<u8>,
     /// For example `3.7.0`; empty for a database older than 3.6.
-    pub(crate) storage_version: String,
+    pub storage_version: String,
     /// The length of the file.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The file, in pieces of up to 128 KiB.
-    pub(crate) chunks: Chunks,
+    pub chunks: Chunks,
 }
 
 impl Exporter {
-    pub(crate) fn new(
-        storage: StorageHandle,
-        metrics: Arc<Metrics>,
-        damage: damage::Reporter,
-    ) -> Self {
+    pub fn new(storage: StorageHandle, metrics: Arc<Metrics>, damage: damage::Reporter) -> Self {
         Exporter { storage, metrics, damage }
     }
 
@@ -90,7 +86,7 @@ impl Exporter {
     ///
     /// # Errors
     /// As [`for_member`](Self::for_member), and when there are too many exports to clients, or too little memory.
-    pub(crate) async fn for_client(&self, destination: Destination) -> Result<Export, RpcError> {
+    pub async fn for_client(&self, destination: Destination) -> Result<Export, RpcError> {
         let permits = self.storage.exports().to_clients.clone();
         let permit = permits.try_acquire_owned().map_err(|_| {
             RpcError::other(Code::ResourceExhausted, "too many snapshots are being taken")
@@ -128,7 +124,7 @@ impl Exporter {
 ///
 /// # Errors
 /// A disk failure or damaged data.
-pub(crate) fn snapshot_of(state: &Pinned) -> Result<Option<Snapshot>, Failure> {
+pub fn snapshot_of(state: &Pinned) -> Result<Option<Snapshot>, Failure> {
     let Some(DurableState { index, term, conf_state }) = durable_state(state)? else {
         return Ok(None);
     };

@@ -17,9 +17,9 @@ const LINGER: Duration = Duration::from_secs(30);
 
 /// The exports of a member. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Exports {
-    pub(super) to_members: Arc<Semaphore>,
-    pub(super) to_clients: Arc<Semaphore>,
+pub struct Exports {
+    pub(crate) to_members: Arc<Semaphore>,
+    pub(crate) to_clients: Arc<Semaphore>,
     /// The log index that each export to a member holds, by hold number.
     holds: Arc<Mutex<BTreeMap<u64, Held>>>,
 }
@@ -44,13 +44,13 @@ impl Default for Exports {
 impl Exports {
     /// The lowest index of a state that is being sent to a member, or was sent recently. The log must keep the entries
     /// after it. The commit loop calls this in every turn.
-    pub(crate) fn lowest_index(&self) -> Option<u64> {
+    pub fn lowest_index(&self) -> Option<u64> {
         let mut holds = self.holds.lock();
         if holds.is_empty() { None } else { lowest(&mut holds, Instant::now()) }
     }
 
     /// Registers an export to a member.
-    pub(crate) fn hold(&self, index: u64) -> Hold {
+    pub fn hold(&self, index: u64) -> Hold {
         let mut holds = self.holds.lock();
         let number = holds.last_key_value().map_or(0, |(number, _)| number + 1);
         holds.insert(number, Held { index, until: None });
@@ -66,14 +66,14 @@ fn lowest(holds: &mut BTreeMap<u64, Held>, now: Instant) -> Option<u64> {
 
 /// A registered export. Dropped before [`complete`](Self::complete), it is removed at once.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub struct Hold {
     exports: Exports,
     number: u64,
 }
 
 impl Hold {
     /// Marks the database as sent. The hold then lasts for another [`LINGER`].
-    pub(crate) fn complete(self) {
+    pub fn complete(self) {
         self.complete_at(Instant::now());
     }
 

@@ -13,16 +13,16 @@ const DEFERRED_BYTES_MAX: usize = 64 << 10;
 const IDLE_TIME: Duration = Duration::from_millis(750);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FlushPolicy {
+pub struct FlushPolicy {
     /// The time between periodic flushes.
-    pub(crate) interval: Duration,
+    pub interval: Duration,
     /// The longest time between flushes, including deferrals.
-    pub(crate) interval_max: Duration,
+    pub interval_max: Duration,
 }
 
 impl FlushPolicy {
     /// How long a periodic flush waits before it is considered again; `None` if it runs now.
-    pub(super) fn deferral(
+    pub(crate) fn deferral(
         self,
         pending_bytes: usize,
         since_flush: Duration,

@@ -14,16 +14,16 @@ use retcd_state_machine::mvcc::HashKv;
 use retcd_storage::backend::{LmdbBackend, Pinned, PinnedFile};
 use tokio::sync::{oneshot, watch};
 
-use super::exports::Exports;
 use crate::disk_space::DiskSpace;
+use crate::exports::Exports;
 
 /// Requests that may wait for the storage thread. A client that finds the queue full is refused.
 const REQUESTS_MAX: usize = 64;
 
 /// Takes the result of a request, or why it was refused.
-pub(super) type Reply<T> = oneshot::Sender<Result<T, RpcError>>;
+pub(crate) type Reply<T> = oneshot::Sender<Result<T, RpcError>>;
 
-pub(super) enum Request {
+pub(crate) enum Request {
     Flush,
     Hash(Reply<Result<u32, Failure>>),
     HashKv(i64, Reply<Result<HashKv, ReadError>>),
@@ -36,17 +36,17 @@ pub(super) enum Request {
 }
 
 /// A request to install a received database, with the channels to the commit loop, which waits for it.
-pub(super) struct Install {
+pub(crate) struct Install {
     /// The index of the database's Raft snapshot.
-    pub(super) index: u64,
-    pub(super) taken: SyncSender<Result<Arc<LmdbBackend>, Failure>>,
+    pub(crate) index: u64,
+    pub(crate) taken: SyncSender<Result<Arc<LmdbBackend>, Failure>>,
     /// Gets a message when the state machine uses the new database; closed without one if that failed.
-    pub(super) installed: Receiver<()>,
+    pub(crate) installed: Receiver<()>,
 }
 
 /// The storage thread's interface for other threads.
 #[derive(Clone)]
-pub(crate) struct StorageHandle {
+pub struct StorageHandle {
     requests: SyncSender<Request>,
     is_flush_requested: Arc<AtomicBool>,
     is_abandoned: Arc<AtomicBool>,
@@ -65,7 +65,8 @@ pub(crate) struct StorageHandle {
 
 impl StorageHandle {
     /// Called when the commit loop has applied the entries up to `index`. Requests a flush if a Raft snapshot is due.
-    pub(crate) fn applied(&self, index: u64) {
+    #[inline]
+    pub fn applied(&self, index: u64) {
         *self.last_apply.lock() = Instant::now();
         let due = self.snapshot_due.load(Ordering::Relaxed);
         // Request the flush only once: the storage thread then sets the index of the next snapshot.
@@ -76,60 +77,61 @@ impl StorageHandle {
     }
 
     /// Records that the log is durable up to `index`.
-    pub(crate) fn set_logged_index(&self, index: u64) {
+    #[inline]
+    pub fn set_logged_index(&self, index: u64) {
         self.logged_index.store(index, Ordering::Release);
     }
 
     /// Requests a flush now. Never waits.
-    pub(crate) fn flush_soon(&self) {
+    #[inline]
+    pub fn flush_soon(&self) {
         if !self.is_flush_requested.swap(true, Ordering::AcqRel) {
             // With a full queue the thread is awake anyway, and checks the flag after each request.
             let _ = self.requests.try_send(Request::Flush);
         }
     }
 
-    pub(crate) async fn hash(&self) -> Result<Result<u32, Failure>, RpcError> {
+    pub async fn hash(&self) -> Result<Result<u32, Failure>, RpcError> {
         self.request(Request::Hash).await
     }
 
-    pub(crate) async fn hash_kv(
-        &self,
-        revision: i64,
-    ) -> Result<Result<HashKv, ReadError>, RpcError> {
+    pub async fn hash_kv(&self, revision: i64) -> Result<Result<HashKv, ReadError>, RpcError> {
         self.request(|reply| Request::HashKv(revision, reply)).await
     }
 
-    pub(crate) async fn defragment(&self) -> Result<Result<(), Failure>, RpcError> {
+    pub async fn defragment(&self) -> Result<Result<(), Failure>, RpcError> {
         self.request(Request::Defragment).await.map(Ok)
     }
 
     /// Writes everything that was applied until now to the database, and pins that state.
-    pub(crate) async fn pin(&self) -> Result<Result<Pinned, Failure>, RpcError> {
+    pub async fn pin(&self) -> Result<Result<Pinned, Failure>, RpcError> {
         self.request(Request::Pin).await
     }
 
     /// Like [`pin`](Self::pin), for reading the raw file.
-    pub(crate) async fn pin_file(&self) -> Result<Result<PinnedFile, Failure>, RpcError> {
+    pub async fn pin_file(&self) -> Result<Result<PinnedFile, Failure>, RpcError> {
         self.request(Request::PinFile).await
     }
 
     /// Refreshes the known size of the database to include writes older than 100 ms, as in etcd. A busy disk is not waited for.
-    pub(crate) async fn measure(&self) {
+    pub async fn measure(&self) {
         const TIMEOUT: Duration = Duration::from_millis(100);
         drop(tokio::time::timeout(TIMEOUT, self.request(Request::Measure)).await);
     }
 
     /// Whether the log and the database file can grow.
-    pub(crate) fn disk_space(&self) -> &DiskSpace {
+    #[inline]
+    pub fn disk_space(&self) -> &DiskSpace {
         &self.disk_space
     }
 
-    pub(super) fn memory(&self) -> &Arc<MemoryBudget> {
+    pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
         &self.memory
     }
 
     /// The running exports.
-    pub(crate) fn exports(&self) -> &Exports {
+    #[inline]
+    pub fn exports(&self) -> &Exports {
         &self.exports
     }
 
@@ -139,7 +141,7 @@ impl StorageHandle {
     ///
     /// # Errors
     /// A disk failure, a bad received database, or an error of `install`: the member must exit. The next start recovers from the files.
-    pub(crate) fn install(
+    pub fn install(
         &self,
         index: u64,
         install: impl FnOnce(Arc<LmdbBackend>) -> Result<(), Failure>,
@@ -154,7 +156,7 @@ impl StorageHandle {
     }
 
     /// Waits until the records of all compactions up to `revision` are removed from the database.
-    pub(crate) async fn compacted(&self, revision: i64) -> Result<(), RpcError> {
+    pub async fn compacted(&self, revision: i64) -> Result<(), RpcError> {
         self.compacted
             .clone()
             .wait_for(|done| *done >= revision)
@@ -178,32 +180,32 @@ impl StorageHandle {
     }
 
     /// Ends the thread without another write. Never waits.
-    pub(crate) fn abandon(&self) {
+    pub fn abandon(&self) {
         self.is_abandoned.store(true, Ordering::Release);
         self.flush_soon();
     }
 
     /// Ends the thread after one last flush.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         let _ = self.requests.send(Request::Stop);
     }
 }
 
 /// The storage thread's end of the channel.
-pub(crate) struct StorageRequests {
-    pub(super) requests: Receiver<Request>,
-    pub(super) is_flush_requested: Arc<AtomicBool>,
-    pub(super) is_abandoned: Arc<AtomicBool>,
-    pub(super) snapshot_due: Arc<AtomicU64>,
-    pub(super) last_apply: Arc<Mutex<Instant>>,
-    pub(super) logged_index: Arc<AtomicU64>,
-    pub(super) compacted: watch::Sender<i64>,
-    pub(super) disk_space: Arc<DiskSpace>,
-    pub(super) memory: Arc<MemoryBudget>,
+pub struct StorageRequests {
+    pub(crate) requests: Receiver<Request>,
+    pub(crate) is_flush_requested: Arc<AtomicBool>,
+    pub(crate) is_abandoned: Arc<AtomicBool>,
+    pub(crate) snapshot_due: Arc<AtomicU64>,
+    pub(crate) last_apply: Arc<Mutex<Instant>>,
+    pub(crate) logged_index: Arc<AtomicU64>,
+    pub(crate) compacted: watch::Sender<i64>,
+    pub(crate) disk_space: Arc<DiskSpace>,
+    pub(crate) memory: Arc<MemoryBudget>,
 }
 
 /// The handle and the thread's end of it.
-pub(crate) fn channel(
+pub fn channel(
     disk_space: DiskSpace,
     memory: Arc<MemoryBudget>,
 ) -> (StorageHandle, StorageRequests) {

@@ -15,8 +15,8 @@ use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::{KeyId, Keys, ScratchFile};
 use retcd_telemetry::metrics::Metrics;
 
-use super::error::Error;
-use super::received::{Received, Temporary};
+use crate::error::Error;
+use crate::received::{Received, Temporary};
 
 /// Memory that an import takes: a batch of entries, and the pages that it changes.
 const IMPORT_BYTES: usize = 32 << 20;
@@ -25,17 +25,17 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
 /// Receives databases, and opens them when Raft has accepted their snapshot. Clones share the directory.
 #[derive(Clone)]
-pub(crate) struct Importer {
+pub struct Importer {
     received: Arc<Received>,
     metrics: Arc<Metrics>,
     memory: Arc<MemoryBudget>,
     /// Allows only one download at a time.
     download: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) holds_keys: bool,
+    pub holds_keys: bool,
 }
 
 impl Importer {
-    pub(crate) fn new(
+    pub fn new(
         layout: &Layout,
         options: Options,
         metrics: Arc<Metrics>,
@@ -46,7 +46,8 @@ impl Importer {
     }
 
     /// The importer of an arbiter, which takes only [rows](Self::save_rows).
-    pub(crate) fn without_keys(self) -> Self {
+    #[must_use]
+    pub fn without_keys(self) -> Self {
         Importer { holds_keys: false, ..self }
     }
 
@@ -54,12 +55,12 @@ impl Importer {
     ///
     /// # Errors
     /// A full disk; I/O.
-    pub(crate) async fn save_rows(self, rows: Vec<Row>, index: u64) -> io::Result<()> {
+    pub async fn save_rows(self, rows: Vec<Row>, index: u64) -> io::Result<()> {
         paused(tokio::task::spawn_blocking(move || self.received.load(&rows, index)).await?).await
     }
 
     /// The encryption key that a database file must use for this member to accept it without conversion.
-    pub(crate) fn key_id(&self) -> KeyId {
+    pub fn key_id(&self) -> KeyId {
         self.received.options.keys.current()
     }
 
@@ -67,7 +68,7 @@ impl Importer {
     ///
     /// # Errors
     /// A full disk; I/O.
-    pub(crate) async fn download(self, id: u64, bytes: u64, index: u64) -> io::Result<Download> {
+    pub async fn download(self, id: u64, bytes: u64, index: u64) -> io::Result<Download> {
         let guard = self.download.clone().lock_owned().await;
         let received = self.received.clone();
         let open = move || Ok((received.part(id, bytes)?, guard));
@@ -104,7 +105,7 @@ impl Importer {
     }
 
     /// The work of [`receive`](SnapshotReceiver::receive). Blocks until the database is durable.
-    pub(super) fn receive_blocking(&self, snapshot: IncomingSnapshot) -> Result<(), Error> {
+    pub(crate) fn receive_blocking(&self, snapshot: IncomingSnapshot) -> Result<(), Error> {
         let started = Instant::now();
         let _memory = self.memory.take(Use::Snapshots, IMPORT_BYTES);
         let IncomingSnapshot { message, bytes, mut chunks } = snapshot;

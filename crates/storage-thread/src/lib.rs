@@ -7,7 +7,7 @@
 //!
 //! # Sending and receiving databases
 //! The database on disk is LMDB. retcd members with the same key fetch that file as it is
-//! ([`database_files`](crate::database_files)). Other retcd members and the backup get a record stream, which is loaded while it
+//! (`server/src/database_transfer/`). Other retcd members and the backup get a record stream, which is loaded while it
 //! arrives. etcd members, older releases and clients get a bbolt file ([`retcd_bbolt`], [`retcd_conversion`]).
 //!
 //! ```text
@@ -47,24 +47,29 @@
 //! done ──────────────────────────────► continues with the new one
 //! ```
 
+pub mod damage;
 mod defragment;
+mod disk_space;
+pub mod encryption;
 mod error;
 mod exporter;
 mod exports;
 mod flush_policy;
 mod handle;
 mod importer;
+mod log_retention;
 mod received;
 mod rekeying;
 mod storage_loop;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use defragment::defragment_at_start;
-pub(crate) use exporter::{Destination, Export, Exporter, snapshot_of};
-pub(crate) use exports::Hold;
-pub(crate) use flush_policy::FlushPolicy;
-pub(crate) use handle::{StorageHandle, channel};
-pub(crate) use importer::Importer;
-pub(crate) use received::{applied_index, recover};
-pub(crate) use storage_loop::{Inputs, Settings, StorageLoop};
+pub use defragment::defragment_at_start;
+pub use disk_space::DiskSpace;
+pub use exporter::{Destination, Export, Exporter, snapshot_of};
+pub use exports::{Exports, Hold};
+pub use flush_policy::FlushPolicy;
+pub use handle::{StorageHandle, StorageRequests, channel};
+pub use importer::Importer;
+pub use received::{applied_index, recover};
+pub use storage_loop::{Inputs, Settings, StorageLoop};

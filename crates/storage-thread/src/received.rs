@@ -21,7 +21,7 @@ use retcd_storage::data_dir::{Layout, is_lmdb};
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs, start_writeback};
 
-use super::error::Error;
+use crate::error::Error;
 
 /// A complete LMDB database. The name begins with the index of its snapshot.
 const CONVERTED_SUFFIX: &str = ".snap.lmdb";
@@ -43,7 +43,7 @@ const TEMPORARY_PREFIX: &str = "tmp.";
 /// # Errors
 /// The database is older than the snapshot and none was received for it ([`Error::Missing`]); a file of unknown format;
 /// I/O.
-pub(crate) fn recover(
+pub fn recover(
     layout: &Layout,
     options: Options,
     snapshot: &walpb::Snapshot,
@@ -54,7 +54,7 @@ pub(crate) fn recover(
 }
 
 /// The database's applied index at startup; 0 if unknown, as for an etcd database. Errors are left for [`recover`] to report.
-pub(crate) fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
+pub fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
     let path = layout.backend_path();
     if !is_lmdb(&path).unwrap_or(false) {
         return 0;
@@ -64,25 +64,25 @@ pub(crate) fn applied_index(layout: &Layout, keys: &Keys) -> u64 {
 
 /// The received databases in `member/snap`.
 #[derive(Debug)]
-pub(super) struct Received {
+pub(crate) struct Received {
     dir: PathBuf,
     layout: Layout,
-    pub(super) options: Options,
+    pub(crate) options: Options,
 }
 
 impl Received {
-    pub(super) fn new(layout: &Layout, options: Options) -> Self {
+    pub(crate) fn new(layout: &Layout, options: Options) -> Self {
         Received { dir: layout.snap_dir(), layout: layout.clone(), options }
     }
 
     /// Checks that the disk has `needed` free bytes.
-    pub(super) fn check_free_space(&self, needed: u64) -> Result<(), Error> {
+    pub(crate) fn check_free_space(&self, needed: u64) -> Result<(), Error> {
         let free = RealFs.free_bytes(&self.dir).map_err(Error::io("inspect", &self.dir))?;
         if free < needed { Err(Error::DiskFull { needed, free }) } else { Ok(()) }
     }
 
     /// Opens or creates the partial download of database `id`, whose full size is `bytes`. Other partial downloads are removed.
-    pub(super) fn part(&self, id: u64, bytes: u64) -> Result<Part, Error> {
+    pub(crate) fn part(&self, id: u64, bytes: u64) -> Result<Part, Error> {
         let own = format!("{id:016x}{PART_SUFFIX}");
         self.remove(|name| name.ends_with(PART_SUFFIX) && name != own)?;
         let path = self.dir.join(own);
@@ -95,18 +95,18 @@ impl Received {
     }
 
     /// Removes partial downloads: all, or only those not written for [`PART_AGE_MAX`].
-    pub(super) fn remove_parts(&self, all: bool) -> Result<(), Error> {
+    pub(crate) fn remove_parts(&self, all: bool) -> Result<(), Error> {
         let age = |name: &str| self.dir.join(name).metadata().ok()?.modified().ok()?.elapsed().ok();
         let is_old = |name: &str| age(name).is_some_and(|age| age > PART_AGE_MAX);
         self.remove(|name| name.ends_with(PART_SUFFIX) && (all || is_old(name)))
     }
 
-    pub(super) fn converted_path(&self, index: u64) -> PathBuf {
+    pub(crate) fn converted_path(&self, index: u64) -> PathBuf {
         self.dir.join(format!("{index:016x}{CONVERTED_SUFFIX}"))
     }
 
     /// A unique name for an incomplete file.
-    pub(super) fn temporary(&self, what: &str) -> Temporary {
+    pub(crate) fn temporary(&self, what: &str) -> Temporary {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{TEMPORARY_PREFIX}{number}.{what}"));
@@ -115,7 +115,7 @@ impl Received {
 
     /// Converts a complete bbolt file to an LMDB database, durable under its name when this returns.
     /// Returns how long the sync at the end took.
-    pub(super) fn convert(
+    pub(crate) fn convert(
         &self,
         database: &BboltFile,
         history: &History<'_>,
@@ -128,7 +128,7 @@ impl Received {
     }
 
     /// As [`convert`](Self::convert), for the pieces of a record stream and the snapshot at `index`.
-    pub(super) fn load_records(
+    pub(crate) fn load_records(
         &self,
         pieces: impl Iterator<Item = Result<Bytes, Error>>,
         index: u64,
@@ -159,7 +159,7 @@ impl Received {
     }
 
     /// Makes a database of rows, durable under its name when this returns. Buckets that this release does not know are left out.
-    pub(super) fn load(&self, rows: &[Row], index: u64) -> Result<(), Error> {
+    pub(crate) fn load(&self, rows: &[Row], index: u64) -> Result<(), Error> {
         let temporary = self.temporary("snap.lmdb");
         let mut loader = Loader::create(temporary.path(), &self.options)?;
         for bucket in Bucket::ALL {
@@ -171,13 +171,13 @@ impl Received {
         temporary.rename(&self.converted_path(index))
     }
 
-    pub(super) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
+    pub(crate) fn take(&self, index: u64) -> Result<LmdbBackend, Error> {
         let path = self.converted_path(index);
         Ok(LmdbBackend::open_as(&path, &self.layout.backend_path(), self.options.clone())?)
     }
 
     /// Removes received databases of snapshots up to `index`.
-    pub(super) fn purge(&self, index: u64) -> Result<(), Error> {
+    pub(crate) fn purge(&self, index: u64) -> Result<(), Error> {
         self.remove(|name| index_of(name).is_some_and(|at| at <= index))
     }
 
@@ -248,10 +248,10 @@ fn remove(path: &Path) -> Result<(), Error> {
 }
 
 /// A partial download: the first `len` bytes of an LMDB database.
-pub(super) struct Part {
+pub(crate) struct Part {
     name: Temporary,
     file: File,
-    pub(super) len: u64,
+    pub(crate) len: u64,
 }
 
 impl Part {
@@ -259,7 +259,7 @@ impl Part {
     /// interrupted, the file is kept for resuming; after any other error it is removed.
     ///
     /// Nothing is synced before the end. The verification detects data that a power failure has corrupted in an earlier attempt.
-    pub(super) fn complete(mut self, mut rest: Chunks, name: &Path) -> Result<Duration, Error> {
+    pub(crate) fn complete(mut self, mut rest: Chunks, name: &Path) -> Result<Duration, Error> {
         loop {
             match rest.blocking_next() {
                 Ok(Some(piece)) => {
@@ -284,26 +284,26 @@ impl Part {
 
 /// An incomplete file. Dropped before [`rename`](Self::rename), it is removed.
 #[derive(Debug)]
-pub(super) struct Temporary {
+pub(crate) struct Temporary {
     path: PathBuf,
     dir: PathBuf,
     is_kept: bool,
 }
 
 impl Temporary {
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Creates the file with mode 0600, and replaces one that a crash has left.
-    pub(super) fn create(&self) -> Result<File, Error> {
+    pub(crate) fn create(&self) -> Result<File, Error> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         options.open(&self.path).map_err(Error::io("create", &self.path))
     }
 
     /// Renames the file and syncs the directory. The caller must have synced the file.
-    pub(super) fn rename(mut self, to: &Path) -> Result<(), Error> {
+    pub(crate) fn rename(mut self, to: &Path) -> Result<(), Error> {
         std::fs::rename(&self.path, to).map_err(Error::io("rename", &self.path))?;
         self.is_kept = true;
         retcd_failpoints::hit("snapDBRenameBeforeDirSync");

@@ -28,14 +28,14 @@ const DEFRAGMENTATION_PAUSE: Duration = Duration::from_secs(60);
 
 /// The action that the key rotation needs from the storage thread.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Nothing,
     /// A Raft snapshot at this index or later.
     Snapshot(u64),
     Defragmentation,
 }
 
-pub(super) struct Rekeying {
+pub(crate) struct Rekeying {
     encryption: Arc<Encryption>,
     /// The value of [`Encryption::current`] when the log was last found to use no other key.
     log_key: Option<(KeyId, u64)>,
@@ -45,19 +45,19 @@ pub(super) struct Rekeying {
 }
 
 impl Rekeying {
-    pub(super) fn new(encryption: Arc<Encryption>) -> Self {
+    pub(crate) fn new(encryption: Arc<Encryption>) -> Self {
         let (due, defragmentation_due) = (Instant::now(), Instant::now());
         Rekeying { encryption, log_key: None, is_done: false, due, defragmentation_due }
     }
 
     /// The time until the next step; `None` while there is nothing to do.
-    pub(super) fn until_due(&self) -> Option<Duration> {
+    pub(crate) fn until_due(&self) -> Option<Duration> {
         let has_work = !self.is_done && self.encryption.has_source();
         has_work.then(|| self.due.saturating_duration_since(Instant::now()))
     }
 
     /// Runs the next step, if it is due. Must not be called during a defragmentation.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         backend: &LmdbBackend,
         snapshots: &Snapshots,

@@ -19,16 +19,16 @@ use retcd_storage::snapshot::{SaveTimes, Snapshots};
 use retcd_storage::wal;
 use retcd_telemetry::metrics::Metrics;
 
-use super::defragment::Defragmentation;
-use super::error::Error;
-use super::exporter::snapshot_of;
-use super::flush_policy::FlushPolicy;
-use super::handle::{Install, Request, StorageRequests};
-use super::importer::Importer;
-use super::rekeying::{Need, Rekeying};
+use crate::defragment::Defragmentation;
 use crate::disk_space::DiskSpace;
 use crate::encryption::Encryption;
-use crate::member_profile;
+use crate::error::Error;
+use crate::exporter::snapshot_of;
+use crate::flush_policy::FlushPolicy;
+use crate::handle::{Install, Request, StorageRequests};
+use crate::importer::Importer;
+use crate::log_retention;
+use crate::rekeying::{Need, Rekeying};
 
 /// How old the known size of the database may be when a caller asks for it.
 const SIZE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -56,40 +56,40 @@ const CACHE_SLICE_KEYS: usize = 4096;
 
 /// The storage thread's part of the configuration.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) flush: FlushPolicy,
+pub struct Settings {
+    pub flush: FlushPolicy,
     /// Records that one compaction slice looks at.
-    pub(crate) compaction_records: usize,
+    pub compaction_records: usize,
     /// Pause between compaction slices.
-    pub(crate) compaction_pause: Duration,
+    pub compaction_pause: Duration,
     /// Applied entries between Raft snapshots.
-    pub(crate) snapshot_entries: u64,
+    pub snapshot_entries: u64,
     /// How many log segments and snapshot files to keep; 0 keeps all.
-    pub(crate) wal_files_max: usize,
-    pub(crate) snapshots_max: usize,
+    pub wal_files_max: usize,
+    pub snapshots_max: usize,
     /// The size limit of an arbiter's log. Old segments are purged as soon as a new segment begins.
-    pub(crate) log_bytes: Option<u64>,
+    pub log_bytes: Option<u64>,
 }
 
 /// The arguments of [`StorageLoop::new`].
-pub(crate) struct Inputs {
-    pub(crate) member_id: u64,
-    pub(crate) reader: Reader,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) backend: Arc<LmdbBackend>,
-    pub(crate) snapshots: Snapshots,
+pub struct Inputs {
+    pub member_id: u64,
+    pub reader: Reader,
+    pub metrics: Arc<Metrics>,
+    pub backend: Arc<LmdbBackend>,
+    pub snapshots: Snapshots,
     /// Index of the last Raft snapshot.
-    pub(crate) snapshot_index: u64,
+    pub snapshot_index: u64,
     /// The bytes of the log entries after that snapshot.
-    pub(crate) log_bytes: u64,
-    pub(crate) settings: Settings,
-    pub(crate) importer: Importer,
-    pub(crate) data_dir: DataDir,
-    pub(crate) encryption: Arc<Encryption>,
+    pub log_bytes: u64,
+    pub settings: Settings,
+    pub importer: Importer,
+    pub data_dir: DataDir,
+    pub encryption: Arc<Encryption>,
 }
 
 /// The state of the storage thread.
-pub(crate) struct StorageLoop {
+pub struct StorageLoop {
     writer: DatabaseWriter,
     database: Database,
     reader: Reader,
@@ -121,7 +121,7 @@ pub(crate) struct StorageLoop {
 impl StorageLoop {
     /// `requests` come from the handles of the same [`channel`](super::channel). `note_snapshot` has the commit loop
     /// write the record of a saved snapshot to the log.
-    pub(crate) fn new(
+    pub fn new(
         inputs: Inputs,
         requests: StorageRequests,
         note_snapshot: impl Fn(walpb::Snapshot) + Send + 'static,
@@ -180,7 +180,7 @@ impl StorageLoop {
     ///
     /// # Errors
     /// A failure of the disk or damaged data: the member must end.
-    pub(crate) fn run(mut self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
         self.requests.compacted.send_replace(self.reader.finished_compaction_revision());
         self.report_free_space();
         self.schedule_snapshot();
@@ -496,7 +496,7 @@ impl StorageLoop {
             .and_then(|_| {
                 let dir = self.data_dir.layout().wal_dir();
                 let files_max = match self.settings.log_bytes {
-                    Some(bytes) => member_profile::segments_kept(&dir, bytes),
+                    Some(bytes) => log_retention::segments_kept(&dir, bytes),
                     None => self.settings.wal_files_max,
                 };
                 wal::purge(&RealFs, &dir, limit(files_max))

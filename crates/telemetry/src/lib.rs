@@ -1,5 +1,6 @@
 //! What operators see of a server: metrics and traces, and the table of gRPC methods by which both count.
 
 pub mod metrics;
+pub mod reminder;
 pub mod rpc;
 pub mod traces;

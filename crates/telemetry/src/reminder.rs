@@ -6,17 +6,17 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The default is due at once.
 #[derive(Debug, Default)]
-pub(crate) struct Reminder {
+pub struct Reminder {
     next: Option<Instant>,
 }
 
 impl Reminder {
-    pub(crate) fn first_at(time: Instant) -> Self {
+    pub fn first_at(time: Instant) -> Self {
         Reminder { next: Some(time) }
     }
 
     /// Returns true at most once per interval.
-    pub(crate) fn is_due(&mut self) -> bool {
+    pub fn is_due(&mut self) -> bool {
         let now = Instant::now();
         let is_due = self.next.is_none_or(|next| now >= next);
         if is_due {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, write_out};
 use retcd_config::Sources;
-use retcd_server::preflight::{self, Target, Topic};
+use retcd_preflight::{self as preflight, Target, Topic};
 use retcd_storage::data_dir::is_bbolt;
 
 use super::restore::{SKIP_HASH_CHECK, check_hash};

@@ -16,15 +16,15 @@ use retcd_config::{self as config, Config};
 use retcd_peer::Chunks;
 use retcd_ports::runtime;
 use retcd_state_machine::{DurableState, Reader};
+use retcd_storage_thread::{Destination, Export};
 use retcd_telemetry::metrics::Metrics;
 use tokio::runtime::Handle;
 use tokio_stream::Stream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::background;
+use super::publish::publish_backup_copy;
 use crate::node::NodeHandle;
-use crate::storage_thread::{Destination, Export};
 
 /// The backup thread mostly compresses, and has a lower priority than client work.
 const NICE: i32 = 10;
@@ -201,7 +201,7 @@ impl writer::Member for Member {
         let (node, reader, config) = (self.node.clone(), self.reader.clone(), self.config.clone());
         // The task is aborted with this call, so it does not wait for a quorum forever.
         let publish = AbortOnDropHandle::new(self.background.spawn(async move {
-            background::publish_backup_copy(&node, &reader, &config, is_mounted).await;
+            publish_backup_copy(&node, &reader, &config, is_mounted).await;
         }));
         let _ = publish.await;
     }

@@ -24,8 +24,8 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::mvcc::HashKv;
+use retcd_storage_thread::damage;
 
-use crate::damage;
 use crate::node::{NodeHandle, Request};
 
 /// Why the initial corruption check failed.

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod arbiter;
+pub(crate) mod backup;
 mod clock;
 mod compactor;
 mod corruption;
@@ -17,6 +18,6 @@ mod versions;
 pub(crate) use corruption::Error as Inconsistent;
 pub(crate) use corruption::check_before_start;
 pub(crate) use leases::advance_lease_clock;
-pub(crate) use publish::{keep_rules_published, publish, publish_backup_copy};
+pub(crate) use publish::{keep_rules_published, publish};
 pub(crate) use start::start;
-pub(crate) use versions::{Minor, held_version};
+pub(crate) use versions::held_version;

@@ -9,8 +9,9 @@
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use retcd_api::{CLUSTER_VERSION, ETCD_VERSION, membershippb};
+use retcd_api::{ETCD_VERSION, membershippb};
 use retcd_net::{Dialer, Url};
+use retcd_peer::Minor;
 use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -23,56 +24,6 @@ const INTERVAL: Duration = Duration::from_secs(4);
 const RETRY: Duration = Duration::from_millis(500);
 /// How often a member checks whether it leads.
 const POLL: Duration = Duration::from_millis(100);
-/// The first cluster version if some member does not answer.
-const MINIMUM: Minor = Minor { major: 3, minor: 0 };
-
-/// A release without its patch number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Minor {
-    major: u64,
-    minor: u64,
-}
-
-impl Minor {
-    /// The oldest etcd release that can run beside retcd.
-    pub(crate) const OLDEST_PEER: Minor = Minor { major: 3, minor: 5 };
-
-    pub(crate) fn own() -> Minor {
-        Minor::parse(CLUSTER_VERSION).expect("a constant of this form")
-    }
-
-    /// The oldest etcd release that a member of this cluster may run. `None` while the cluster version is undecided.
-    pub(crate) fn oldest_allowed(reader: &Reader) -> Option<Minor> {
-        let version = Minor::parse(&reader.cluster_version()?)?;
-        (version > MINIMUM).then(|| version.max(Minor::OLDEST_PEER))
-    }
-
-    /// From `3.7`, `3.7.4` or `3.7.4-rc.0`.
-    pub(crate) fn parse(text: &str) -> Option<Minor> {
-        let numbers = text.split_once('-').map_or(text, |(numbers, _)| numbers);
-        let numbers: Option<Vec<u64>> =
-            numbers.split('.').map(|number| number.parse().ok()).collect();
-        match *numbers? {
-            [major, minor] | [major, minor, _] => Some(Minor { major, minor }),
-            _ => None,
-        }
-    }
-
-    /// The only release that a cluster may be downgraded to.
-    pub(crate) fn one_below(self) -> Minor {
-        Minor { minor: self.minor.saturating_sub(1), ..self }
-    }
-
-    /// Formats as a cluster version: `3.7.0`.
-    pub(crate) fn text(self) -> String {
-        format!("{}.{}.0", self.major, self.minor)
-    }
-
-    /// Formats as `3.7`.
-    pub(crate) fn short_text(self) -> String {
-        format!("{}.{}", self.major, self.minor)
-    }
-}
 
 /// The version that a member with `--hold-cluster-version` reports in place of its release. A downgrade holds the version by itself, and
 /// needs the true releases to finish.
@@ -175,7 +126,7 @@ fn log_change(node: &NodeHandle, logged: &mut Option<String>, version: Option<St
 
 /// The next cluster version, if it changes.
 fn decide(present: Option<Minor>, lowest: Option<Minor>, target: Option<Minor>) -> Option<Minor> {
-    let Some(present) = present else { return Some(lowest.unwrap_or(MINIMUM)) };
+    let Some(present) = present else { return Some(lowest.unwrap_or(Minor::MINIMUM)) };
     let lowest = lowest?;
     match target {
         Some(target) => (target < present && target <= lowest).then_some(target),
@@ -234,19 +185,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_and_written() {
-        let version = Minor::parse("3.6.4").unwrap();
-        assert_eq!((version.text().as_str(), version.short_text().as_str()), ("3.6.0", "3.6"));
-        assert_eq!(Minor::parse("3.10"), Some(Minor { major: 3, minor: 10 }));
-        assert!(Minor::parse("3.10") > Minor::parse("3.9"));
-        for wrong in ["3", "", "a.b", "3.6.x", "3.6.1.2"] {
-            assert_eq!(Minor::parse(wrong), None, "{wrong}");
-        }
-        assert_eq!(Minor::parse("3.7.4-rc.0"), Minor::parse("3.7"));
-        assert_eq!(version.one_below(), Minor::parse("3.5").unwrap());
-    }
-
-    #[test]
     fn a_downgrade_has_finished_when_every_member_runs_its_target() {
         let target = Minor::parse("3.6").unwrap();
         let finished = |versions: &[&str]| {
@@ -261,7 +199,7 @@ mod tests {
     #[test]
     fn the_version_rises_with_the_lowest_member_and_falls_only_in_a_downgrade() {
         assert_eq!(decide(None, Minor::parse("3.5"), None), Minor::parse("3.5"));
-        assert_eq!(decide(None, None, None), Some(MINIMUM));
+        assert_eq!(decide(None, None, None), Some(Minor::MINIMUM));
         assert_eq!(decide(Minor::parse("3.0"), Minor::parse("3.7"), None), Minor::parse("3.7"));
         assert_eq!(decide(Minor::parse("3.7"), Minor::parse("3.7"), None), None);
         assert_eq!(decide(Minor::parse("3.7"), None, None), None);

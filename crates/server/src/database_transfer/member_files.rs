@@ -23,9 +23,9 @@ use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::backend::{Format, Pinned, PinnedFile};
 use retcd_storage::encryption::KeyId;
+use retcd_storage_thread::{Hold, Importer, snapshot_of};
 
 use crate::node::NodeHandle;
-use crate::storage_thread::{Hold, Importer, snapshot_of};
 
 /// How long a file stays pinned without a read: its receiver may be restarting. A round trip is negligible beside it.
 const IDLE_MAX: Duration = Duration::from_secs(60);

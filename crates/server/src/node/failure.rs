@@ -5,12 +5,12 @@
 //! connections close.
 
 use retcd_api::error::{Code, RpcError};
+use retcd_startup::lifeline::Failed;
 use retcd_state_machine::ReadError;
 use retcd_state_machine::backend::Failure;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::NodeHandle;
-use crate::lifeline::Failed;
 
 impl NodeHandle {
     /// Converts a read error into the client's error. A local failure also halts the member.

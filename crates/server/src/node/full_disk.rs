@@ -1,9 +1,9 @@
 //! Full disk handling: refuses entries from other members, and transfers the leadership.
 
 use retcd_http_server::memory_budget::Use;
+use retcd_storage_thread::DiskSpace;
 
 use super::handle::NodeHandle;
-use crate::disk_space::DiskSpace;
 
 impl NodeHandle {
     pub(crate) fn disk_space(&self) -> &DiskSpace {

@@ -11,18 +11,19 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use prost::Message;
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb as pb;
-use retcd_api::raftpb;
+use retcd_api::{etcdserverpb as pb, raftpb};
 use retcd_backup::{Logged, Tail};
 use retcd_commit_scheduler::{Policy, Scheduler};
 use retcd_http_server::memory_budget::MemoryBudget;
-use retcd_peer::Ids;
-use retcd_peer::Network;
+use retcd_peer::{Ids, Network};
 use retcd_replica::{Command, Proposal, Replica, Waiter};
+use retcd_startup::lifeline::{Failed, Lifeline};
+use retcd_startup::member_profile::MemberProfile;
 use retcd_state_machine::auth::Identity;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::stamps::Author;
 use retcd_state_machine::{Reader, watch};
+use retcd_storage_thread::{Exporter, StorageHandle, damage};
 use retcd_telemetry::metrics::{Metrics, timeline};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -33,11 +34,7 @@ use super::mailbox::{self, Mailboxes, Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
 use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
 use super::short_timer::ShortTimer;
-use crate::damage;
-use crate::lifeline::{Failed, Lifeline};
-use crate::member_profile::MemberProfile;
 use crate::shadow::Shadow;
-use crate::storage_thread::{Exporter, StorageHandle};
 
 /// The node's part of the configuration.
 pub(crate) struct NodeSettings {
@@ -162,7 +159,7 @@ impl NodeHandle {
             metrics,
             request_ids: AtomicU64::new(first_request_id()),
             started: Instant::now(),
-            started_since_boot: crate::coarse_clock::since_boot(),
+            started_since_boot: super::coarse_clock::since_boot(),
             leader_since: AtomicU64::new(0),
             leaderless_since: AtomicU64::new(0),
             heartbeats_sent_at: AtomicU64::new(0),
@@ -285,7 +282,7 @@ impl NodeHandle {
 
     /// A cheaper [`now`](Self::now), accurate to a few milliseconds.
     pub(crate) fn coarse_now(&self) -> Duration {
-        crate::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
+        super::coarse_clock::since_boot().saturating_sub(self.shared.started_since_boot)
     }
 
     /// Converts a time on the node's clock.

@@ -16,7 +16,7 @@
 //!   it; otherwise the [scheduler](retcd_commit_scheduler) chooses a client thread or the background thread.
 //! - The **Raft node** has a lock that is never held during disk I/O, so ticks and messages of peers ([`peers`]) do not
 //!   wait for the disk.
-//! - The **storage thread** ([`storage_thread`](crate::storage_thread)) writes the applied state to the database later.
+//! - The **storage thread** ([`retcd_storage_thread`]) writes the applied state to the database later.
 //!   Clients wait for it only in requests about storage itself.
 //! - **Reads** run on the client's thread against the shared state; with other voters, they first obtain a read index that
 //!   must be applied ([`reads`]).
@@ -26,6 +26,7 @@
 //! log, and the next start replays them.
 
 pub(crate) mod background_commit;
+mod coarse_clock;
 pub(crate) mod committer;
 mod environment;
 mod failure;

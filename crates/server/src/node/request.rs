@@ -58,7 +58,7 @@ pub(super) struct Stamp<'a> {
 
 impl<'a> Stamp<'a> {
     pub(super) fn now(author: Author<'a>) -> Self {
-        let now = crate::coarse_clock::since_epoch();
+        let now = super::coarse_clock::since_epoch();
         Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author }
     }
 

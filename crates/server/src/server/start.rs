@@ -3,34 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use retcd_audit_log::AccessLog;
 use retcd_backup::{Position, Tail};
 use retcd_config::{Config, Gate};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_peer::{self as peer, Network};
 use retcd_replica::{Command, CommitLoop, commit_loop};
+use retcd_startup::bootstrap::Boot;
+use retcd_startup::lifeline::Lifeline;
+use retcd_startup::member_profile::MemberProfile;
+use retcd_startup::waiting_ports::WaitingPorts;
+use retcd_startup::{StartContext, announced_urls, auth_file, exclusive_dir, files, mounts};
+use retcd_storage_thread::{self as storage_thread, DiskSpace, Importer, StorageLoop, damage};
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::traces::Tracer;
 use retcd_tokens::Tokens;
 use tokio::runtime::Runtime;
 
 use super::threads::Threads;
-use super::{Error, Member, announced_urls, files, mounts};
-use crate::access_log::AccessLog;
-use crate::backup::Backup;
-use crate::bootstrap::{Boot, StartContext};
-use crate::disk_space::DiskSpace;
-use crate::encryption::Encryption;
+use super::{Error, Member};
+use crate::background::backup::Backup;
 use crate::host::Host;
-use crate::lifeline::Lifeline;
-use crate::member_profile::MemberProfile;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{NodeHandle, NodeSettings};
-use crate::services::{Services, required_auth};
+use crate::services::Services;
 use crate::shadow::Shadow;
-use crate::storage_thread::{self, Importer, StorageLoop};
-use crate::waiting_ports::WaitingPorts;
-use crate::{damage, exclusive_dir};
 
 /// See [`commit_loop::Settings`]. Both are batching delays that wait for no response, so they do not depend on the round-trip time.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
@@ -50,14 +48,14 @@ impl Member {
         let report_failure = Arc::new(move |failed| supervisor.failed(&failed));
         let lifeline = &Lifeline { report_failure, stop: stop.clone(), halt: halt.clone() };
         let tokens = Tokens::load(&config.auth_token)?;
-        required_auth::check_file(&config)?;
+        auth_file::check(&config)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);
         lifeline.block_on(runtime, mounts::wait(&config, ports))?;
         exclusive_dir::check(&config)?;
         let profile = Arc::new(MemberProfile::of(&config)?);
         let data_dir = files::lock(&profile.layout, files.waits_for_lock)?;
         let ports = WaitingPorts::new(&config, &listeners.clients);
-        let load = async { Encryption::load(&config, &profile, ports).await.map_err(Error::from) };
+        let load = async { files::load_keys(&config, &profile, ports).await.map_err(Error::from) };
         let encryption = Arc::new(lifeline.block_on(runtime, load)?);
         let access_log = config.access_log.as_ref().map(AccessLog::open).transpose()?;
         let context = StartContext {

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crate::backup::Backup;
+use retcd_storage_thread::StorageLoop;
+
+use crate::background::backup::Backup;
 use crate::node::NodeHandle;
 use crate::node::committer::Committer;
-use crate::storage_thread::StorageLoop;
 
 /// Dropping this stops the threads once all accepted requests are applied and written. After a failure they write nothing more.
 pub(super) struct Threads {

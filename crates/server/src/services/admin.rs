@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use retcd_api::etcdserverpb::{AlarmType, RangeRequest};
+use retcd_audit_log::AccessLog;
 use retcd_http_server::memory_budget::Use;
 use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
 use retcd_replica::redundancy::Redundancy;
 use retcd_telemetry::metrics::{Metrics, Sources};
 
 use super::{Services, required_auth};
-use crate::access_log::AccessLog;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {

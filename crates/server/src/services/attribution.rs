@@ -5,13 +5,13 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb::SlowRequest;
+use retcd_audit_log::Subject;
 use retcd_http_server::grpc::Metadata;
 use retcd_telemetry::metrics::is_read_only_txn;
 use retcd_telemetry::rpc::{Effect, Rpc};
 
 use super::guard::known_user;
 use super::{Answer, Services};
-use crate::access_log::Subject;
 use crate::load::CountedCall;
 
 /// A running call. If it is dropped before [`end`](Self::end), it counts as cancelled: the slowest calls end by their deadline.

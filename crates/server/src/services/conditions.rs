@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use retcd_telemetry::reminder::Reminder;
+
 use super::Services;
-use crate::reminder::Reminder;
 
 /// Linearizable reads that take longer than this are reported as slow.
 const SLOW_READ: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Records calls and streams in the [access log](crate::access_log), with their users.
+//! Records calls and streams in the [access log](retcd_audit_log), with their users.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -8,12 +8,12 @@ use bytes::Bytes;
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::WatchCreateRequest;
+use retcd_audit_log::{Line, Subject, prefetch};
 use retcd_http_server::grpc::{Body, MessageStream, Metadata};
 use retcd_telemetry::rpc::Rpc;
 
 use super::guard::known_user;
 use super::{Answer, HeaderKind, Services};
-use crate::access_log::{Line, Subject, prefetch};
 
 /// The maximum key bytes per line, before escaping. The limit is lower for failed calls, which unauthenticated clients can cause.
 const KEYS_BYTES_MAX: usize = 32 << 10;

@@ -4,16 +4,15 @@
 use bytes::Bytes;
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
-use retcd_api::{ETCD_VERSION, membershippb};
+use retcd_api::{ETCD_VERSION, etcdserverpb as pb, membershippb};
 use retcd_config::Gate;
 use retcd_http_server::grpc::Metadata;
+use retcd_peer::Minor;
 
 use super::{Answer, HeaderKind, Services, admission, conditions, decode, guard};
-use crate::background::Minor;
-use crate::backup::BackupStatus;
+use crate::background::backup::BackupStatus;
 use crate::node::Request;
 
 pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {

@@ -3,9 +3,9 @@
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb::{MigrationResponse, RollbackState};
 use retcd_http_server::grpc::Metadata;
+use retcd_peer::Minor;
 
 use super::{Answer, HeaderKind, Services, guard};
-use crate::background::Minor;
 
 pub(super) async fn state(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(services, metadata).await?;

@@ -41,25 +41,24 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
+use retcd_audit_log::AccessLog;
+use retcd_config::Config;
+use retcd_startup::replacement::History;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::MemberKind;
+use retcd_storage_thread::encryption::Encryption;
+use retcd_tokens::{PasswordHasher, Tokens};
 use tokio::sync::Semaphore;
 
+use self::admission::JoinTokens;
 pub(crate) use self::answer::{Answer, decode};
 pub(crate) use self::header::HeaderKind;
-use retcd_config::Config;
-use retcd_tokens::{PasswordHasher, Tokens};
-
-use self::admission::JoinTokens;
 use self::header::{Headers, Leadership};
 use self::health::Health;
 use self::large_answers::LargeAnswers;
-use crate::access_log::AccessLog;
-use crate::backup;
-use crate::encryption::Encryption;
+use crate::background::backup;
 use crate::load::Load;
 use crate::node::NodeHandle;
-use crate::replacement_history::History;
 
 /// The state that all services share.
 pub(crate) struct Services {

@@ -12,7 +12,7 @@ use retcd_net::{Dialer, Url};
 use retcd_peer::client::Client;
 
 use super::{Answer, HeaderKind, Services, cluster, decode, guard, inspection};
-use crate::backup::BackupStatus;
+use crate::background::backup::BackupStatus;
 
 pub(super) async fn overview(
     services: &Services,

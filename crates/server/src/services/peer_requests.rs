@@ -8,7 +8,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_http_server::grpc::Credentials;
 use retcd_peer::joining::{Denial, JoinRequest};
-use retcd_peer::{BoxFuture, Follower, LeaseError, PeerRequests, Versions};
+use retcd_peer::{BoxFuture, Follower, LeaseError, Minor, PeerRequests, Versions};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::auth::Action;
@@ -17,7 +17,7 @@ use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
 use super::{Services, admission, cluster, guard, inspection, lease, overview};
-use crate::background::{Minor, held_version};
+use crate::background::held_version;
 use crate::node::mailbox::Mailbox;
 
 /// Serves requests of other members with the functions that serve clients.

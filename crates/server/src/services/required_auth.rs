@@ -6,49 +6,17 @@
 //! Several members may do this at once. Each step can be repeated, and moves the state towards the file. The proposals have no user, so
 //! those that are applied after authentication was enabled are rejected: a slow member cannot undo what an administrator does later.
 
-use std::path::Path;
-
 use prost::Message;
 use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_config::Config;
+use retcd_startup::auth_file;
 use retcd_state_machine::auth::{Identity, ROOT};
+use retcd_telemetry::reminder::Reminder;
 use retcd_tokens::auth_file::{AuthFile, Role, User};
 
 use super::{Services, auth, decode};
 use crate::node::Request;
-use crate::reminder::Reminder;
-
-/// Why the file cannot enable authentication.
-#[derive(Debug, thiserror::Error)]
-#[error("--auth-file: {0}")]
-pub struct InvalidFile(String);
-
-/// Checks the file before the member starts.
-pub(crate) fn check_file(config: &Config) -> Result<(), InvalidFile> {
-    config.auth_file.as_deref().map(|path| read(path, config)).transpose().map(drop)
-}
-
-fn read(path: &Path, config: &Config) -> Result<AuthFile, InvalidFile> {
-    let file = AuthFile::read(path).map_err(|error| InvalidFile(error.to_string()))?;
-    let is_root = |user: &&User| user.roles.iter().any(|role| role == ROOT);
-    let can_administer = config.client_security.tls.client_cert_auth
-        || file.users.iter().filter(is_root).any(|user| user.password.is_some());
-    let problem = if file.is_enabled == Some(false) {
-        "\"enabled\" must not be false".to_owned()
-    } else if file.users.iter().all(|user| user.name != ROOT) {
-        "authentication needs the user root".to_owned()
-    } else if let Some((user, role)) = file.missing_role(&[]) {
-        format!("user {user:?}: there is no role {role:?}")
-    } else if !can_administer {
-        "no administrator could log in: give root a \"passwordFile\", or use --client-cert-auth"
-            .to_owned()
-    } else {
-        return Ok(file);
-    };
-    Err(InvalidFile(format!("{}: {problem}", path.display())))
-}
 
 /// Refuses a call while authentication is required, but off. `Unavailable` makes clients try again.
 pub(super) fn check(services: &Services) -> Result<(), RpcError> {
@@ -82,7 +50,7 @@ pub(crate) async fn enable(services: &Services) {
     let mut warning = Reminder::default();
     while !services.reader.auth_is_enabled() {
         // The passwords may have changed since the start.
-        let outcome = match read(path, &services.config) {
+        let outcome = match auth_file::read(path, &services.config) {
             Ok(file) => apply(services, &file).await.map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };

@@ -14,10 +14,10 @@ use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_peer::Chunks;
 use retcd_state_machine::auth::Action;
+use retcd_storage_thread::{Destination, Export};
 use sha2::{Digest, Sha256};
 
 use super::{Services, decode, guard};
-use crate::storage_thread::{Destination, Export};
 
 /// Bytes of the file in one message.
 const BLOB_BYTES: usize = 32 << 10;

@@ -11,10 +11,9 @@
 //! | it removes itself if it is promoted | `background/shadow/mod.rs` |
 //! | it proposes no request except its own attributes and logins | `NodeHandle::check_shadow` |
 //! | it gives peers no hash, since etcd raises CORRUPT for a learner that differs | `services/peer_requests.rs` |
-//! | its files never become another member's, nor the reverse | [`record`] |
+//! | its files never become another member's, nor the reverse | [`retcd_startup::shadow_record`] |
 
 pub(crate) mod budget;
-pub(crate) mod record;
 pub(crate) mod report;
 pub(crate) mod search;
 

@@ -9,12 +9,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_config::logging;
+use retcd_startup::shadow_record::{Difference, Record};
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_telemetry::metrics::Metrics;
-
-use super::record::Record;
-use super::search::Difference;
 
 pub(crate) struct Shadow {
     data_dir: PathBuf,

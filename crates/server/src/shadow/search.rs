@@ -3,24 +3,7 @@
 //! The hash at a revision covers every change since the last compaction. So if the hashes match at some revision after the
 //! compaction and differ at a later one, they differ at all revisions from the first differing change on.
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Difference {
-    /// The lowest revision that is known to differ.
-    pub(crate) revision: i64,
-    /// The revision before it is known to match.
-    pub(crate) is_first: bool,
-}
-
-impl fmt::Display for Difference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let qualifier = if self.is_first { "" } else { " or earlier" };
-        write!(f, "the first revision that differs is {}{qualifier}", self.revision)
-    }
-}
+use retcd_startup::shadow_record::Difference;
 
 pub(crate) struct Search {
     /// The highest revision below `differing` that has matched during this search.

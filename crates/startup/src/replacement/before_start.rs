@@ -16,15 +16,15 @@ use retcd_state_machine::schema::Bucket;
 use retcd_storage::data_dir::DataDir;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
+use retcd_telemetry::reminder::Reminder;
 
 use super::search::{Search, waiting_host};
 use super::{
     Error, History, PAUSE, Prepared, ask_vacancy, forget, joined, load, new_id, save, urls_of,
 };
-use crate::bootstrap::StartContext;
+use crate::context::StartContext;
 use crate::member_profile::own_id;
-use crate::reminder::Reminder;
-use crate::shadow::record::Record;
+use crate::shadow_record::Record;
 use crate::waiting_ports::WaitingPorts;
 
 /// Resumes the plan of an earlier start, or makes a new plan to replace this member because of `damage`, or to join a cluster.

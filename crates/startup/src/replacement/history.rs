@@ -5,15 +5,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use retcd_replica::replacement::is_too_often;
 use retcd_storage::data_dir;
+use retcd_storage_thread::damage;
 use serde::{Deserialize, Serialize};
-
-use crate::damage;
 
 /// How long the status of the member reports a replacement.
 const REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct History {
+pub struct History {
     /// In seconds since 1970.
     times: Vec<u64>,
 }
@@ -28,7 +27,7 @@ fn now_secs() -> u64 {
 
 impl History {
     /// An unreadable file counts as an empty history.
-    pub(crate) fn load(data_dir: &Path) -> Self {
+    pub fn load(data_dir: &Path) -> Self {
         let json = std::fs::read(path(data_dir)).unwrap_or_default();
         serde_json::from_slice(&json).unwrap_or_default()
     }
@@ -41,16 +40,16 @@ impl History {
         damage::write_durably(&path(data_dir), &json)
     }
 
-    pub(crate) fn is_too_often(&self) -> bool {
+    pub fn is_too_often(&self) -> bool {
         is_too_often(&self.times, now_secs())
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.times.len()
     }
 
     /// A notice of a recent replacement, for the errors in the member's status.
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let age = Duration::from_secs(now_secs().saturating_sub(*self.times.last()?));
         let hours = age.as_secs() / 3600;
         (age < REPORT_PERIOD).then(|| {

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use retcd_config::Config;
 use retcd_storage::data_dir::{Layout, first_file};
-
-use crate::damage;
+use retcd_storage_thread::damage;
 
 /// Written when a host without data has found its cluster, so that it does not bootstrap another one after a restart.
 const FOUND_CLUSTER: &str = "found-cluster";

@@ -2,17 +2,17 @@
 //! all data from the others.
 //!
 //! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
-//! before the member starts ([`prepare`](before_start::prepare)), and while the new one runs ([`settle`](while_running::settle)).
+//! before the member starts in `before_start.rs`, and while it runs in `server/src/replacement.rs`.
 //!
 //! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
 //! in the data directory stores the plan until the member has caught up; after a crash at any step the next start resumes it.
 //!
-//! Damage is detected elsewhere, and reported through [`damage`](crate::damage). This module only sees its description.
+//! Damage is detected elsewhere, and reported through [`damage`](retcd_storage_thread::damage). This module only sees its description.
 
 mod before_start;
+mod history;
 mod leftovers;
 mod search;
-mod while_running;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,17 +24,15 @@ use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
 use retcd_state_machine::cluster::{Member, Vacancy, member_id};
 use retcd_storage::data_dir::{self, Layout};
-
-pub(crate) use before_start::prepare;
-pub(crate) use search::bootstrap_config;
-pub(crate) use while_running::{settle, until_replaceable};
+use retcd_storage_thread::damage;
 
 use crate::bootstrap::Joined;
-use crate::damage;
-use crate::replacement_history::{self as history, History};
+pub(crate) use before_start::prepare;
+pub use history::History;
+pub(crate) use search::bootstrap_config;
 
 /// The pause between two steps, each of which waits for its responses.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const PAUSE: Duration = Duration::from_millis(200);
 
 /// Why a member is not replaced, or cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -80,16 +78,16 @@ fn path(layout: &Layout) -> PathBuf {
 }
 
 /// Loads the plan. The file is written atomically, and an unreadable file counts as absent.
-fn load(layout: &Layout) -> Option<Plan> {
+pub fn load(layout: &Layout) -> Option<Plan> {
     serde_json::from_slice(&std::fs::read(path(layout)).ok()?).ok()
 }
 
-fn save(plan: &Plan, layout: &Layout) -> Result<(), data_dir::Error> {
+pub fn save(plan: &Plan, layout: &Layout) -> Result<(), data_dir::Error> {
     let json = serde_json::to_vec(plan).expect("plain data has a JSON form");
     damage::write_durably(&path(layout), &json)
 }
 
-fn forget(layout: &Layout) -> Result<(), data_dir::Error> {
+pub fn forget(layout: &Layout) -> Result<(), data_dir::Error> {
     let path = path(layout);
     match std::fs::remove_file(&path) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
@@ -105,7 +103,7 @@ fn new_id(peer_urls: &[String]) -> u64 {
 }
 
 /// Asks the member at `urls` for the vacancy that a joining member should fill. An etcd member never picks a member to replace.
-async fn ask_vacancy(
+pub async fn ask_vacancy(
     dialer: &Dialer,
     urls: &[Url],
     request: VacancyRequest,

@@ -11,13 +11,13 @@ use retcd_peer::joining::{Applicant, Denial, JoinRequest, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
 use retcd_state_machine::cluster::{Member, MemberKind};
+use retcd_telemetry::reminder::Reminder;
 use tokio::task::JoinSet;
 
 use super::leftovers::{leftover_file, note_cluster};
 use super::{Error, PAUSE, new_id, urls_of};
-use crate::bootstrap::StartContext;
+use crate::context::StartContext;
 use crate::etcd_members;
-use crate::reminder::Reminder;
 use crate::waiting_ports::WaitingPorts;
 
 /// The name of every host without `--name`.

@@ -1,7 +1,7 @@
 //! The report of `check` as text: sections with one line per item, and the verdict last.
 
 use retcd_go_format::size::format as size;
-use retcd_server::preflight::{Contents, Estimate, Finding, Report};
+use retcd_preflight::{Contents, Estimate, Finding, Report};
 
 pub(super) fn render(report: &Report) -> String {
     let messages = |findings: &[Finding]| findings.iter().map(|it| it.message.clone()).collect();

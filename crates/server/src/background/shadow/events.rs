@@ -17,6 +17,7 @@ use prost::Message as _;
 use retcd_client::{Client, Get, KeyValue, Tls, Watch};
 use retcd_config::User;
 use retcd_net::tls;
+use retcd_startup::client_tls;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::Record;
@@ -28,7 +29,6 @@ use super::hashes::Skipped;
 use super::identities::{describe, is_tls};
 use super::request_timeout;
 use super::watch::{VoterWatch, digest};
-use crate::client_tls;
 use crate::node::NodeHandle;
 
 /// A pause ends after this many new revisions, which etcd reads in about a millisecond.

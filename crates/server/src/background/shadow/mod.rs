@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use retcd_replica::replacement::shadow_departure;
 use retcd_state_machine::Reader;
+use retcd_telemetry::reminder::Reminder;
 
 pub(super) use self::comparison::compare;
 pub(super) use self::identities::identities;
 pub(super) use self::usage::measure;
 use crate::node::NodeHandle;
-use crate::reminder::Reminder;
 
 /// Polls only local state.
 const PROMOTION_POLL: Duration = Duration::from_millis(20);

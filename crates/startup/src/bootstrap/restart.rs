@@ -1,0 +1,85 @@
+//! Restart of a member that has a log.
+
+use std::path::Path;
+
+use retcd_config::Config;
+use retcd_consensus::InitialState;
+use retcd_peer::Ids;
+use retcd_replica::start;
+use retcd_storage::data_dir::Layout;
+use retcd_storage::snapshot::Snapshots;
+use retcd_storage::wal::{self, Wal};
+use retcd_storage_thread::applied_index;
+
+use super::checks::{check_pin, refuse_old_members};
+use super::error::Error;
+use super::existing_cluster::{Joined, find_running_cluster};
+use super::forced_cluster::{Database, force_new_cluster};
+use super::initial_cluster::{FirstMembers, with_members};
+use super::log::{Start, ids_of};
+use crate::context::StartContext;
+
+/// Restarts from the log.
+pub(super) fn restart(
+    config: &Config,
+    layout: &Layout,
+    snapshots: &Snapshots,
+    context: &StartContext<'_>,
+    joined: Option<Joined>,
+) -> Result<Start, Error> {
+    let (fs, dir) = (context.files.log.clone(), &*layout.wal_dir());
+    let old_members = retcd_conversion::check_data_dir(layout, context.keys)?;
+    if !config.force_new_cluster {
+        context.block_on(refuse_old_members(&old_members, config, context.dialer))?;
+    }
+    let applied = applied_index(layout, context.keys);
+    // `--force-new-cluster` needs all entries to find the members that it must remove.
+    let forgotten = if config.force_new_cluster { 0 } else { applied };
+    let options = wal::Options { applied_index: forgotten, ..context.log_options() };
+    let (from, mut wal, replayed) = start::open_log(fs, dir, snapshots, applied, options)?;
+    let ids = ids_of(&replayed, dir)?;
+    check_pin(config, ids.cluster)?;
+    if from.index == 0 && replayed.entries.is_empty() {
+        // The last start was interrupted between the creation of the log and its first entries.
+        if let Some(Joined { members, .. }) = joined.filter(|joined| joined.ids == ids) {
+            return Ok(Start::empty(ids, wal, members));
+        }
+        return restart_empty(config, dir, ids, wal, context);
+    }
+    let log_bytes = replayed.data_bytes;
+    let mut initial = start::initial_state(&from, replayed);
+    if config.force_new_cluster {
+        let database = Database::read(&layout.backend_path(), context.keys)?;
+        force_new_cluster(&mut wal, &mut initial, ids.member, &database)?;
+    }
+    let peers = Vec::new();
+    Ok(Start { ids, wal, initial, snapshot: from, log_bytes, is_new: false, peers })
+}
+
+fn restart_empty(
+    config: &Config,
+    dir: &Path,
+    found: Ids,
+    mut wal: Wal,
+    context: &StartContext<'_>,
+) -> Result<Start, Error> {
+    let config = &*context.block_on(with_members(config))?;
+    let first = FirstMembers::of(config);
+    let (ids, peers) = if config.is_new_cluster {
+        (first.ids, first.members.clone())
+    } else {
+        context.block_on(find_running_cluster(config, context))?
+    };
+    if ids != found {
+        return Err(Error::OtherMember {
+            dir: dir.to_owned(),
+            found_member: found.member,
+            found_cluster: found.cluster,
+            member: ids.member,
+            cluster: ids.cluster,
+        });
+    }
+    let initial =
+        if config.is_new_cluster { first.write(&mut wal)? } else { InitialState::default() };
+    Ok(Start { initial, ..Start::empty(ids, wal, peers) })
+}
