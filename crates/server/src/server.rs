@@ -75,7 +75,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
         }
     });
     drop(runtime);
-    member.services.access_log.iter().for_each(AccessLog::finish);
+    member.services.calls.access_log.iter().for_each(AccessLog::finish);
     drop(member);
     node.network().release();
     if let Some(failed) = node.failed() {

@@ -11,21 +11,21 @@ use retcd_telemetry::metrics::is_read_only_txn;
 use retcd_telemetry::rpc::{Effect, Rpc};
 
 use super::guard::known_user;
-use super::{Answer, Services};
+use super::{Answer, CallContext};
 use crate::load::CountedCall;
 
 /// A running call. If it is dropped before [`end`](Self::end), it counts as cancelled: the slowest calls end by their deadline.
-pub(super) struct AttributedCall<'a> {
-    pub(super) services: &'a Services,
-    pub(super) rpc: Rpc,
-    pub(super) metadata: &'a Metadata,
-    pub(super) request: &'a Bytes,
-    pub(super) started: Instant,
+pub(crate) struct AttributedCall<'a> {
+    pub(crate) calls: &'a CallContext,
+    pub(crate) rpc: Rpc,
+    pub(crate) metadata: &'a Metadata,
+    pub(crate) request: &'a Bytes,
+    pub(crate) started: Instant,
 }
 
 impl AttributedCall<'_> {
     #[inline]
-    pub(super) fn end(self, outcome: &Result<Answer, RpcError>, took: Duration) {
+    pub(crate) fn end(self, outcome: &Result<Answer, RpcError>, took: Duration) {
         self.record(outcome.as_ref(), took);
         std::mem::forget(self);
     }
@@ -33,10 +33,10 @@ impl AttributedCall<'_> {
     #[inline]
     fn record(&self, outcome: Result<&Answer, &RpcError>, took: Duration) {
         let bytes = self.request.len() as u64 + outcome.map_or(0, Answer::body_bytes);
-        if let Some(weight) = self.services.load.clients.weight(bytes) {
+        if let Some(weight) = self.calls.load.clients.weight(bytes) {
             self.count(bytes, weight);
         }
-        if took > self.services.config.warning_unary_request_duration {
+        if took > self.calls.config.warning_unary_request_duration {
             self.add_slow_request(outcome, took);
         }
     }
@@ -52,7 +52,7 @@ impl AttributedCall<'_> {
         let key = subject.ranges().next().map(|(key, _)| key);
         let address = self.metadata.origin.as_ref().map_or("", |origin| &origin.host);
         let call = CountedCall { user: &self.user(), address, key, is_write, bytes };
-        self.services.load.clients.count(&call, weight);
+        self.calls.load.clients.count(&call, weight);
     }
 
     #[cold]
@@ -67,7 +67,7 @@ impl AttributedCall<'_> {
         let mut request = SlowRequest::default();
         request.time_ms = i64::try_from(start.as_millis()).unwrap_or(i64::MAX);
         request.seconds = took.as_secs_f64();
-        request.member = self.services.node.member_id();
+        request.member = self.calls.node.member_id();
         request.method = self.rpc.method().into();
         [request.key, request.range_end] =
             [key, range_end].map(|part| self.request.slice_ref(part));
@@ -76,13 +76,13 @@ impl AttributedCall<'_> {
             self.metadata.origin.as_ref().map(|origin| origin.host.clone()).unwrap_or_default();
         request.response_bytes = outcome.map_or(0, Answer::body_bytes);
         request.code = outcome.err().map(|error| error.code().to_string()).unwrap_or_default();
-        self.services.load.clients.add_slow_request(request);
+        self.calls.load.clients.add_slow_request(request);
     }
 
     /// The user of the token, or else the common name of the certificate, as in the access log.
     fn user(&self) -> String {
         let certificate = || Some(self.metadata.origin.as_ref()?.certificate.clone());
-        known_user(self.services, self.metadata).or_else(certificate).unwrap_or_default()
+        known_user(self.calls, self.metadata).or_else(certificate).unwrap_or_default()
     }
 }
 

@@ -16,31 +16,31 @@ use retcd_telemetry::rpc::{Effect, LimitedMember, Rpc};
 use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
-use super::{Services, required_auth};
+use super::CallContext;
 use crate::node::NodeHandle;
 
 /// Refuses a call that requires a leader when this member knows none, and does not learn of one soon.
-pub(super) async fn require_leader(
-    services: &Services,
+pub(crate) async fn require_leader(
+    calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
-    if metadata.requires_leader && services.node.leader().is_none() {
-        return Box::pin(services.node.next_leader()).await;
+    if metadata.requires_leader && calls.node.leader().is_none() {
+        return Box::pin(calls.node.next_leader()).await;
     }
     Ok(())
 }
 
 /// Refuses a call that this member does not serve because it is an arbiter, a learner or a shadow, or waits for authentication to be
 /// enabled.
-pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
-    required_auth::check(services)?;
-    if !services.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
+pub(crate) fn check_member(calls: &CallContext, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
+    check_required_auth(calls)?;
+    if !calls.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
         return Err(no_keys());
     }
     let is_serializable = || pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
-    let is_served = match (services.node.shadow(), rpc) {
+    let is_served = match (calls.node.shadow(), rpc) {
         (None, _) => {
-            !services.is_promotable()
+            !calls.node.is_promotable()
                 || rpc.is_served_by(LimitedMember::Learner)
                 || (rpc == Rpc::Range && is_serializable())
         }
@@ -50,20 +50,21 @@ pub(super) fn check_member(services: &Services, rpc: Rpc, request: &[u8]) -> Res
         }
         (Some(_), Rpc::Alarm) => pb::AlarmRequest::decode(request)
             .is_ok_and(|it| it.action == pb::alarm_request::AlarmAction::Get as i32),
-        (Some(_), Rpc::MemberRemove) => pb::MemberRemoveRequest::decode(request)
-            .is_ok_and(|it| it.id == services.node.member_id()),
+        (Some(_), Rpc::MemberRemove) => {
+            pb::MemberRemoveRequest::decode(request).is_ok_and(|it| it.id == calls.node.member_id())
+        }
         (Some(_), _) => rpc.effect() == Effect::Read || rpc.is_served_by(LimitedMember::Shadow),
     };
     if is_served { Ok(()) } else { Err(RpcError::NotSupportedForLearner) }
 }
 
 /// An arbiter's error for calls that need keys. `Unavailable` makes clients retry a read at another endpoint.
-pub(super) fn no_keys() -> RpcError {
+pub(crate) fn no_keys() -> RpcError {
     RpcError::other(Code::Unavailable, "etcdserver: this member is an arbiter and holds no keys")
 }
 
 /// A stream that requires a leader: ends with an error when there has been none for a while.
-pub(super) struct RequireLeader {
+pub(crate) struct RequireLeader {
     stream: Box<dyn MessageStream>,
     /// Set while the stream waits for a leader at its start.
     leader: Option<NextLeader>,
@@ -78,10 +79,10 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl RequireLeader {
     /// Wraps the stream if its client requires a leader.
-    pub(super) fn wrap(body: Body, services: &Services, metadata: &Metadata) -> Body {
+    pub(crate) fn wrap(body: Body, calls: &CallContext, metadata: &Metadata) -> Body {
         match body {
             Body::Stream(stream) if metadata.requires_leader => {
-                let node = services.node.clone();
+                let node = calls.node.clone();
                 let mut next_check = tokio::time::interval(LEADER_CHECK_INTERVAL);
                 next_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
                 let is_leaderless = node.leader().is_none();
@@ -116,19 +117,28 @@ impl MessageStream for RequireLeader {
     }
 }
 
+/// Refuses a call while authentication is required, but off. `Unavailable` makes clients try again.
+pub(crate) fn check_required_auth(calls: &CallContext) -> Result<(), RpcError> {
+    if calls.config.auth_file.is_none() || calls.reader.auth_is_enabled() {
+        return Ok(());
+    }
+    let text = "etcdserver: this member serves only when authentication is enabled";
+    Err(RpcError::other(Code::Unavailable, text))
+}
+
 /// Refuses a write that exceeds the backend quota, and raises the NOSPACE alarm for this member. On a full disk it
 /// refuses, too, without an alarm.
 ///
 /// `charge`: the bytes that the request counts against the quota. It is 0 for a request without a put, which always passes.
-pub(super) async fn check_quota(services: &Services, charge: u64) -> Result<(), RpcError> {
+pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), RpcError> {
     if charge == 0 {
         return Ok(());
     }
-    services.node.disk_space().check()?;
-    if services.reader.fits_quota(charge) || !services.node.enforces_quota() {
+    calls.node.disk_space().check()?;
+    if calls.reader.fits_quota(charge) || !calls.node.enforces_quota() {
         return Ok(());
     }
-    services.node.raise_no_space_alarm().await;
+    calls.node.raise_no_space_alarm().await;
     Err(RpcError::NoSpace)
 }
 
@@ -137,19 +147,19 @@ pub(super) async fn check_quota(services: &Services, charge: u64) -> Result<(), 
 ///
 /// # Errors
 /// The auth token is invalid.
-pub(super) async fn authenticate(
-    services: &Services,
+pub(crate) async fn authenticate(
+    calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<Option<Identity>, RpcError> {
-    if !services.reader.auth_is_enabled() {
+    if !calls.reader.auth_is_enabled() {
         return Ok(None);
     }
     // Boxed, to keep the future of calls small while authentication is off.
-    Box::pin(async { authenticate_with(services, &metadata.credentials()).await }).await
+    Box::pin(async { authenticate_with(calls, &metadata.credentials()).await }).await
 }
 
 /// The author of a call, for stamps and limits.
-pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity>) -> Author<'a> {
+pub(crate) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity>) -> Author<'a> {
     let (kind, name) = match (caller, origin) {
         (Some(caller), _) => (Kind::User, &caller.user),
         (None, Some(origin)) if origin.certificate.is_empty() => (Kind::Address, &origin.host),
@@ -161,15 +171,15 @@ pub(super) fn author<'a>(origin: Option<&'a Origin>, caller: Option<&'a Identity
 
 /// The user of the call's token, by this member's current state. Does not wait for a new token to be applied.
 #[inline]
-pub(crate) fn known_user(services: &Services, metadata: &Metadata) -> Option<String> {
-    user_of_token(services, &metadata.token()?)
+pub(crate) fn known_user(calls: &CallContext, metadata: &Metadata) -> Option<String> {
+    user_of_token(calls, &metadata.token()?)
 }
 
-fn user_of_token(services: &Services, token: &str) -> Option<String> {
-    let found = match &services.tokens {
-        _ if !services.reader.auth_is_enabled() => None,
+fn user_of_token(calls: &CallContext, token: &str) -> Option<String> {
+    let found = match &calls.tokens {
+        _ if !calls.reader.auth_is_enabled() => None,
         Tokens::None => None,
-        Tokens::Simple => token_user(services, token, services.node.now()),
+        Tokens::Simple => token_user(calls, token, calls.node.now()),
         Tokens::Signed(signer) => signed_token(signer, token),
     };
     found.map(|identity| identity.user)
@@ -177,43 +187,40 @@ fn user_of_token(services: &Services, token: &str) -> Option<String> {
 
 /// Checks that the user of a call may do `action`, by this member's current state. Returns the user, for
 /// [`check_auth_revision`].
-pub(super) async fn authorize(
-    services: &Services,
+pub(crate) async fn authorize(
+    calls: &CallContext,
     metadata: &Metadata,
     action: Action<'_>,
 ) -> Result<Option<Identity>, RpcError> {
-    if !services.reader.auth_is_enabled() {
+    if !calls.reader.auth_is_enabled() {
         return Ok(None);
     }
-    Box::pin(async { authorize_with(services, &metadata.credentials(), action).await }).await
+    Box::pin(async { authorize_with(calls, &metadata.credentials(), action).await }).await
 }
 
 /// As [`authorize`], for a stream, which keeps its credentials.
-pub(super) async fn authorize_with(
-    services: &Services,
+pub(crate) async fn authorize_with(
+    calls: &CallContext,
     credentials: &Credentials,
     action: Action<'_>,
 ) -> Result<Option<Identity>, RpcError> {
-    if !services.reader.auth_is_enabled() {
+    if !calls.reader.auth_is_enabled() {
         // The stream may be older than an `auth disable`.
-        return required_auth::check(services).map(|()| None);
+        return check_required_auth(calls).map(|()| None);
     }
-    let caller = authenticate_with(services, credentials).await?;
-    services
-        .reader
-        .permit(caller.as_ref(), action)
-        .map_err(|rejection| RpcError::from(&rejection))?;
+    let caller = authenticate_with(calls, credentials).await?;
+    calls.reader.permit(caller.as_ref(), action).map_err(|rejection| RpcError::from(&rejection))?;
     Ok(caller)
 }
 
 /// Checks permissions before the proposal for writes that an etcd member might apply although retcd denies them. These are writes with an
 /// empty range (always: a stopped member may restart as etcd), and transactions in a mixed cluster (etcd before 3.7 checks only a part).
-pub(super) async fn check_before_proposal(
-    services: &Services,
+pub(crate) async fn check_before_proposal(
+    calls: &CallContext,
     caller: Option<&Identity>,
     action: Action<'_>,
 ) -> Result<(), RpcError> {
-    let reader = &services.reader;
+    let reader = &calls.reader;
     let may_diverge = || {
         action.has_empty_range()
             || matches!(action, Action::Txn(_)) && reader.may_have_etcd_members()
@@ -222,80 +229,80 @@ pub(super) async fn check_before_proposal(
         return Ok(());
     }
     // The permission may just have been granted through another member.
-    Box::pin(services.node.read_barrier()).await?;
+    Box::pin(calls.node.read_barrier()).await?;
     reader.permit(caller, action).map_err(|rejection| RpcError::from(&rejection))
 }
 
 /// Fails a read if users or roles have changed since it was authorized, or authentication has been enabled.
-pub(super) fn check_auth_revision(
-    services: &Services,
+pub(crate) fn check_auth_revision(
+    calls: &CallContext,
     caller: Option<&Identity>,
 ) -> Result<(), RpcError> {
     match caller {
-        Some(caller) if caller.revision != services.reader.auth_revision() => {
+        Some(caller) if caller.revision != calls.reader.auth_revision() => {
             Err(RpcError::AuthOldRevision)
         }
         Some(_) => Ok(()),
-        None => check_authenticated(services, None),
+        None => check_authenticated(calls, None),
     }
 }
 
 /// Refuses users without the root role while authentication is on.
-pub(super) async fn require_administrator(
-    services: &Services,
+pub(crate) async fn require_administrator(
+    calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
-    authorize(services, metadata, Action::Administer).await.map(drop)
+    authorize(calls, metadata, Action::Administer).await.map(drop)
 }
 
 /// Like [`require_administrator`], but after a read barrier: this member may not yet know that the user has lost the role.
 /// For changes whose permissions are not checked again at apply.
-pub(super) async fn require_administrator_linearizable(
-    services: &Services,
+pub(crate) async fn require_administrator_linearizable(
+    calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
-    if services.reader.auth_is_enabled() {
-        services.node.read_barrier().await?;
+    if calls.reader.auth_is_enabled() {
+        calls.node.read_barrier().await?;
     }
-    require_administrator(services, metadata).await
+    require_administrator(calls, metadata).await
 }
 
 /// Refuses clients without credentials while authentication is on. Returns the user.
-pub(super) async fn require_authenticated(
-    services: &Services,
+pub(crate) async fn require_authenticated(
+    calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<Option<Identity>, RpcError> {
-    let caller = authenticate(services, metadata).await?;
-    check_authenticated(services, caller.as_ref())?;
+    let caller = authenticate(calls, metadata).await?;
+    check_authenticated(calls, caller.as_ref())?;
     Ok(caller)
 }
 
-pub(super) fn check_authenticated(
-    services: &Services,
+pub(crate) fn check_authenticated(
+    calls: &CallContext,
     caller: Option<&Identity>,
 ) -> Result<(), RpcError> {
-    if caller.is_none() && services.reader.auth_is_enabled() {
+    if caller.is_none() && calls.reader.auth_is_enabled() {
         return Err(RpcError::UserEmpty);
     }
     Ok(())
 }
 
 /// The user with these credentials. `None` for a client without any.
-pub(super) async fn authenticate_with(
-    services: &Services,
+pub(crate) async fn authenticate_with(
+    calls: &CallContext,
     credentials: &Credentials,
 ) -> Result<Option<Identity>, RpcError> {
     let token = match credentials {
         Credentials::None => return Ok(None),
         Credentials::CommonName(name) => {
-            let revision = services.reader.auth_revision();
+            let revision = calls.reader.auth_revision();
             return Ok(Some(Identity { user: name.as_ref().to_owned(), revision }));
         }
         Credentials::Token(token) => token,
     };
-    let found = match &services.tokens {
+    let found = match &calls.tokens {
         Tokens::None => None,
-        Tokens::Simple => simple_token(services, token).await,
+        Tokens::Simple => simple_token(calls, token).await,
         Tokens::Signed(signer) => signed_token(signer, token),
     };
     if found.is_none() {
@@ -313,8 +320,8 @@ fn signed_token(signer: &Signer, token: &str) -> Option<Identity> {
 }
 
 /// The user of a simple token. Early etcd 3.5 releases end a token with the index of its entry, later ones with the preceding index.
-fn token_user(services: &Services, token: &str, now: Duration) -> Option<Identity> {
-    let reader = &services.reader;
+fn token_user(calls: &CallContext, token: &str, now: Duration) -> Option<Identity> {
+    let reader = &calls.reader;
     reader.token_user(token, now).or_else(|| {
         reader.cluster_version().filter(|version| version.starts_with("3.5."))?;
         let (letters, index) = token.split_once('.')?;
@@ -328,20 +335,20 @@ const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Looks a simple token up. This member may not yet have applied the log entry that creates a new token, so it waits
 /// until the index in the token is applied, at most for the request timeout.
-async fn simple_token(services: &Services, token: &str) -> Option<Identity> {
+async fn simple_token(calls: &CallContext, token: &str) -> Option<Identity> {
     let (_, index) = token.split_once('.')?;
     let index: u64 = index.parse().ok()?;
-    let mut deadline = services.node.now() + services.config.request_timeout();
+    let mut deadline = calls.node.now() + calls.config.request_timeout();
     let mut pause = TOKEN_POLL_INTERVAL;
     loop {
-        let (now, applied) = (services.node.now(), services.reader.applied_index());
+        let (now, applied) = (calls.node.now(), calls.reader.applied_index());
         if applied >= index {
-            let found = token_user(services, token, now);
+            let found = token_user(calls, token, now);
             if found.is_some() || applied > index {
                 return found;
             }
             // The token is created by entry `index` or the next one, which the leader has already sent, so a short wait is enough.
-            deadline = deadline.min(now + services.config.election_timeout / 2);
+            deadline = deadline.min(now + calls.config.election_timeout / 2);
         }
         if now >= deadline {
             return None;

@@ -4,17 +4,17 @@
 //! above [`WHOLE_BYTES`] is not built in memory: its length is sent first, and its pieces are read from the store when the
 //! connection can send more ([`retcd_state_machine::mvcc::Pieces`]).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
-use retcd_state_machine::mvcc::{self, Limits, Pieces};
+use retcd_state_machine::mvcc::{self, Limits};
 use retcd_state_machine::{ReadError, Reader};
 use tokio::sync::Semaphore;
 
 use super::Answer;
+use super::answer::Rest;
 use crate::node::NodeHandle;
 
 /// Answers up to this size are built in one piece, which is cheaper than streaming.
@@ -24,14 +24,14 @@ const PIECE_BYTES: usize = 64 << 10;
 const IN_FLIGHT_BYTES: usize = 512 << 10;
 
 /// Threads for long reads, and the limits of all reads.
-pub(super) struct LargeAnswers {
+pub(crate) struct LargeAnswers {
     permits: Arc<Semaphore>,
     node: NodeHandle,
     limits: Limits,
 }
 
 impl LargeAnswers {
-    pub(super) fn new(node: NodeHandle) -> Self {
+    pub(crate) fn new(node: NodeHandle) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let limits = Limits {
             whole_bytes: WHOLE_BYTES,
@@ -42,7 +42,7 @@ impl LargeAnswers {
     }
 
     /// Runs `read` on this thread, or on a blocking thread if `is_long` is set.
-    pub(super) async fn read<F>(
+    pub(crate) async fn read<F>(
         &self,
         reader: &Reader,
         is_long: bool,
@@ -60,7 +60,7 @@ impl LargeAnswers {
     }
 
     /// Like [`read`](Self::read), for a small result.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         reader: &Reader,
         is_long: bool,
@@ -94,8 +94,7 @@ impl LargeAnswers {
         let mvcc::Answer { revision, body, rest } = answer;
         if let Some(pieces) = rest {
             let held = self.node.memory().reserve(Use::Answers, IN_FLIGHT_BYTES)?;
-            let node = self.node.clone();
-            let rest = Rest { pieces, ready: VecDeque::new(), node, _held: held };
+            let rest = Rest::new(pieces, self.node.clone(), held);
             return Ok(Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) });
         }
         if body.len() <= SMALL_BYTES {
@@ -115,50 +114,5 @@ struct Held {
 impl AsRef<[u8]> for Held {
     fn as_ref(&self) -> &[u8] {
         &self.body
-    }
-}
-
-/// The remainder of a large answer, read from the store as the client consumes it.
-pub(crate) struct Rest {
-    pieces: Pieces,
-    ready: VecDeque<Bytes>,
-    node: NodeHandle,
-    _held: Reservation,
-}
-
-impl Rest {
-    /// Bytes that are still to come.
-    pub(crate) fn remaining(&self) -> u64 {
-        self.pieces.remaining()
-    }
-
-    /// The encoded fields that follow the records: `more` and `count`.
-    pub(super) fn last_fields(&self) -> &[u8] {
-        self.pieces.last_fields()
-    }
-
-    /// The rest of a range response, in pieces that end at field boundaries.
-    pub(crate) fn into_fields(mut self) -> impl Iterator<Item = Result<Bytes, RpcError>> + Send {
-        std::iter::from_fn(move || match self.pieces.next(&mut self.ready) {
-            Ok(true) if self.ready.len() == 1 => self.ready.pop_front().map(Ok),
-            Ok(true) => Some(Ok(self.ready.drain(..).collect::<Vec<_>>().concat().into())),
-            Ok(false) => None,
-            Err(error) => Some(Err(self.node.read_error(error))),
-        })
-    }
-}
-
-impl Iterator for Rest {
-    type Item = Result<Bytes, RpcError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        while self.ready.is_empty() {
-            match self.pieces.next(&mut self.ready) {
-                Ok(true) => {}
-                Ok(false) => return None,
-                Err(error) => return Some(Err(self.node.read_error(error))),
-            }
-        }
-        self.ready.pop_front().map(Ok)
     }
 }

@@ -13,15 +13,15 @@ use retcd_http_server::grpc::{Body, MessageStream, Metadata};
 use retcd_telemetry::rpc::Rpc;
 
 use super::guard::known_user;
-use super::{Answer, HeaderKind, Services};
+use super::{Answer, CallContext, HeaderKind};
 
 /// The maximum key bytes per line, before escaping. The limit is lower for failed calls, which unauthenticated clients can cause.
 const KEYS_BYTES_MAX: usize = 32 << 10;
 const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
 
 /// A call to be logged. If dropped before [`end`](Self::end), it is logged as cancelled, although its write may still be applied.
-pub(super) struct LoggedCall<'a> {
-    services: &'a Services,
+pub(crate) struct LoggedCall<'a> {
+    calls: &'a CallContext,
     rpc: Rpc,
     metadata: &'a Metadata,
     request: &'a Bytes,
@@ -34,28 +34,28 @@ pub(super) struct LoggedCall<'a> {
 impl<'a> LoggedCall<'a> {
     /// `None` if such a call is not logged.
     #[inline]
-    pub(super) fn begin(
-        services: &'a Services,
+    pub(crate) fn begin(
+        calls: &'a CallContext,
         rpc: Rpc,
         metadata: &'a Metadata,
         request: &'a Bytes,
         started: Instant,
     ) -> Option<Self> {
-        services.access_log.as_ref().filter(|log| log.wants(rpc, request))?;
-        let user = known_user(services, metadata);
-        Some(LoggedCall { services, rpc, metadata, request, started, user, is_ended: false })
+        calls.access_log.as_ref().filter(|log| log.wants(rpc, request))?;
+        let user = known_user(calls, metadata);
+        Some(LoggedCall { calls, rpc, metadata, request, started, user, is_ended: false })
     }
 
     /// Prefetches the request into the CPU cache, shortly before [`end`](Self::end).
     #[inline]
-    pub(super) fn prepare_end(&self) {
+    pub(crate) fn prepare_end(&self) {
         prefetch(self.request.as_ptr());
     }
 
     /// Logs the call. Must be called only once. For a stream, `outcome` has no answer.
-    pub(super) fn end(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
+    pub(crate) fn end(&mut self, outcome: Result<Option<&Answer>, &RpcError>, took: Duration) {
         self.is_ended = true;
-        let Some(log) = &self.services.access_log else { return };
+        let Some(log) = &self.calls.access_log else { return };
         let answer = outcome.ok().flatten();
         let mut subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
         if !subject.concerns(&log.settings.prefixes) {
@@ -63,7 +63,7 @@ impl<'a> LoggedCall<'a> {
         }
         subject.truncate(if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX });
         // A new token may have reached this member only during the call.
-        let user = self.user.take().or_else(|| known_user(self.services, self.metadata));
+        let user = self.user.take().or_else(|| known_user(self.calls, self.metadata));
         let origin = self.metadata.origin.as_deref();
         let user = user.as_deref().or_else(|| Some(&origin?.certificate)).unwrap_or_default();
         log.queue.push(&Line {
@@ -91,42 +91,40 @@ impl Drop for LoggedCall<'_> {
 }
 
 /// Logs the creation of a watcher.
-pub(super) fn note_watch(
-    services: &Services,
+pub(crate) fn note_watch(
+    calls: &CallContext,
     metadata: &Metadata,
     create: &WatchCreateRequest,
     error: Option<&RpcError>,
 ) {
-    if services.access_log.is_none() {
+    if calls.access_log.is_none() {
         return;
     }
     let request = create.encode_to_vec().into();
-    if let Some(mut call) =
-        LoggedCall::begin(services, Rpc::Watch, metadata, &request, Instant::now())
+    if let Some(mut call) = LoggedCall::begin(calls, Rpc::Watch, metadata, &request, Instant::now())
     {
         call.end(error.map_or(Ok(None), Err), Duration::ZERO);
     }
 }
 
 /// Wraps a response stream, so that the call is logged when the stream ends.
-pub(super) fn wrap(
+pub(crate) fn wrap(
     body: Result<Body, RpcError>,
-    services: &Arc<Services>,
+    calls: &Arc<CallContext>,
     rpc: Rpc,
     metadata: &Metadata,
     request: Bytes,
 ) -> Result<Body, RpcError> {
     match body {
         Ok(Body::Stream(stream))
-            if services.access_log.as_ref().is_some_and(|log| log.wants(rpc, &request)) =>
+            if calls.access_log.as_ref().is_some_and(|log| log.wants(rpc, &request)) =>
         {
-            let (services, metadata, started) =
-                (services.clone(), metadata.clone(), Instant::now());
+            let (calls, metadata, started) = (calls.clone(), metadata.clone(), Instant::now());
             let outcome = Err(RpcError::ContextCanceled);
             Ok(Body::Stream(Box::new(LoggedStream {
-                user: known_user(&services, &metadata),
+                user: known_user(&calls, &metadata),
                 stream,
-                services,
+                calls,
                 rpc,
                 metadata,
                 request,
@@ -136,7 +134,7 @@ pub(super) fn wrap(
         }
         Err(error) => {
             if let Some(mut call) =
-                LoggedCall::begin(services, rpc, metadata, &request, Instant::now())
+                LoggedCall::begin(calls, rpc, metadata, &request, Instant::now())
             {
                 call.end(Err(&error), Duration::ZERO);
             }
@@ -148,7 +146,7 @@ pub(super) fn wrap(
 
 struct LoggedStream {
     stream: Box<dyn MessageStream>,
-    services: Arc<Services>,
+    calls: Arc<CallContext>,
     rpc: Rpc,
     metadata: Metadata,
     request: Bytes,
@@ -167,7 +165,7 @@ impl MessageStream for LoggedStream {
         match &next {
             // A new token may have reached this member only now.
             Some(Ok(_)) if self.user.is_none() => {
-                self.user = known_user(&self.services, &self.metadata);
+                self.user = known_user(&self.calls, &self.metadata);
             }
             Some(Ok(_)) => {}
             Some(Err(error)) => self.outcome = Err(error.clone()),
@@ -179,8 +177,8 @@ impl MessageStream for LoggedStream {
 
 impl Drop for LoggedStream {
     fn drop(&mut self) {
-        let LoggedStream { services, rpc, metadata, request, started, user, outcome, .. } = &*self;
-        if let Some(mut call) = LoggedCall::begin(services, *rpc, metadata, request, *started) {
+        let LoggedStream { calls, rpc, metadata, request, started, user, outcome, .. } = &*self;
+        if let Some(mut call) = LoggedCall::begin(calls, *rpc, metadata, request, *started) {
             call.user.clone_from(user);
             call.end(outcome.as_ref().map(|()| None), started.elapsed());
         }

@@ -16,7 +16,7 @@ use retcd_state_machine::limits::{Call, CallLimits, Exceeded, Limit, LimitTable}
 use retcd_state_machine::stamps::Author;
 use tokio::time::Sleep;
 
-use super::{Answer, Services, guard};
+use super::{Answer, CallContext, guard};
 
 /// The maximum delay of a refusal. Most clients retry at once, and would otherwise keep a core busy with refusals.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
@@ -27,16 +27,16 @@ const DELAY_POLL: Duration = Duration::from_millis(500);
 
 /// The properties of a call that determine which limits apply, and what it is charged.
 #[derive(Clone, Copy)]
-pub(super) struct Demand<'a> {
-    pub(super) author: Author<'a>,
-    pub(super) caller: Option<&'a Identity>,
+pub(crate) struct Demand<'a> {
+    pub(crate) author: Author<'a>,
+    pub(crate) caller: Option<&'a Identity>,
     /// `None` for a call without keys.
-    pub(super) action: Option<Action<'a>>,
-    pub(super) call: Call,
+    pub(crate) action: Option<Action<'a>>,
+    pub(crate) call: Call,
 }
 
 impl<'a> Demand<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         metadata: &'a Metadata,
         caller: Option<&'a Identity>,
         action: Option<Action<'a>>,
@@ -72,24 +72,24 @@ impl<'a> Demand<'a> {
 }
 
 /// Counts a call against its limits, or refuses it.
-pub(super) async fn admit(
-    services: &Services,
+pub(crate) async fn admit(
+    calls: &CallContext,
     demand: Demand<'_>,
 ) -> Result<ResponseMeters, RpcError> {
-    if !services.reader.has_limits() {
+    if !calls.reader.has_limits() {
         return Ok(ResponseMeters::default());
     }
-    match charge_rates(services, &demand) {
+    match charge_rates(calls, &demand) {
         Ok(false) => {}
         // Boxed, to keep the future of calls small.
-        checked => Box::pin(refuse_if_exceeded(services, &demand, checked.map(drop))).await?,
+        checked => Box::pin(refuse_if_exceeded(calls, &demand, checked.map(drop))).await?,
     }
-    Ok(ResponseMeters::of(services, &demand))
+    Ok(ResponseMeters::of(calls, &demand))
 }
 
 /// Charges the rate limits. Returns true if the write is near a prefix's key or byte limit.
-fn charge_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceeded> {
-    let reader = &services.reader;
+fn charge_rates(calls: &CallContext, demand: &Demand<'_>) -> Result<bool, Exceeded> {
+    let reader = &calls.reader;
     // A write that will be denied must not use up a prefix's rate limit. Reads are already authorized at this point.
     let is_permitted = match (demand.call, demand.action) {
         (Call::Write(_), Some(action))
@@ -103,12 +103,12 @@ fn charge_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceed
     let permitted = Demand { action: demand.action.filter(|_| is_permitted), ..*demand };
     let limits = permitted.limits(&table);
     LimitTable::admit(&permitted.limits_of_returned(&table), Call::ReadInWrite, || {
-        services.node.coarse_now()
+        calls.node.coarse_now()
     })?;
-    LimitTable::admit(&limits, demand.call, || services.node.coarse_now())?;
+    LimitTable::admit(&limits, demand.call, || calls.node.coarse_now())?;
     let (puts, bytes) = match (demand.action, demand.call) {
         (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
-        (Some(Action::Txn(_)), Call::Write(bytes)) => (services.config.max_txn_ops, bytes),
+        (Some(Action::Txn(_)), Call::Write(bytes)) => (calls.config.max_txn_ops, bytes),
         _ => return Ok(false),
     };
     Ok(limits
@@ -119,33 +119,33 @@ fn charge_rates(services: &Services, demand: &Demand<'_>) -> Result<bool, Exceed
 /// Refuses a call that exceeds a rate (`checked`) or a prefix's key or byte limit, unless it releases a lock. Apply has the final
 /// say on keys and bytes; this check keeps excess writes out of the log, and is the only one while the limits are not agreed.
 async fn refuse_if_exceeded(
-    services: &Services,
+    calls: &CallContext,
     demand: &Demand<'_>,
     mut checked: Result<(), Exceeded>,
 ) -> Result<(), RpcError> {
     let check_capacity = || match demand.action {
-        Some(Action::Put(put)) => services.reader.check_put_capacity(put),
-        Some(Action::Txn(txn)) => services.reader.check_txn_capacity(txn),
+        Some(Action::Put(put)) => calls.reader.check_put_capacity(put),
+        Some(Action::Txn(txn)) => calls.reader.check_txn_capacity(txn),
         _ => Ok(()),
     };
     if checked.is_ok() && check_capacity().is_err() {
         // Keys may just have been deleted through another member.
-        services.node.read_barrier().await?;
+        calls.node.read_barrier().await?;
         checked = check_capacity();
     }
     let Err(exceeded) = checked else { return Ok(()) };
-    let is_permitted = |action: &Action<'_>| services.reader.permit(demand.caller, *action).is_ok();
-    if is_release(services, demand.action.filter(is_permitted)).await {
+    let is_permitted = |action: &Action<'_>| calls.reader.permit(demand.caller, *action).is_ok();
+    if is_release(calls, demand.action.filter(is_permitted)).await {
         return Ok(());
     }
-    services.reader.limits().count_refusal(&exceeded);
-    let into_group = services.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
+    calls.reader.limits().count_refusal(&exceeded);
+    let into_group = calls.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
     tokio::time::sleep(REFUSAL_PAUSE.saturating_sub(Duration::from_nanos(into_group.into()))).await;
     Err(exceeded.into())
 }
 
 /// Whether a write only deletes one key that has a lease. That is how clients release a lock or a leadership, and they do not retry.
-async fn is_release(services: &Services, action: Option<Action<'_>>) -> bool {
+async fn is_release(calls: &CallContext, action: Option<Action<'_>>) -> bool {
     let delete = match action {
         Some(Action::DeleteRange(delete)) => delete,
         Some(Action::Txn(txn)) => match (&txn.success[..], &txn.failure[..]) {
@@ -156,7 +156,7 @@ async fn is_release(services: &Services, action: Option<Action<'_>>) -> bool {
     };
     let has_lease = || {
         let request = pb::RangeRequest { key: delete.key.clone(), ..Default::default() };
-        let found = services
+        let found = calls
             .reader
             .range(&request)
             .ok()
@@ -165,7 +165,7 @@ async fn is_release(services: &Services, action: Option<Action<'_>>) -> bool {
     };
     // The lock may just have been taken through another member.
     delete.range_end.is_empty()
-        && (has_lease() || services.node.read_barrier().await.is_ok() && has_lease())
+        && (has_lease() || calls.node.read_barrier().await.is_ok() && has_lease())
 }
 
 /// Collects the start key of each range and `prev_kv` operation in a write.
@@ -192,56 +192,56 @@ fn returned_keys<'a>(action: Action<'a>, keys: &mut Vec<&'a [u8]>) {
 }
 
 /// Checks that a read is permitted, and within the limits. Returns its user, and the meters for its response.
-pub(super) async fn admit_read(
-    services: &Services,
+pub(crate) async fn admit_read(
+    calls: &CallContext,
     metadata: &Metadata,
     action: Action<'_>,
 ) -> Result<(Option<Identity>, ResponseMeters), RpcError> {
-    let caller = guard::authorize(services, metadata, action).await?;
+    let caller = guard::authorize(calls, metadata, action).await?;
     let meters =
-        admit(services, Demand::new(metadata, caller.as_ref(), Some(action), Call::Read)).await?;
+        admit(calls, Demand::new(metadata, caller.as_ref(), Some(action), Call::Read)).await?;
     Ok((caller, meters))
 }
 
 /// The limits that count the bytes of a response.
 #[derive(Default)]
-pub(super) struct ResponseMeters {
+pub(crate) struct ResponseMeters {
     limits: Vec<Arc<Limit>>,
     is_of_write: bool,
 }
 
 impl ResponseMeters {
-    fn of(services: &Services, demand: &Demand<'_>) -> Self {
-        let (table, is_of_write) = (services.reader.limits(), demand.call != Call::Read);
+    fn of(calls: &CallContext, demand: &Demand<'_>) -> Self {
+        let (table, is_of_write) = (calls.reader.limits(), demand.call != Call::Read);
         let limits =
             if is_of_write { demand.limits_of_returned(&table) } else { demand.limits(&table) };
         ResponseMeters { limits: limits.into_iter().cloned().collect(), is_of_write }
     }
 
-    pub(super) fn add(&self, services: &Services, bytes: u64) {
+    pub(crate) fn add(&self, calls: &CallContext, bytes: u64) {
         let call = if self.is_of_write { Call::ReadInWrite } else { Call::Read };
         for limit in &self.limits {
-            limit.add_response(call, bytes, services.node.coarse_now());
+            limit.add_response(call, bytes, calls.node.coarse_now());
         }
     }
 
     /// Counts a response, and returns it.
-    pub(super) fn counted(&self, services: &Services, answer: Answer) -> Answer {
-        self.add(services, answer.body_bytes());
+    pub(crate) fn counted(&self, calls: &CallContext, answer: Answer) -> Answer {
+        self.add(calls, answer.body_bytes());
         answer
     }
 }
 
 /// Delays the responses of a stream while a throughput limit is exhausted.
 #[derive(Default)]
-pub(super) struct Throttle(Option<Pin<Box<Sleep>>>);
+pub(crate) struct Throttle(Option<Pin<Box<Sleep>>>);
 
 impl Throttle {
     /// Ready when a response of size `bytes` about `key` may be sent, which is then counted.
-    pub(super) fn poll_send(
+    pub(crate) fn poll_send(
         &mut self,
         context: &mut Context<'_>,
-        services: &Services,
+        calls: &CallContext,
         (author, key): (&[u8], &[u8]),
         bytes: usize,
     ) -> Poll<()> {
@@ -250,7 +250,7 @@ impl Throttle {
                 ready!(sleep.as_mut().poll(context));
                 self.0 = None;
             }
-            let (table, now) = (services.reader.limits(), services.node.coarse_now());
+            let (table, now) = (calls.reader.limits(), calls.node.coarse_now());
             let limits = table.of_call(author, [key]);
             let delay =
                 limits.iter().map(|limit| limit.response_delay(now)).max().unwrap_or_default();

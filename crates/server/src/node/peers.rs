@@ -202,6 +202,11 @@ impl NodeHandle {
         self.shared.replica.is_learner()
     }
 
+    /// Whether this member is a learner other than an observer.
+    pub(crate) fn is_promotable(&self) -> bool {
+        self.is_learner() && self.kind() != MemberKind::Observer
+    }
+
     pub(crate) fn kind(&self) -> MemberKind {
         self.shared.replica.kind()
     }

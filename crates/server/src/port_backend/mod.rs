@@ -14,16 +14,15 @@ use http::{Request, Response};
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::grpc::{Body, Metadata, frame_prefix};
 use retcd_http_server::memory_budget::MemoryBudget;
+use retcd_ports::calls::{Call, Requests};
+use retcd_ports::client_port::{Backend, Client, Settings, UpgradeSlot};
 use retcd_telemetry::metrics::Metrics;
 use retcd_telemetry::rpc::Rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::calls::Answer;
+use crate::services::Services;
 use crate::services::dispatch::{self, execute};
-use crate::services::{Answer, Services};
-use retcd_ports::calls::{Call, Requests};
-use retcd_ports::client_port::Backend;
-use retcd_ports::client_port::UpgradeSlot;
-use retcd_ports::client_port::{Client, Settings};
 
 /// The largest message that clients accept, and etcd sends.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;

@@ -217,7 +217,13 @@ impl Member {
             access_log,
         ));
         threads.start(committer.clone(), storage_loop).map_err(Error::Thread)?;
-        services.access_log.as_ref().map(AccessLog::start).transpose().map_err(Error::Thread)?;
+        services
+            .calls
+            .access_log
+            .as_ref()
+            .map(AccessLog::start)
+            .transpose()
+            .map_err(Error::Thread)?;
         Ok(Member {
             config,
             services,

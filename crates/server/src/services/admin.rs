@@ -8,7 +8,8 @@ use retcd_ports::admin::{Alarm, HealthSource, RaftVars};
 use retcd_replica::redundancy::Redundancy;
 use retcd_telemetry::metrics::{Metrics, Sources};
 
-use super::{Services, required_auth};
+use super::Services;
+use crate::calls::guard;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
@@ -26,7 +27,7 @@ impl HealthSource for Services {
     }
 
     fn is_learner(&self) -> bool {
-        self.is_promotable()
+        self.node.is_promotable()
     }
 
     async fn serializable_read(&self) -> Result<(), String> {
@@ -35,7 +36,7 @@ impl HealthSource for Services {
 
     async fn linearizable_read(&self) -> Result<(), String> {
         self.node.read_barrier().await.map_err(|error| error.to_string())?;
-        required_auth::check(self).map_err(|error| error.to_string())?;
+        guard::check_required_auth(&self.calls).map_err(|error| error.to_string())?;
         self.read_probe_key()
     }
 
@@ -105,7 +106,7 @@ impl Sources for Services {
         super::limits::sample(self, metrics);
         metrics
             .access_log_dropped_total
-            .copy_from(self.access_log.as_ref().map_or(0, AccessLog::dropped));
+            .copy_from(self.calls.access_log.as_ref().map_or(0, AccessLog::dropped));
         metrics.cluster_version_held.set_bool(self.config.holds_cluster_version);
         if let Some(shadow) = self.node.shadow() {
             shadow.sample(&self.reader, metrics);

@@ -14,7 +14,8 @@ use retcd_http_server::grpc::Metadata;
 use retcd_peer::joining::{Denial, JoinRequest};
 use sha2::{Digest, Sha256};
 
-use super::{Answer, HeaderKind, Services, decode, guard};
+use super::Services;
+use crate::calls::{Answer, HeaderKind, decode, guard};
 
 const DEFAULT_TTL_SECS: u64 = 15 * 60;
 const TTL_SECS_MAX: u64 = 24 * 60 * 60;
@@ -36,7 +37,7 @@ pub(super) async fn join_token(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::JoinTokenRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let ttl_secs = match u64::try_from(request.ttl_seconds) {
         Ok(0) => DEFAULT_TTL_SECS,
         Ok(secs @ ..=TTL_SECS_MAX) => secs,

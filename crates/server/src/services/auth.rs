@@ -14,7 +14,8 @@ use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::{Tokens, random_letters};
 
 use super::kv::encoded;
-use super::{Answer, Services, decode, guard, required_auth};
+use super::{Services, required_auth};
+use crate::calls::{Answer, decode, guard};
 use crate::node::Request;
 
 /// Executes any call of this service.
@@ -78,13 +79,13 @@ impl Call<'_> {
         message: Bytes,
     ) -> Result<Answer, RpcError> {
         decode::<M>(message.clone())?;
-        let caller = guard::authenticate(self.services, self.metadata).await?;
+        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         let pending = self.services.node.propose(request, &message, caller.as_ref())?;
         pending.await.map(Answer::from)
     }
 
     async fn user_add(&self, mut request: pb::AuthUserAddRequest) -> Result<Answer, RpcError> {
-        let caller = guard::authenticate(self.services, self.metadata).await?;
+        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         if !request.options.is_some_and(|options| options.no_password) {
             request.hashed_password =
                 hash(self.services, std::mem::take(&mut request.password)).await?;
@@ -99,7 +100,7 @@ impl Call<'_> {
         &self,
         mut request: pb::AuthUserChangePasswordRequest,
     ) -> Result<Answer, RpcError> {
-        let caller = guard::authenticate(self.services, self.metadata).await?;
+        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         if !request.password.is_empty() {
             request.hashed_password =
                 hash(self.services, std::mem::take(&mut request.password)).await?;
@@ -124,7 +125,7 @@ async fn authenticate(
     let pb::AuthenticateRequest { name, password } = request;
     // The voters may use simple tokens although a shadow does not. They must not register an empty one.
     let simple_token =
-        if matches!(services.tokens, Tokens::Simple) || services.node.shadow().is_some() {
+        if matches!(services.calls.tokens, Tokens::Simple) || services.node.shadow().is_some() {
             random_letters()
         } else {
             String::new()
@@ -146,7 +147,7 @@ async fn authenticate(
         if services.reader.auth_revision() != revision {
             continue;
         }
-        let token = match &services.tokens {
+        let token = match &services.calls.tokens {
             Tokens::Simple => return Ok(response.into()),
             Tokens::None => return Err(RpcError::AuthFailed),
             Tokens::Signed(signer) => signer.sign(&login.name, revision),

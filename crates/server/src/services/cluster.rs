@@ -18,7 +18,8 @@ use retcd_replica::redundancy::Shortfall;
 use retcd_state_machine::Rejection;
 use retcd_state_machine::cluster::{Member, MemberKind, member_id};
 
-use super::{Answer, HeaderKind, Services, admission, decode, guard};
+use super::{Services, admission};
+use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::leader_requests::Unknown;
 
 /// How long a member must have been connected to count as healthy, as in etcd. Not a request timeout.
@@ -34,7 +35,7 @@ pub(super) async fn member_list(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberListRequest = decode(message)?;
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     if request.linearizable {
         services.node.read_barrier().await?;
     }
@@ -48,7 +49,7 @@ pub(super) async fn member_add(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     add(services, &request.peer_ur_ls, request.is_learner, MemberKind::Full).await
 }
 
@@ -58,7 +59,7 @@ pub(super) async fn add_observer(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     services.node.read_barrier().await?;
     admission::check_kinds_are_known(services).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
@@ -95,7 +96,7 @@ pub(super) async fn member_remove(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberRemoveRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let check = || check_removal(services, request.id);
     change(services, ConfChangeType::ConfChangeRemoveNode, request.id, Vec::new(), check).await?;
     let members = to_api_list(services.reader.members());
@@ -108,7 +109,7 @@ pub(super) async fn member_update(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberUpdateRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let (id, peer_urls) = (request.id, request.peer_ur_ls);
     let member = Member { id, peer_urls, ..Member::default() };
     let context = member.to_json();
@@ -123,7 +124,7 @@ pub(super) async fn member_promote(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberPromoteRequest = decode(message)?;
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     if services.reader.member(request.id).is_some_and(|member| member.kind == MemberKind::Observer)
     {
         return Err(RpcError::from(&Rejection::MemberIsObserver(request.id)));

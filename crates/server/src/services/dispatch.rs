@@ -10,12 +10,13 @@ use retcd_ports::calls::{Call, Requests};
 use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
-use super::attribution::AttributedCall;
-use super::logged_calls::{self, LoggedCall};
 use super::{
-    Answer, Services, admission, auth, cluster, decode, election, guard, inspection, kv, lease,
-    limits, lock, maintenance, migration, overview, slow_calls, snapshot, values, watch,
+    Services, admission, auth, cluster, election, inspection, kv, lease, limits, lock, maintenance,
+    migration, overview, snapshot, values, watch,
 };
+use crate::calls::attribution::AttributedCall;
+use crate::calls::logged_calls::{self, LoggedCall};
+use crate::calls::{Answer, decode, guard, slow_calls};
 
 /// Executes a unary call, and logs it if it was slow. `remote` is the client's address for the log.
 pub(crate) async fn execute(
@@ -26,9 +27,10 @@ pub(crate) async fn execute(
     remote: Option<SocketAddr>,
 ) -> Result<Answer, RpcError> {
     let request = message.clone();
-    let mut logged = LoggedCall::begin(services, call.rpc, metadata, &request, call.started());
+    let mut logged =
+        LoggedCall::begin(&services.calls, call.rpc, metadata, &request, call.started());
     let attributed = AttributedCall {
-        services,
+        calls: &services.calls,
         rpc: call.rpc,
         metadata,
         request: &request,
@@ -81,8 +83,8 @@ async fn unary(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_leader(services, metadata).await?;
-    guard::check_member(services, rpc, &message)?;
+    guard::require_leader(&services.calls, metadata).await?;
+    guard::check_member(&services.calls, rpc, &message)?;
     match rpc {
         Rpc::Put => kv::put(services, metadata, message).await,
         Rpc::Range => kv::range(services, metadata, message).await,
@@ -170,7 +172,7 @@ pub(crate) fn server_stream(
     message: Bytes,
 ) -> Result<Body, RpcError> {
     let body = open_server_stream(rpc, services, metadata, message.clone());
-    logged_calls::wrap(body, services, rpc, metadata, message)
+    logged_calls::wrap(body, &services.calls, rpc, metadata, message)
 }
 
 fn open_server_stream(
@@ -179,7 +181,7 @@ fn open_server_stream(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Body, RpcError> {
-    guard::check_member(services, rpc, &[])?;
+    guard::check_member(&services.calls, rpc, &[])?;
     let body = match rpc {
         Rpc::RangeStream => {
             Ok(Body::Stream(Box::new(kv::RangeStream::open(services, metadata, message)?)))
@@ -193,7 +195,7 @@ fn open_server_stream(
         }
         _ => Err(not_available(rpc)),
     }?;
-    Ok(guard::RequireLeader::wrap(body, services, metadata))
+    Ok(guard::RequireLeader::wrap(body, &services.calls, metadata))
 }
 
 pub(crate) fn bidi_stream(
@@ -202,7 +204,7 @@ pub(crate) fn bidi_stream(
     metadata: &Metadata,
     requests: Requests,
 ) -> Result<Body, RpcError> {
-    guard::check_member(services, rpc, &[])?;
+    guard::check_member(&services.calls, rpc, &[])?;
     let body = match rpc {
         Rpc::Watch => Ok(Body::Stream(Box::new(watch::Stream::open(services, metadata, requests)))),
         Rpc::LeaseKeepAlive => {
@@ -210,7 +212,7 @@ pub(crate) fn bidi_stream(
         }
         _ => Err(not_available(rpc)),
     }?;
-    Ok(guard::RequireLeader::wrap(body, services, metadata))
+    Ok(guard::RequireLeader::wrap(body, &services.calls, metadata))
 }
 
 fn not_available(rpc: Rpc) -> RpcError {

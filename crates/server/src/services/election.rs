@@ -18,11 +18,12 @@ use retcd_api::v3electionpb::{
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_lock_queue::{Held, LockQueue, if_created_at, own_message, removal};
 
-use super::kv::{encoded, read_action};
-use super::lock_queue::{lease_or_new, without_code};
-use super::metering::{Throttle, admit_read};
+use super::Services;
+use super::kv::{self, encoded, read_action};
+use super::lock_queue::{self, lease_or_new, without_code};
 use super::watch::Subscription;
-use super::{Answer, HeaderKind, Services, decode, guard, kv, lock_queue};
+use crate::calls::metering::{Throttle, admit_read};
+use crate::calls::{Answer, HeaderKind, decode, guard};
 
 pub(super) async fn campaign(
     services: &Services,
@@ -109,12 +110,13 @@ pub(super) async fn leader(
     let request: LeaderRequest = decode(message)?;
     services.node.read_barrier().await.map_err(without_code)?;
     let queue = LockQueue::new(&request.name);
-    let (_, meters) =
-        admit_read(services, metadata, read_action(&queue.first())).await.map_err(without_code)?;
+    let (_, meters) = admit_read(&services.calls, metadata, read_action(&queue.first()))
+        .await
+        .map_err(without_code)?;
     let (revision, leader) = first(services, &queue).map_err(without_code)?;
     let kv = Some(leader.ok_or(RpcError::ElectionNoLeader)?);
     let response = LeaderResponse { header: None, kv };
-    Ok(meters.counted(services, Answer::message(HeaderKind::Full { revision }, &response)))
+    Ok(meters.counted(&services.calls, Answer::message(HeaderKind::Full { revision }, &response)))
 }
 
 /// Reads the current leader's key from this member. Also returns the revision of the read.
@@ -163,7 +165,7 @@ async fn authorize_observe(
     first: pb::RangeRequest,
 ) -> Result<Vec<u8>, RpcError> {
     services.node.read_barrier().await?;
-    let caller = guard::authorize(&services, &metadata, read_action(&first)).await?;
+    let caller = guard::authorize(&services.calls, &metadata, read_action(&first)).await?;
     Ok(guard::author(metadata.origin.as_deref(), caller.as_ref()).name.to_vec())
 }
 
@@ -296,7 +298,11 @@ impl MessageStream for Observe {
             }
         }
         let subject = (&*self.author, &**self.queue.prefix());
-        if self.throttle.poll_send(context, &self.services, subject, output.len()).is_pending() {
+        if self
+            .throttle
+            .poll_send(context, &self.services.calls, subject, output.len())
+            .is_pending()
+        {
             self.output = output;
             return Poll::Pending;
         }

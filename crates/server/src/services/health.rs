@@ -13,8 +13,7 @@ use retcd_api::health::{HealthCheckRequest, HealthCheckResponse, HealthListRespo
 use retcd_http_server::grpc::{MessageStream, push_message};
 use tokio::sync::watch;
 
-use super::answer::Answer;
-use super::header::HeaderKind;
+use crate::calls::{Answer, HeaderKind};
 
 /// The status of the member.
 #[derive(Debug, Default)]

@@ -18,8 +18,9 @@ use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
-use super::metering::{ResponseMeters, admit_read};
-use super::{Answer, HeaderKind, Services, cluster, decode, guard, maintenance};
+use super::{Services, cluster, maintenance};
+use crate::calls::metering::{ResponseMeters, admit_read};
+use crate::calls::{Answer, HeaderKind, decode, guard};
 
 pub(super) const NO_PEER_URL: &str = "the member has no usable peer URL";
 
@@ -33,8 +34,8 @@ pub(super) async fn children(
     let is_long = services.reader.is_long_children(&request);
     let read = move |reader: &Reader| reader.children(&request);
     let children = services.large_answers.run(&services.reader, is_long, read).await?;
-    guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(meters.counted(services, answer(services, &children)))
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    Ok(meters.counted(&services.calls, answer(services, &children)))
 }
 
 pub(super) async fn usage(
@@ -47,8 +48,8 @@ pub(super) async fn usage(
     let is_long = services.reader.is_long_usage(&request);
     let read = move |reader: &Reader| reader.usage(&request);
     let usage = services.large_answers.run(&services.reader, is_long, read).await?;
-    guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(meters.counted(services, answer(services, &usage)))
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    Ok(meters.counted(&services.calls, answer(services, &usage)))
 }
 
 pub(super) async fn search(
@@ -60,8 +61,8 @@ pub(super) async fn search(
     let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let read = move |reader: &Reader| reader.search(&request);
     let found = services.large_answers.run(&services.reader, true, read).await?;
-    guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(meters.counted(services, answer(services, &found)))
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    Ok(meters.counted(&services.calls, answer(services, &found)))
 }
 
 pub(super) async fn history(
@@ -71,11 +72,11 @@ pub(super) async fn history(
 ) -> Result<Answer, RpcError> {
     let request: pb::HistoryRequest = decode(message)?;
     let read = Action::Read { key: &request.key, range_end: b"" };
-    let (caller, meters) = admit_read(services, metadata, read).await?;
+    let (caller, meters) = admit_read(&services.calls, metadata, read).await?;
     let history =
         services.reader.history(&request).map_err(|error| services.node.read_error(error))?;
-    guard::check_auth_revision(services, caller.as_ref())?;
-    Ok(meters.counted(services, answer(services, &history)))
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
+    Ok(meters.counted(&services.calls, answer(services, &history)))
 }
 
 pub(super) async fn locks(
@@ -87,13 +88,13 @@ pub(super) async fn locks(
     let (caller, meters) = admit_prefix(services, metadata, &request.prefix).await?;
     let read = move |reader: &Reader| reader.locks(&request);
     let locks = services.large_answers.run(&services.reader, true, read).await?;
-    guard::check_auth_revision(services, caller.as_ref())?;
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
     let locks = locks.map_err(|error| services.node.read_error(error))?;
-    Ok(meters.counted(services, answer(services, &locks)))
+    Ok(meters.counted(&services.calls, answer(services, &locks)))
 }
 
 pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let own_id = services.node.member_id();
     let dialer = services.node.network().dialer();
     // Query all members concurrently.
@@ -116,18 +117,18 @@ pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<
 }
 
 pub(super) async fn load(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
-    Ok(answer(services, &services.load.samples()))
+    guard::require_authenticated(&services.calls, metadata).await?;
+    Ok(answer(services, &services.calls.load.samples()))
 }
 
 pub(super) async fn rules(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let level = services.reader.rules_level();
     Ok(answer(services, &pb::RulesResponse { header: None, level, newest_level: NEWEST_LEVEL }))
 }
 
 pub(super) async fn kinds(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let members = services.reader.members();
     let ids = |kind| members.iter().filter(|it| it.kind == kind).map(|it| it.id).collect();
     let (observers, arbiters) = (ids(MemberKind::Observer), ids(MemberKind::Arbiter));
@@ -138,7 +139,7 @@ pub(super) async fn redundancy(
     services: &Services,
     metadata: &Metadata,
 ) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let mut response = pb::RedundancyResponse::default();
     if let Ok(redundancy) = services.node.redundancy().await {
         response.copies = u32::try_from(redundancy.copies()).unwrap_or(u32::MAX);
@@ -162,7 +163,7 @@ async fn admit_prefix(
 ) -> Result<(Option<Identity>, ResponseMeters), RpcError> {
     let (key, range_end) = prefix_range(prefix.to_vec());
     let read = Action::Read { key: &key, range_end: &range_end };
-    admit_read(services, metadata, read).await
+    admit_read(&services.calls, metadata, read).await
 }
 
 fn answer(services: &Services, message: &impl prost::Message) -> Answer {
@@ -219,5 +220,5 @@ pub(super) async fn fetch_state(
 
 /// Measures the load for as long as it is polled.
 pub(crate) async fn measure_load(services: Arc<Services>) {
-    services.load.measure(services.node.metrics(), &*services).await;
+    services.calls.load.measure(services.node.metrics(), &*services).await;
 }

@@ -19,8 +19,9 @@ use retcd_state_machine::mvcc::{self, Chunk};
 use retcd_state_machine::watch::Topic;
 use retcd_state_machine::{Reader, check};
 
-use super::metering::{self, Demand, ResponseMeters, admit_read};
-use super::{Answer, HeaderKind, Services, decode, guard};
+use super::Services;
+use crate::calls::metering::{self, Demand, ResponseMeters, admit_read};
+use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -30,12 +31,12 @@ pub(super) async fn put(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::PutRequest = decode(message.clone())?;
-    guard::check_quota(services, check::charge::put(&request)).await?;
+    guard::check_quota(&services.calls, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
     let (pending, meters) =
         propose(services, metadata, Action::Put(&request), Request::Put, &message).await?;
     drop(request);
-    Ok(meters.counted(services, pending.await?.into()))
+    Ok(meters.counted(&services.calls, pending.await?.into()))
 }
 
 /// Proposes a write of keys, if the limits allow it.
@@ -46,11 +47,11 @@ async fn propose(
     request: Request,
     message: &[u8],
 ) -> Result<(Pending, ResponseMeters), RpcError> {
-    let caller = guard::authenticate(services, metadata).await?;
-    guard::check_before_proposal(services, caller.as_ref(), action).await?;
+    let caller = guard::authenticate(&services.calls, metadata).await?;
+    guard::check_before_proposal(&services.calls, caller.as_ref(), action).await?;
     let demand =
         Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
-    let meters = metering::admit(services, demand).await?;
+    let meters = metering::admit(&services.calls, demand).await?;
     Ok((services.node.propose_by(demand.author, request, message, caller.as_ref())?, meters))
 }
 
@@ -61,7 +62,7 @@ pub(super) async fn release(
     request: Request,
     message: &impl Message,
 ) -> Result<Answer, RpcError> {
-    let caller = guard::authenticate(services, metadata).await?;
+    let caller = guard::authenticate(&services.calls, metadata).await?;
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
     let response =
         services.node.propose_by(author, request, &encoded(message), caller.as_ref())?.await?;
@@ -79,7 +80,7 @@ pub(super) async fn delete_range(
         propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &message)
             .await?;
     drop(request);
-    Ok(meters.counted(services, pending.await?.into()))
+    Ok(meters.counted(&services.calls, pending.await?.into()))
 }
 
 pub(super) async fn range(
@@ -92,15 +93,15 @@ pub(super) async fn range(
     if !request.serializable {
         services.node.read_barrier().await?;
     }
-    let (caller, meters) = admit_read(services, metadata, read_action(&request)).await?;
+    let (caller, meters) = admit_read(&services.calls, metadata, read_action(&request)).await?;
     let started = Instant::now();
     let is_long = services.reader.is_long_range(&request);
     let key = (!request.serializable && request.range_end.is_empty()).then(|| request.key.clone());
     let read = move |reader: &Reader, limits| reader.answer_range(&request, limits);
     let answer = services.large_answers.read(&services.reader, is_long, read).await;
-    meters.add(services, answer.as_ref().map_or(0, Answer::body_bytes));
+    meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
     services.node.metrics().range_took(answer.is_ok(), started.elapsed());
-    guard::check_auth_revision(services, caller.as_ref())?;
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
     // A client may read a watch's prefix as a key, only to learn the revision. Trigger a progress notification for such watches.
     if let (Some(key), Ok(Answer { header: HeaderKind::Full { revision }, body, .. })) =
         (key, &answer)
@@ -121,25 +122,25 @@ pub(super) async fn txn(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::TxnRequest = decode(message.clone())?;
-    guard::check_quota(services, check::charge::txn(&request)).await?;
+    guard::check_quota(&services.calls, check::charge::txn(&request)).await?;
     check::txn(&request, services.config.max_txn_ops)
         .map_err(|rejection| RpcError::from(&rejection))?;
     if check::is_read_only(&request) {
         if !check::is_serializable(&request) {
             services.node.read_barrier().await?;
         }
-        let (caller, meters) = admit_read(services, metadata, Action::Txn(&request)).await?;
+        let (caller, meters) = admit_read(&services.calls, metadata, Action::Txn(&request)).await?;
         let is_long = services.reader.is_long_txn(&request);
         let read = move |reader: &Reader, limits| reader.answer_txn(&request, limits);
         let answer = services.large_answers.read(&services.reader, is_long, read).await;
-        meters.add(services, answer.as_ref().map_or(0, Answer::body_bytes));
-        guard::check_auth_revision(services, caller.as_ref())?;
+        meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
+        guard::check_auth_revision(&services.calls, caller.as_ref())?;
         return answer;
     }
     let (pending, meters) =
         propose(services, metadata, Action::Txn(&request), Request::Txn, &message).await?;
     drop(request);
-    Ok(meters.counted(services, pending.await?.into()))
+    Ok(meters.counted(&services.calls, pending.await?.into()))
 }
 
 pub(super) async fn compact(
@@ -147,7 +148,7 @@ pub(super) async fn compact(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let request: pb::CompactionRequest = decode(message.clone())?;
     let pending = services.node.propose(Request::Compaction, &message, None)?;
     let answer = pending.await.map(Answer::from);
@@ -186,7 +187,7 @@ async fn authorize_stream(
     if !request.serializable {
         services.node.read_barrier().await?;
     }
-    admit_read(&services, &metadata, read_action(&request)).await
+    admit_read(&services.calls, &metadata, read_action(&request)).await
 }
 
 impl RangeStream {
@@ -252,12 +253,12 @@ impl MessageStream for RangeStream {
                     let next = match stream.next() {
                         None => {
                             let caller = caller.take();
-                            guard::check_auth_revision(&self.services, caller.as_ref())
+                            guard::check_auth_revision(&self.services.calls, caller.as_ref())
                                 .err()
                                 .map(Err)
                         }
                         Some(Ok(chunk)) => {
-                            meters.add(&self.services, chunk.response.body.len() as u64);
+                            meters.add(&self.services.calls, chunk.response.body.len() as u64);
                             Some(Ok(self.frame(chunk)))
                         }
                         Some(Err(error)) => Some(Err(self.services.node.read_error(error))),

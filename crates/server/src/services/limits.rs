@@ -1,4 +1,4 @@
-//! Administration of the [limits](retcd_state_machine::limits) of users and prefixes. [`metering`](super::metering) enforces them.
+//! Administration of the [limits](retcd_state_machine::limits) of users and prefixes. [`metering`](crate::calls::metering) enforces them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use retcd_state_machine::auth::Action;
 use retcd_state_machine::limits::{Limit, Subject, amounts};
 use retcd_telemetry::metrics::Metrics;
 
-use super::{Answer, HeaderKind, Services, decode, guard};
+use super::Services;
+use crate::calls::{Answer, HeaderKind, decode, guard};
 
 /// The maximum number of limits, which must all fit in one log entry.
 const LIMITS_MAX: usize = 1000;
@@ -24,7 +25,7 @@ const UNCHANGED: i64 = -1;
 const AGREEMENT_POLL: Duration = Duration::from_secs(1);
 
 pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    let caller = guard::require_authenticated(services, metadata).await?;
+    let caller = guard::require_authenticated(&services.calls, metadata).await?;
     let may = |action: Action<'_>| services.reader.permit(caller.as_ref(), action).is_ok();
     let is_administrator = may(Action::Administer);
     let is_shown = |limit: &&Arc<Limit>| match limit.subject() {
@@ -50,7 +51,7 @@ pub(super) async fn set(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let wanted = decode::<pb::SetLimitRequest>(message)?.limit.unwrap_or_default();
     check(&wanted)
         .map_err(|text| RpcError::other(Code::InvalidArgument, format!("etcdserver: {text}")))?;

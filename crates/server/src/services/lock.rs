@@ -8,8 +8,9 @@ use retcd_http_server::grpc::Metadata;
 use retcd_lock_queue::Held;
 use retcd_state_machine::check;
 
-use super::lock_queue::{lease_or_new, without_code};
-use super::{Answer, HeaderKind, Services, decode, kv, lock_queue};
+use super::lock_queue::{self, lease_or_new, without_code};
+use super::{Services, kv};
+use crate::calls::{Answer, HeaderKind, decode};
 use crate::node::Request;
 
 pub(super) async fn lock(

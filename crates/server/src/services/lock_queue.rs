@@ -14,9 +14,10 @@ use retcd_state_machine::limits::{Call, Exceeded};
 use retcd_state_machine::{Response, check};
 
 use super::kv::encoded;
-use super::metering::{self, Demand};
 use super::watch::Subscription;
-use super::{Services, guard, lease};
+use super::{Services, lease};
+use crate::calls::guard;
+use crate::calls::metering::{self, Demand};
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -72,13 +73,14 @@ impl Member for LocalMember<'_> {
         &self,
         request: &pb::TxnRequest,
     ) -> Result<(Pending, Option<Identity>), RpcError> {
-        guard::check_quota(self.services, check::charge::txn(request)).await?;
-        let caller = guard::authenticate(self.services, self.metadata).await?;
-        guard::check_before_proposal(self.services, caller.as_ref(), Action::Txn(request)).await?;
+        guard::check_quota(&self.services.calls, check::charge::txn(request)).await?;
+        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
+        guard::check_before_proposal(&self.services.calls, caller.as_ref(), Action::Txn(request))
+            .await?;
         let message = encoded(request);
         let call = Call::Write(message.len() as u64);
         let demand = Demand::new(self.metadata, caller.as_ref(), Some(Action::Txn(request)), call);
-        metering::admit(self.services, demand).await?;
+        metering::admit(&self.services.calls, demand).await?;
         let pending = self.services.node.propose_by(
             demand.author,
             Request::Txn,
@@ -118,7 +120,7 @@ impl Member for LocalMember<'_> {
     }
 
     async fn read(&self, request: &pb::TxnRequest) -> Result<Response, RpcError> {
-        guard::authorize(self.services, self.metadata, Action::Txn(request)).await?;
+        guard::authorize(&self.services.calls, self.metadata, Action::Txn(request)).await?;
         let read = self.services.reader.txn_read_only(request);
         read.map_err(|error| self.services.node.read_error(error))
     }

@@ -11,12 +11,13 @@ use retcd_config::Gate;
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::Minor;
 
-use super::{Answer, HeaderKind, Services, admission, conditions, decode, guard};
+use super::{Services, admission, conditions};
 use crate::background::backup::BackupStatus;
+use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::Request;
 
 pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let status = own_status(services).await;
     Ok(Answer::message(HeaderKind::Full { revision: services.reader.revision() }, &status))
 }
@@ -88,7 +89,7 @@ pub(super) async fn alarm(
 ) -> Result<Answer, RpcError> {
     let request: pb::AlarmRequest = decode(message.clone())?;
     if request.action() == AlarmAction::Get {
-        guard::require_authenticated(services, metadata).await?;
+        guard::require_authenticated(&services.calls, metadata).await?;
         // etcd sends this request through the log, so the read must be linearizable.
         services.node.read_barrier().await?;
         let wanted = request.alarm();
@@ -101,12 +102,12 @@ pub(super) async fn alarm(
         let header = HeaderKind::Full { revision: services.reader.revision() };
         return Ok(Answer::message(header, &pb::AlarmResponse { header: None, alarms }));
     }
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     services.node.propose(Request::Alarm, &message, None)?.await.map(Answer::from)
 }
 
 pub(super) async fn hash(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_administrator(services, metadata).await?;
+    guard::require_administrator(&services.calls, metadata).await?;
     let hash = services.node.hash().await?;
     let header = HeaderKind::Full { revision: services.reader.revision() };
     Ok(Answer::message(header, &pb::HashResponse { header: None, hash }))
@@ -117,7 +118,7 @@ pub(super) async fn hash_kv(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator(services, metadata).await?;
+    guard::require_administrator(&services.calls, metadata).await?;
     let request: pb::HashKvRequest = decode(message)?;
     if request.revision > 0 && request.revision == services.reader.compacted_revision() {
         services.node.finish_compaction(request.revision).await?;
@@ -136,7 +137,7 @@ pub(super) async fn defragment(
     services: &Services,
     metadata: &Metadata,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator(services, metadata).await?;
+    guard::require_administrator(&services.calls, metadata).await?;
     let stops = services.config.feature_gates.is_enabled(Gate::StopGrpcServiceOnDefrag);
     let _not_serving = stops.then(|| services.health.set_not_serving());
     services.node.defragment().await?;
@@ -148,7 +149,7 @@ pub(super) async fn move_leader(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator(services, metadata).await?;
+    guard::require_administrator(&services.calls, metadata).await?;
     if !services.node.is_leader() {
         return Err(RpcError::NotLeader);
     }
@@ -161,7 +162,7 @@ pub(super) async fn transfer_leadership(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     if services.node.leader().is_none() {
         return Err(RpcError::NoLeader);
     }
@@ -189,7 +190,7 @@ pub(super) async fn downgrade(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    guard::require_administrator_linearizable(services, metadata).await?;
+    guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let request: pb::DowngradeRequest = decode(message)?;
     let action = DowngradeAction::try_from(request.action).map_err(|_| RpcError::UnknownMethod)?;
     match action {

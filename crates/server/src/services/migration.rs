@@ -5,10 +5,11 @@ use retcd_api::retcdpb::{MigrationResponse, RollbackState};
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::Minor;
 
-use super::{Answer, HeaderKind, Services, guard};
+use super::Services;
+use crate::calls::{Answer, HeaderKind, guard};
 
 pub(super) async fn state(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let mut response = MigrationResponse::default();
     match services.node.shadow() {
         Some(shadow) => response.shadow = Some(shadow.report(&services.reader)),

@@ -6,31 +6,23 @@
 
 pub(crate) mod admin;
 mod admission;
-mod answer;
-mod attribution;
 mod auth;
 mod cluster;
 pub(crate) mod conditions;
 pub(crate) mod dispatch;
 mod election;
-mod guard;
-mod header;
 mod health;
 pub(crate) mod inspection;
 mod kv;
-mod large_answers;
 mod lease;
 pub(crate) mod limits;
 mod lock;
 mod lock_queue;
-mod logged_calls;
 mod maintenance;
-mod metering;
 mod migration;
 mod overview;
 pub(crate) mod peer_requests;
 pub(crate) mod required_auth;
-mod slow_calls;
 mod snapshot;
 mod values;
 pub(crate) mod watch;
@@ -45,18 +37,16 @@ use retcd_audit_log::AccessLog;
 use retcd_config::Config;
 use retcd_startup::replacement::History;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::MemberKind;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_tokens::{PasswordHasher, Tokens};
 use tokio::sync::Semaphore;
 
 use self::admission::JoinTokens;
-pub(crate) use self::answer::{Answer, decode};
-pub(crate) use self::header::HeaderKind;
-use self::header::{Headers, Leadership};
 use self::health::Health;
-use self::large_answers::LargeAnswers;
 use crate::background::backup;
+use crate::calls::header::{Headers, Leadership};
+use crate::calls::large_answers::LargeAnswers;
+use crate::calls::{Answer, CallContext, HeaderKind};
 use crate::load::Load;
 use crate::node::NodeHandle;
 
@@ -66,9 +56,8 @@ pub(crate) struct Services {
     pub(crate) node: NodeHandle,
     pub(crate) reader: Reader,
     pub(crate) headers: Headers,
-    pub(crate) tokens: Tokens,
+    pub(crate) calls: Arc<CallContext>,
     pub(crate) encryption: Arc<Encryption>,
-    pub(crate) access_log: Option<AccessLog>,
     /// What this member waits for before it has joined, or before it can be replaced.
     pub(crate) waiting: parking_lot::Mutex<Option<String>>,
     /// Set by [`conditions::probe_reads`].
@@ -78,7 +67,6 @@ pub(crate) struct Services {
     large_answers: LargeAnswers,
     /// One permit: decoding a value may take tens of megabytes.
     decoding: Arc<Semaphore>,
-    load: Arc<Load>,
     /// One permit: overviews are computed one at a time.
     reporting: Arc<Semaphore>,
     join_tokens: JoinTokens,
@@ -101,32 +89,33 @@ impl Services {
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
         let large_answers = LargeAnswers::new(node.clone());
         let replacements = History::load(&config.data_dir);
+        let calls = Arc::new(CallContext {
+            config: config.clone(),
+            node: node.clone(),
+            reader: reader.clone(),
+            tokens,
+            access_log,
+            load: Arc::new(Load::new()),
+        });
         Services {
             config,
             node,
             reader,
             headers,
-            tokens,
+            calls,
             encryption,
-            access_log,
             waiting: parking_lot::Mutex::default(),
             has_slow_reads: AtomicBool::new(false),
             password_hasher,
             health: Health::default(),
             large_answers,
             decoding: Arc::new(Semaphore::new(1)),
-            load: Arc::new(Load::new()),
             reporting: Arc::new(Semaphore::new(1)),
             join_tokens: JoinTokens::default(),
             replacements,
             backup,
             forwarder: lease::Forwarder::new(),
         }
-    }
-
-    /// Whether this member is a learner other than an observer.
-    fn is_promotable(&self) -> bool {
-        self.node.is_learner() && self.node.kind() != MemberKind::Observer
     }
 
     /// The encoded header of a response, as field 1 of its message. Empty when the response has none.

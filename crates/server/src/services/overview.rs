@@ -11,8 +11,9 @@ use retcd_http_server::grpc::Metadata;
 use retcd_net::{Dialer, Url};
 use retcd_peer::client::Client;
 
-use super::{Answer, HeaderKind, Services, cluster, decode, guard, inspection};
+use super::{Services, cluster, inspection};
 use crate::background::backup::BackupStatus;
+use crate::calls::{Answer, HeaderKind, decode, guard};
 
 pub(super) async fn overview(
     services: &Services,
@@ -21,9 +22,9 @@ pub(super) async fn overview(
 ) -> Result<Answer, RpcError> {
     let mut request: OverviewRequest = decode(message)?;
     if request.clients {
-        guard::require_administrator(services, metadata).await?;
+        guard::require_administrator(&services.calls, metadata).await?;
     } else {
-        guard::require_authenticated(services, metadata).await?;
+        guard::require_authenticated(&services.calls, metadata).await?;
     }
     if request.time_ms == 0 {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -68,7 +69,7 @@ pub(super) async fn own(
     overview.backup = services.backup.as_ref().map(BackupStatus::state);
     overview.encryption = Some(services.encryption.state());
     let (load, reader, metrics) =
-        (services.load.clone(), services.reader.clone(), services.node.metrics().clone());
+        (services.calls.load.clone(), services.reader.clone(), services.node.metrics().clone());
     off_thread(services, move || {
         // Other pages show the number of keys, too, so it must not be that of the last sample.
         metrics.mvcc_keys_total.set_count(reader.census().live_versions);

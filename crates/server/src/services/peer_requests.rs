@@ -16,8 +16,9 @@ use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
-use super::{Services, admission, cluster, guard, inspection, lease, overview};
+use super::{Services, admission, cluster, inspection, lease, overview};
 use crate::background::held_version;
+use crate::calls::guard;
 use crate::node::mailbox::Mailbox;
 
 /// Serves requests of other members with the functions that serve clients.
@@ -52,7 +53,7 @@ impl PeerRequests for PeerService {
                 return Err(RpcError::NotLeader);
             }
             let credentials = token.map_or(Credentials::None, Credentials::Token);
-            guard::authorize_with(&services, &credentials, Action::Administer).await?;
+            guard::authorize_with(&services.calls, &credentials, Action::Administer).await?;
             cluster::promote(&services, id).await
         })
     }

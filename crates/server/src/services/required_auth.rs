@@ -15,17 +15,9 @@ use retcd_state_machine::auth::{Identity, ROOT};
 use retcd_telemetry::reminder::Reminder;
 use retcd_tokens::auth_file::{AuthFile, Role, User};
 
-use super::{Services, auth, decode};
+use super::{Services, auth};
+use crate::calls::decode;
 use crate::node::Request;
-
-/// Refuses a call while authentication is required, but off. `Unavailable` makes clients try again.
-pub(super) fn check(services: &Services) -> Result<(), RpcError> {
-    if services.config.auth_file.is_none() || services.reader.auth_is_enabled() {
-        return Ok(());
-    }
-    let text = "etcdserver: this member serves only when authentication is enabled";
-    Err(RpcError::other(Code::Unavailable, text))
-}
 
 /// Refuses `auth disable`, which this member would undo.
 pub(super) fn check_disable(services: &Services) -> Result<(), RpcError> {

@@ -17,7 +17,8 @@ use retcd_state_machine::auth::Action;
 use retcd_storage_thread::{Destination, Export};
 use sha2::{Digest, Sha256};
 
-use super::{Services, decode, guard};
+use super::Services;
+use crate::calls::{decode, guard};
 
 /// Bytes of the file in one message.
 const BLOB_BYTES: usize = 32 << 10;
@@ -42,7 +43,7 @@ impl Snapshot {
         let pb::SnapshotRequest {} = decode(message)?;
         let (services, credentials) = (services.clone(), metadata.credentials());
         let opening = async move {
-            guard::authorize_with(&services, &credentials, Action::Administer).await?;
+            guard::authorize_with(&services.calls, &credentials, Action::Administer).await?;
             let export = services.node.exporter().for_client(Destination::Client).await?;
             if services.encryption.is_on() {
                 tracing::warn!(

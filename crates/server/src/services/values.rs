@@ -8,24 +8,26 @@ use retcd_http_server::grpc::Metadata;
 use retcd_state_machine::limits::Call;
 use retcd_state_machine::{Reader, mvcc};
 
-use super::metering::{self, Demand};
-use super::{Answer, Services, guard};
+use super::Services;
+use crate::calls::metering::{self, Demand};
+use crate::calls::{Answer, guard};
 
 pub(super) async fn decode(
     services: &Services,
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request: DecodeRequest = super::decode(message)?;
-    let caller = guard::require_authenticated(services, metadata).await?;
+    let request: DecodeRequest = crate::calls::decode(message)?;
+    let caller = guard::require_authenticated(&services.calls, metadata).await?;
     let demand = Demand::new(metadata, caller.as_ref(), None, Call::Read);
-    let meters = metering::admit(services, demand).await?;
-    meters.add(services, request.encoded_len() as u64);
+    let meters = metering::admit(&services.calls, demand).await?;
+    meters.add(&services.calls, request.encoded_len() as u64);
     let permit = services.decoding.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
     let work = move |reader: &Reader, _| {
         let body = retcd_values::decode(&request).encode_to_vec();
         drop(permit);
         Ok(mvcc::Answer { revision: reader.revision(), body, rest: None })
     };
-    Ok(meters.counted(services, services.large_answers.read(&services.reader, true, work).await?))
+    Ok(meters
+        .counted(&services.calls, services.large_answers.read(&services.reader, true, work).await?))
 }

@@ -25,10 +25,10 @@ use retcd_state_machine::mvcc::Record;
 use retcd_state_machine::watch::{self, History, HistoryError, Hub, StreamId, Topic};
 use tokio::sync::Notify;
 
-use super::logged_calls;
+use super::Services;
 use super::watch_counts::{WatchCounts, first_key};
 use super::watch_throttle::WatchThrottle;
-use super::{Services, decode, guard};
+use crate::calls::{decode, guard, logged_calls};
 use crate::node::NodeHandle;
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
@@ -415,7 +415,7 @@ async fn authorize_watch(
     create: WatchCreateRequest,
 ) -> Authorized {
     let action = Action::Read { key: first_key(&create), range_end: &create.range_end };
-    guard::authorize_with(&services, &credentials, action).await
+    guard::authorize_with(&services.calls, &credentials, action).await
 }
 
 impl Stream {
@@ -457,7 +457,12 @@ impl Stream {
             let author = guard::author(self.metadata.origin.as_deref(), caller.as_ref());
             local.create(self.in_hub.0, create, author.name)
         });
-        logged_calls::note_watch(&self.services, &self.metadata, create, created.as_ref().err());
+        logged_calls::note_watch(
+            &self.services.calls,
+            &self.metadata,
+            create,
+            created.as_ref().err(),
+        );
         if let Err(error) = created {
             local.refuse(self.in_hub.0, &error);
         }

@@ -10,7 +10,7 @@ use retcd_http_server::grpc::FRAME_PREFIX_BYTES;
 use retcd_state_machine::watch::{Hub, StreamId};
 
 use super::Services;
-use super::metering::Throttle;
+use crate::calls::metering::Throttle;
 
 #[derive(Default)]
 pub(super) struct WatchThrottle {
@@ -50,7 +50,7 @@ impl WatchThrottle {
             if let Some(key) = metered_key(hub, stream, message)
                 && self
                     .throttle
-                    .poll_send(context, services, (author, &key), message.len())
+                    .poll_send(context, &services.calls, (author, &key), message.len())
                     .is_pending()
             {
                 break;

@@ -23,7 +23,8 @@ use retcd_mutants::{Mutant, is_on};
 use retcd_ports::calls::Requests;
 
 use super::renewal::{self, Outcome};
-use crate::services::{HeaderKind, Services, decode};
+use crate::calls::{HeaderKind, decode};
+use crate::services::Services;
 
 /// The maximum of unanswered requests, about a megabyte. Beyond it the stream is not read, and HTTP/2 flow control blocks the client.
 const UNANSWERED_MAX: usize = 16_384;

@@ -24,9 +24,10 @@ use retcd_state_machine::limits::Call;
 use self::attempts::Attempts;
 pub(super) use self::forwarder::Forwarder;
 pub(super) use self::keep_alive::KeepAlive;
+use super::Services;
 use super::kv::encoded;
-use super::metering::{self, Demand, ResponseMeters};
-use super::{Answer, HeaderKind, Services, decode, guard};
+use crate::calls::metering::{self, Demand, ResponseMeters};
+use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::Request;
 
 pub(super) async fn grant(
@@ -35,13 +36,13 @@ pub(super) async fn grant(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let mut request: pb::LeaseGrantRequest = decode(message)?;
-    guard::check_quota(services, check::charge::LEASE_GRANT).await?;
+    guard::check_quota(&services.calls, check::charge::LEASE_GRANT).await?;
     if request.ttl > MAX_TTL_SECS {
         return Err(RpcError::LeaseTtlTooLarge);
     }
-    let caller = guard::require_authenticated(services, metadata).await?;
+    let caller = guard::require_authenticated(&services.calls, metadata).await?;
     let demand = Demand::new(metadata, caller.as_ref(), None, Call::Write(0));
-    metering::admit(services, demand).await?;
+    metering::admit(&services.calls, demand).await?;
     let is_id_generated = request.id == 0;
     loop {
         if is_id_generated {
@@ -68,7 +69,7 @@ pub(super) async fn revoke(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     decode::<pb::LeaseRevokeRequest>(message.clone())?;
-    let caller = guard::require_authenticated(services, metadata).await?;
+    let caller = guard::require_authenticated(&services.calls, metadata).await?;
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
     services
         .node
@@ -84,14 +85,15 @@ pub(super) async fn time_to_live(
 ) -> Result<Answer, RpcError> {
     let request: pb::LeaseTimeToLiveRequest = decode(message)?;
     let auth_revision = services.reader.auth_revision();
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     let mut meters = ResponseMeters::default();
     if request.keys {
         // This member may not know yet which keys the lease has.
         if services.reader.auth_is_enabled() {
             services.node.read_barrier().await?;
         }
-        meters = metering::admit_read(services, metadata, Action::ReadLease(request.id)).await?.1;
+        meters =
+            metering::admit_read(&services.calls, metadata, Action::ReadLease(request.id)).await?.1;
     }
     let (response, revision) = if services.node.is_leader() {
         services.node.read_barrier().await?;
@@ -106,7 +108,7 @@ pub(super) async fn time_to_live(
     {
         return Err(RpcError::AuthOldRevision);
     }
-    Ok(meters.counted(services, Answer::message(HeaderKind::Full { revision }, &response)))
+    Ok(meters.counted(&services.calls, Answer::message(HeaderKind::Full { revision }, &response)))
 }
 
 /// Reads a lease from this member, with the revision of the read. Only the leader knows the remaining time.
@@ -153,12 +155,12 @@ async fn time_to_live_from_leader(
 }
 
 pub(super) async fn leases(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(services, metadata).await?;
+    guard::require_authenticated(&services.calls, metadata).await?;
     services.node.read_barrier().await?;
-    let caller = guard::authorize(services, metadata, Action::ReadAllLeases).await?;
+    let caller = guard::authorize(&services.calls, metadata, Action::ReadAllLeases).await?;
     let leases =
         services.reader.lessor().leases().into_iter().map(|id| pb::LeaseStatus { id }).collect();
     let header = HeaderKind::Full { revision: services.reader.revision() };
-    guard::check_auth_revision(services, caller.as_ref())?;
+    guard::check_auth_revision(&services.calls, caller.as_ref())?;
     Ok(Answer::message(header, &pb::LeaseLeasesResponse { header: None, leases }))
 }

@@ -16,9 +16,10 @@ use retcd_state_machine::{NoStoreLock, Rejection};
 
 use super::attempts::Attempts;
 use super::forwarder;
+use crate::calls::guard;
 use crate::node::Request;
+use crate::services::Services;
 use crate::services::kv::encoded;
-use crate::services::{Services, guard};
 
 /// The TTLs for a prefix of a batch, and the error, if any, for the first lease after that prefix.
 pub(super) struct Outcome {
@@ -179,14 +180,14 @@ async fn authorize(
 ) -> Result<(Confirmation, Option<(usize, Rejection)>), RpcError> {
     let (node, reader) = (&services.node, &services.reader);
     let mut attempts = Attempts::new(services);
-    let mut caller = guard::authenticate_with(services, credentials).await?;
-    guard::check_authenticated(services, caller.as_ref())?;
+    let mut caller = guard::authenticate_with(&services.calls, credentials).await?;
+    guard::check_authenticated(&services.calls, caller.as_ref())?;
     let confirmation = node.confirm().await?;
     loop {
         let is_applied = reader.applied_index() >= confirmation.index();
         if let Some(keys) = node.replica().unapplied_keys(confirmation, leases) {
             if caller.as_ref().is_some_and(|caller| caller.revision != reader.auth_revision()) {
-                caller = guard::authenticate_with(services, credentials).await?;
+                caller = guard::authenticate_with(&services.calls, credentials).await?;
             }
             let may_write = |key| {
                 let put = pb::PutRequest { key, ..Default::default() };

@@ -1,0 +1,21 @@
+//! [`CallContext`]: the state that the steps of a call need.
+
+use std::sync::Arc;
+
+use retcd_audit_log::AccessLog;
+use retcd_config::Config;
+use retcd_state_machine::Reader;
+use retcd_tokens::Tokens;
+
+use crate::load::Load;
+use crate::node::NodeHandle;
+
+/// Shared by all calls of a member.
+pub(crate) struct CallContext {
+    pub(crate) config: Arc<Config>,
+    pub(crate) node: NodeHandle,
+    pub(crate) reader: Reader,
+    pub(crate) tokens: Tokens,
+    pub(crate) access_log: Option<AccessLog>,
+    pub(crate) load: Arc<Load>,
+}

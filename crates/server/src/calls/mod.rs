@@ -1,0 +1,22 @@
+//! The steps of every call, whichever service it belongs to.
+//!
+//! | when | step | module |
+//! |---|---|---|
+//! | before | leader, kind of member, quota, authentication, authorization | [`guard`] |
+//! | before and after | limits of users and prefixes | [`metering`] |
+//! | during | the encoded response | [`answer`], [`large_answers`], [`header`] |
+//! | after | audit log, client load, warnings | [`logged_calls`], [`attribution`], [`slow_calls`] |
+
+mod answer;
+pub(crate) mod attribution;
+mod context;
+pub(crate) mod guard;
+pub(crate) mod header;
+pub(crate) mod large_answers;
+pub(crate) mod logged_calls;
+pub(crate) mod metering;
+pub(crate) mod slow_calls;
+
+pub(crate) use answer::{Answer, decode};
+pub(crate) use context::CallContext;
+pub(crate) use header::HeaderKind;
