@@ -17,27 +17,28 @@ pub struct Control {
 
 impl Control {
     pub fn member_id(&self) -> u64 {
-        self.services.node.member_id()
+        self.services.node.local.member_id()
     }
 
     /// The term in which this member leads, as far as it knows.
     pub fn leading_term(&self) -> Option<u64> {
-        self.services.node.leading_term()
+        self.services.node.status.leading_term()
     }
 
     pub fn has_leader(&self) -> bool {
-        self.services.node.leader().is_some()
+        self.services.node.status.leader().is_some()
     }
 
     /// Starts an election without waiting for the timeout.
     pub fn campaign(&self) {
-        self.services.node.campaign();
+        self.services.node.leadership.campaign();
     }
 
     /// Whether this member leads, as confirmed by a quorum after this call.
     pub fn confirm_leadership(&self) -> impl Future<Output = bool> + use<> {
         let node = self.services.node.clone();
-        let confirm = async move { node.read_barrier().await.is_ok() && node.is_leader() };
+        let confirm =
+            async move { node.reads.read_barrier().await.is_ok() && node.status.is_leader() };
         let confirmed = self.background.spawn(confirm);
         async { confirmed.await.unwrap_or(false) }
     }

@@ -18,9 +18,9 @@ const WAITING_FOR_VACANCY: &str = "this member waits as a learner: a voter is mi
 /// Waits for a damage report, and then until the others can replace this member. Meanwhile the member serves its intact data.
 pub(crate) async fn until_replaceable(services: &Services) -> String {
     let node = &services.node;
-    let damage = node.damage().reported().await;
-    node.replica().raft().note_damage();
-    if !node.damage().is_enabled() {
+    let damage = node.failures.damage().reported().await;
+    node.replica.raft().note_damage();
+    if !node.failures.damage().is_enabled() {
         *services.waiting.lock() = Some(
             "this member is not replaced, since --self-heal is off or it is a shadow".to_owned(),
         );
@@ -28,7 +28,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
     }
     loop {
         match check_replaceable(services).await {
-            Ok(()) if node.damage().leave_note(damage) => return damage.to_owned(),
+            Ok(()) if node.failures.damage().leave_note(damage) => return damage.to_owned(),
             // If the note cannot be written, the member keeps serving.
             Ok(()) => {}
             Err(reason) => {
@@ -36,8 +36,8 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
                     Some(format!("this member cannot be replaced yet: {reason}"));
             }
         }
-        if let Some(to) = node.transferee(&node.replica().status()) {
-            node.transfer_leader(to);
+        if let Some(to) = node.leadership.transferee(&node.replica.status()) {
+            node.leadership.transfer_leader(to);
         }
         tokio::time::sleep(services.config.election_timeout).await;
     }
@@ -49,41 +49,49 @@ async fn check_replaceable(services: &Services) -> Result<(), String> {
         return Err(Refusal::TooOften.to_string());
     }
     let members = reader.members();
-    let others = members.iter().filter(|member| member.id != node.member_id());
-    if !replacement::may_add_learner(node.kind(), others, config.learners_max()) {
+    let others = members.iter().filter(|member| member.id != node.local.member_id());
+    if !replacement::may_add_learner(node.status.kind(), others, config.learners_max()) {
         ask_leader(services, VacancyRequest { newcomer: 0, chosen: None, wanted: None }).await;
         return Err(Reason::OtherLearner.to_string());
     }
-    match node.redundancy().await {
-        Ok(redundancy) => redundancy.check_stop(node.member_id()).map_err(|it| it.to_string())?,
+    match node.leader_requests.redundancy().await {
+        Ok(redundancy) => {
+            redundancy.check_stop(node.local.member_id()).map_err(|it| it.to_string())?;
+        }
         Err(Unknown::Unsupported) => {}
         Err(Unknown::NoAnswer) => return Err(Reason::NoMajority.to_string()),
     }
     // The replacement member must be able to reach a quorum from this host.
-    if node.others_have_quorum() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
+    if node.membership.others_have_quorum() { Ok(()) } else { Err(Reason::NoMajority.to_string()) }
 }
 
 async fn ask_leader(services: &Services, request: VacancyRequest) -> Vacancy {
     let Services { node, config, .. } = services;
-    if node.is_leader() {
-        return node.vacancy_for(request, config.joining.replace_after);
+    if node.status.is_leader() {
+        return node.leader_requests.vacancy_for(request, config.joining.replace_after);
     }
-    ask_vacancy(node.network().dialer(), &node.leader_urls(), request, config.peer_timeout()).await
+    ask_vacancy(
+        node.membership.network().dialer(),
+        &node.membership.leader_urls(),
+        request,
+        config.peer_timeout(),
+    )
+    .await
 }
 
 /// Finishes the plan, then keeps removing unstarted learners that have this member's peer URL. Runs until it is dropped.
 pub(crate) async fn settle(services: Arc<Services>) {
     finish(&services).await;
     let Services { node, reader, config, .. } = &*services;
-    let stray = || replacement::stray_learner(node.member_id(), &reader.members());
+    let stray = || replacement::stray_learner(node.local.member_id(), &reader.members());
     loop {
         tokio::time::sleep(config.election_timeout).await;
         if stray().is_some()
-            && node.read_barrier().await.is_ok()
+            && node.reads.read_barrier().await.is_ok()
             && let Some(removal) = stray()
         {
             let member_id = format!("{:x}", removal.node_id);
-            if node.propose_change(removal).await.is_ok() {
+            if node.proposer.propose_change(removal).await.is_ok() {
                 tracing::info!(
                     member_id,
                     "removed a learner with this member's peer URL that has never started"
@@ -98,26 +106,27 @@ async fn finish(services: &Services) {
     let Services { node, reader, config, .. } = services;
     let layout = Layout::new(&config.data_dir, None);
     let Some(mut plan) = load(&layout) else { return };
-    let own = node.member_id();
+    let own = node.local.member_id();
     // Even without a missing voter the leader takes three election timeouts to decide.
     let mut deadline = None;
     let set_waiting = |reason: Option<&str>| {
-        if node.damage().first_report().is_none() {
+        if node.failures.damage().first_report().is_none() {
             *services.waiting.lock() = reason.map(str::to_owned);
         }
     };
     set_waiting((own == plan.new).then_some(WAITING_FOR_DATA));
     loop {
         // The barrier makes the member list reflect all committed changes.
-        if node.read_barrier().await.is_ok() {
+        if node.reads.read_barrier().await.is_ok() {
             let (members, removed) = (reader.members(), reader.removed_members());
             let mut task = plan.while_running(own, &members, &removed, config.learners_max());
             let mut is_overdue = false;
             if let Task::AskLeader(chosen) = task {
                 let request = VacancyRequest { newcomer: own, chosen, wanted: None };
                 task = plan.on_vacancy(ask_leader(services, request).await);
-                is_overdue = node.now()
-                    > *deadline.get_or_insert_with(|| node.now() + 4 * config.election_timeout);
+                is_overdue = node.local.now()
+                    > *deadline
+                        .get_or_insert_with(|| node.local.now() + 4 * config.election_timeout);
             }
             set_waiting(is_overdue.then_some(WAITING_FOR_VACANCY));
             match task {
@@ -132,7 +141,7 @@ async fn finish(services: &Services) {
                         tracing::warn!(%error, "cannot continue the replacement of this member");
                     }
                 },
-                Task::Propose(change) => match node.propose_change(change).await {
+                Task::Propose(change) => match node.proposer.propose_change(change).await {
                     Ok(_) => continue,
                     Err(error) => tracing::debug!(%error, "the membership has not changed yet"),
                 },

@@ -59,7 +59,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
 
     let (serving, halt) = (member.clone(), host.halt);
     let Listeners { clients, peers, .. } = host.listeners;
-    let serving = runtime.spawn(node.critical(async move {
+    let serving = runtime.spawn(node.failures.critical(async move {
         let served =
             halt.run_until_cancelled(Box::pin(serving.serve(clients, peers, shares))).await;
         served.unwrap_or(Ok(Reason::End(End::Stopped)))
@@ -70,15 +70,15 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
         Reason::End(end) => end,
         Reason::Damaged(damage) => {
             // Fail the node, so that nothing more is written to files that the next start discards.
-            node.fail(&Failure::new(damage).with_damage(true));
+            node.failures.fail(&Failure::new(damage).with_damage(true));
             End::Stopped
         }
     });
     drop(runtime);
     member.services.calls.access_log.iter().for_each(AccessLog::finish);
     drop(member);
-    node.network().release();
-    if let Some(failed) = node.failed() {
+    node.membership.network().release();
+    if let Some(failed) = node.failures.failed() {
         return Err(Error::Failed(failed.clone()));
     }
     let end = end?;
@@ -135,9 +135,16 @@ impl Member {
         let node = &self.services.node;
         if self.checks_at_start {
             let limit = self.config.request_timeout();
-            let check = background::check_before_start(node, &self.services.reader, limit).await;
+            let check = background::check_before_start(
+                &node.local,
+                &node.database,
+                &node.membership,
+                &self.services.reader,
+                limit,
+            )
+            .await;
             if let Err(error @ Inconsistent::Inconsistent { is_outvoted: true, .. }) = &check
-                && node.damage().is_enabled()
+                && node.failures.damage().is_enabled()
             {
                 tracing::error!(%error, "this member's data differs from the quorum's");
                 return Ok(Reason::Damaged(damage::OTHER_DATA.to_owned()));
@@ -147,9 +154,11 @@ impl Member {
         let tasks = TaskTracker::new();
         self.start_network(peers, shares.peers, &tasks)?;
         let reader = &self.services.reader;
-        tasks.spawn(
-            self.until_stop(client_thread::deliver_answers(node.clone(), self.client_threads)),
-        );
+        tasks.spawn(self.until_stop(client_thread::deliver_answers(
+            node.channels.clone(),
+            node.clients.clone(),
+            self.client_threads,
+        )));
         let (encryption, tracer) = (&self.services.encryption, self.tracer.as_ref());
         background::start(&self.config, node, reader, &encryption.keys, tracer, &self.stop, &tasks);
         // This task locks the store, which the background runtime must not.
@@ -211,14 +220,14 @@ impl Member {
         };
 
         tracing::info!(name = self.config.name, data_dir = %self.config.data_dir.display(), "closing etcd server");
-        node.transfer_before_stop().await;
+        node.leadership.transfer_before_stop().await;
         self.stop.cancel();
         tasks.close();
         tasks.wait().await;
         connections.close();
         // Running calls may need a few round trips to other members.
         let _ = tokio::time::timeout(self.config.peer_timeout(), connections.wait()).await;
-        node.network().stop().await;
+        node.membership.network().stop().await;
         drop(threads);
         // A stop request takes precedence over the restart after damage, which would lose the request.
         let is_restart = matches!(reason, Reason::Damaged(_));
@@ -249,7 +258,7 @@ impl Member {
     async fn reason_to_stop(&self) -> Reason {
         tokio::select! {
             () = self.stop_request.cancelled() => Reason::End(End::Stopped),
-            () = self.services.node.removal().cancelled() => {
+            () = self.services.node.membership.removal().cancelled() => {
                 // Allow time to answer the client that removed this member, and to send the commit index to the other members.
                 tokio::time::sleep(self.config.election_timeout / 2).await;
                 Reason::End(End::Removed)
@@ -265,7 +274,7 @@ impl Member {
         tasks: &TaskTracker,
     ) -> Result<(), Error> {
         let limit = ConnectionLimit::new("members", connections_max);
-        let network = self.services.node.network();
+        let network = self.services.node.membership.network();
         network.start(self.callbacks());
         for (bound, tls_mode) in peers {
             tracing::info!(address = %bound.url(), "serving peer traffic");
@@ -282,10 +291,10 @@ impl Member {
         Callbacks {
             inbox: Arc::new(NodeInbox { node: self.services.node.clone() }),
             requests: Arc::new(PeerService { services: self.services.clone() }),
-            snapshot_source: Arc::new(self.services.node.exporter()),
+            snapshot_source: Arc::new(self.services.node.database.exporter()),
             snapshot_receiver: Arc::new(CheckedReceiver {
                 importer: self.importer.clone(),
-                node: self.services.node.clone(),
+                failures: self.services.node.failures.clone(),
             }),
             database_files: Some(Arc::new(MemberFiles::new(
                 self.services.node.clone(),
@@ -299,6 +308,7 @@ impl Member {
         let stop = self.stop.clone();
         self.services
             .node
+            .failures
             .critical(async move { stop.run_until_cancelled(task).await.unwrap_or_default() })
     }
 }

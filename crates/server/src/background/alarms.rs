@@ -3,26 +3,33 @@
 //! CORRUPT is disarmed at once: the corrupt data left with the member. NOSPACE stays, since the others store the same keys, until
 //! [`space`](super::space) finds free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
 
+use std::sync::Arc;
+
 use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::MemberKind;
 
-use crate::node::{NodeHandle, Request};
+use crate::node::{LocalMember, Proposer, Request, Status};
 
 /// The alarms of removed members that this member may disarm. Only full voters may.
-pub(super) fn of_removed_members(node: &NodeHandle, reader: &Reader) -> Vec<pb::AlarmMember> {
+pub(super) fn of_removed_members(status: &Status, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
-    let may_disarm = !node.is_learner() && node.kind() == MemberKind::Full;
+    let may_disarm = !status.is_learner() && status.kind() == MemberKind::Full;
     alarms.retain(|alarm| may_disarm && reader.removed_members().contains(&alarm.member_id));
     alarms
 }
 
 /// Disarms the CORRUPT alarms of removed members. Runs until it is dropped.
-pub(super) async fn disarm_corrupt(node: NodeHandle, reader: Reader) {
+pub(super) async fn disarm_corrupt(
+    local: Arc<LocalMember>,
+    status: Arc<Status>,
+    proposer: Arc<Proposer>,
+    reader: Reader,
+) {
     loop {
-        tokio::time::sleep(node.election_timeout()).await;
-        for alarm in of_removed_members(&node, &reader) {
-            if alarm.alarm() == pb::AlarmType::Corrupt && disarm(&node, &alarm) {
+        tokio::time::sleep(local.election_timeout()).await;
+        for alarm in of_removed_members(&status, &reader) {
+            if alarm.alarm() == pb::AlarmType::Corrupt && disarm(&proposer, &alarm) {
                 let member_id = format!("{:x}", alarm.member_id);
                 tracing::info!(
                     member_id,
@@ -34,12 +41,12 @@ pub(super) async fn disarm_corrupt(node: NodeHandle, reader: Reader) {
 }
 
 /// Returns true if the request was proposed.
-pub(super) fn disarm(node: &NodeHandle, alarm: &pb::AlarmMember) -> bool {
+pub(super) fn disarm(proposer: &Proposer, alarm: &pb::AlarmMember) -> bool {
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Deactivate as i32,
         member_id: alarm.member_id,
         alarm: alarm.alarm,
     };
-    let proposed = node.propose_detached(Request::Alarm, &request, None);
+    let proposed = proposer.propose_detached(Request::Alarm, &request, None);
     proposed.inspect_err(|error| tracing::debug!(%error, "could not disarm an alarm yet")).is_ok()
 }

@@ -1,13 +1,16 @@
 //! An arbiter's tasks: it reports where its log begins, and reads the log for a lagging member.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use retcd_replica::Replica;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal;
 
-use crate::node::NodeHandle;
+use crate::node::Node;
+use crate::node::mailbox::ReplyTo;
 
 /// The most bytes of entries that are read and sent at once.
 const EXCERPT_BYTES: usize = 512 << 10;
@@ -18,7 +21,11 @@ const FOLLOWING_POLL: Duration = Duration::from_millis(20);
 /// Reports the first index of the WAL in `dir` to Raft, once segments have been purged. Runs until it is dropped.
 ///
 /// The oldest tenth of the segments is excluded, since it may be purged before a member needs it.
-pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Duration) {
+pub(super) async fn report_log_start(
+    replica: Arc<Replica<ReplyTo>>,
+    dir: PathBuf,
+    period: Duration,
+) {
     loop {
         let dir = dir.clone();
         let listed = tokio::task::spawn_blocking(move || wal::list_segments(&RealFs, &dir)).await;
@@ -26,24 +33,24 @@ pub(super) async fn report_log_start(node: NodeHandle, dir: PathBuf, period: Dur
             && segments[0].sequence > 0
         {
             // A segment's first entry cannot be sent: it only supplies the previous log term for the next entry.
-            node.replica().raft().note_log_start(segments[segments.len() / 10].first_index + 1);
+            replica.raft().note_log_start(segments[segments.len() / 10].first_index + 1);
         }
         tokio::time::sleep(period).await;
     }
 }
 
 /// While this arbiter leads, sends lagging members the entries that remain only in the WAL in `dir`. Runs until it is dropped.
-pub(super) async fn send_missing_entries(node: NodeHandle, dir: PathBuf, keys: Keys) {
+pub(super) async fn send_missing_entries(node: Node, dir: PathBuf, keys: Keys) {
     let mut warned = None;
     let mut reader = None;
     loop {
-        let leads = node.leader() == Some(node.member_id());
+        let leads = node.status.leader() == Some(node.local.member_id());
         if !leads {
             // An open reader would keep purged segments on the disk.
             reader = None;
         }
         tokio::time::sleep(if leads { LEADING_POLL } else { FOLLOWING_POLL }).await;
-        let Some(missing) = node.replica().raft().missing_entries() else { continue };
+        let Some(missing) = node.replica.raft().missing_entries() else { continue };
         let mut moved = reader
             .take()
             .unwrap_or_else(|| wal::ExcerptReader::new(dir.clone(), keys.clone(), EXCERPT_BYTES));
@@ -53,7 +60,7 @@ pub(super) async fn send_missing_entries(node: NodeHandle, dir: PathBuf, keys: K
         let read = loop {
             match tokio::time::timeout(FOLLOWING_POLL, &mut read).await {
                 Ok(read) => break read,
-                Err(_) => node.replica().raft().note_log_read(),
+                Err(_) => node.replica.raft().note_log_read(),
             }
         };
         let excerpt = match read {
@@ -79,7 +86,7 @@ pub(super) async fn send_missing_entries(node: NodeHandle, dir: PathBuf, keys: K
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         if let Some(excerpt) = excerpt {
-            node.send_missing(missing, excerpt);
+            node.leadership.send_missing(missing, excerpt);
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::publish::publish_backup_copy;
-use crate::node::NodeHandle;
+use crate::node::Node;
 
 /// The backup thread mostly compresses, and has a lower priority than client work.
 const NICE: i32 = 10;
@@ -52,7 +52,7 @@ impl Backup {
     pub(crate) fn start(
         config: Arc<Config>,
         backup: &config::Backup,
-        node: NodeHandle,
+        node: Node,
         reader: Reader,
         tail: Arc<Tail>,
         background: Handle,
@@ -60,8 +60,8 @@ impl Backup {
         let keys = backup.key_file.as_deref().map(Keys::read).transpose()?;
         let place = BackupLocation::new(&backup.location, &config.data_dir)?;
         let settings = Settings {
-            cluster_id: node.cluster_id(),
-            member_id: node.member_id(),
+            cluster_id: node.local.cluster_id(),
+            member_id: node.local.member_id(),
             keys: keys.map(Arc::new),
             copy_interval: backup.copy_interval,
             retention: Retention { age: backup.max_age, copies: backup.max_copies },
@@ -146,7 +146,7 @@ struct Member {
     config: Arc<Config>,
     /// The location of the backup.
     location: String,
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     /// The runtime for proposals and read barriers, since the backup thread has no mailbox for their answers.
     background: Handle,
@@ -154,24 +154,24 @@ struct Member {
 
 impl writer::Member for Member {
     fn is_leader(&self) -> bool {
-        self.node.is_leader()
+        self.node.status.is_leader()
     }
 
     async fn catch_up(&self) -> bool {
-        if self.node.replica().is_linearizable() {
+        if self.node.replica.is_linearizable() {
             return true;
         }
-        let node = self.node.clone();
-        let barrier = self.background.spawn(async move { node.read_barrier().await });
+        let reads = self.node.reads.clone();
+        let barrier = self.background.spawn(async move { reads.read_barrier().await });
         matches!(barrier.await, Ok(Ok(())))
     }
 
     fn entry(&self, index: u64) -> Option<Logged> {
-        self.node.logged(index)
+        self.node.status.logged(index)
     }
 
     async fn snapshot(&self) -> Result<Snapshot, Error> {
-        let export = self.node.exporter().for_client(Destination::Backup).await;
+        let export = self.node.database.exporter().for_client(Destination::Backup).await;
         let Export { state, chunks, .. } =
             export.map_err(|error| Error::Source(error.message().to_owned()))?;
         let DurableState { index, term, .. } = state;
@@ -192,7 +192,7 @@ impl writer::Member for Member {
             // After a restore the cluster may have other members.
             is_encrypted: members.iter().any(|member| known.with_key.contains(&member.id)),
             has_copy: known.has_copy,
-            was_mounted: known.with_mount.contains(&self.node.member_id()),
+            was_mounted: known.with_mount.contains(&self.node.local.member_id()),
             is_partial,
         }
     }

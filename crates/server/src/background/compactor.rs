@@ -1,6 +1,7 @@
 //! Automatic compaction: the leader compacts revisions beyond the configured retention.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
@@ -9,7 +10,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{NodeHandle, Request};
+use crate::node::{Proposer, Request, Status};
 
 /// The history that is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,7 +107,13 @@ impl Compactor {
     }
 
     /// Runs until `stop`.
-    pub(super) async fn run(mut self, node: NodeHandle, reader: Reader, stop: CancellationToken) {
+    pub(super) async fn run(
+        mut self,
+        status: Arc<Status>,
+        proposer: Arc<Proposer>,
+        reader: Reader,
+        stop: CancellationToken,
+    ) {
         let mut interval = tokio::time::interval(self.step());
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -114,18 +121,19 @@ impl Compactor {
                 _ = interval.tick() => {}
                 () = stop.cancelled() => return,
             }
-            let Some(revision) = self.advance(reader.revision(), node.is_leader()) else {
+            let Some(revision) = self.advance(reader.revision(), status.is_leader()) else {
                 continue;
             };
             let request = pb::CompactionRequest { revision, physical: false };
-            let outcome = match node.propose(Request::Compaction, &request.encode_to_vec(), None) {
-                // A stopping member delivers no answers.
-                Ok(pending) => match stop.run_until_cancelled(pending).await {
-                    Some(outcome) => outcome.map(drop),
-                    None => return,
-                },
-                Err(error) => Err(error),
-            };
+            let outcome =
+                match proposer.propose(Request::Compaction, &request.encode_to_vec(), None) {
+                    // A stopping member delivers no answers.
+                    Ok(pending) => match stop.run_until_cancelled(pending).await {
+                        Some(outcome) => outcome.map(drop),
+                        None => return,
+                    },
+                    Err(error) => Err(error),
+                };
             let is_done = matches!(outcome, Ok(()) | Err(RpcError::Compacted));
             self.finished(revision, is_done);
             match outcome {

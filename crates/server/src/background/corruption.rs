@@ -26,7 +26,7 @@ use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::damage;
 
-use crate::node::{NodeHandle, Request};
+use crate::node::{Database, Failures, LocalMember, Membership, Node, Proposer, Request};
 
 /// Why the initial corruption check failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,16 +52,18 @@ struct PeerHash {
 
 /// The initial corruption check: compares hashes with all other members before serving. `limit` is the timeout per peer URL.
 pub(crate) async fn check_before_start(
-    node: &NodeHandle,
+    local: &LocalMember,
+    database: &Database,
+    membership: &Membership,
     reader: &Reader,
     limit: Duration,
 ) -> Result<(), Error> {
-    let member = node.member_id();
+    let member = local.member_id();
     let local_member_id = format!("{member:x}");
     let timeout = logging::took(limit);
     tracing::info!(local_member_id, %timeout, "starting initial corruption check");
-    let own = node.hash_kv(0).await.map_err(|reason| Error::OwnHash { member, reason })?;
-    let peers = fetch_hashes(node, reader, own.hash_revision, limit).await;
+    let own = database.hash_kv(0).await.map_err(|reason| Error::OwnHash { member, reason })?;
+    let peers = fetch_hashes(local, membership, reader, own.hash_revision, limit).await;
     let differing = peers.iter().filter(|peer| differs_at_start(member, &own, peer));
     if differing.filter(|peer| peer.is_voter).count() > 0 && own.has_keys {
         let is_outvoted = is_outvoted(own.hash, own.compact_revision, &peers);
@@ -86,22 +88,23 @@ fn is_outvoted(hash: u32, compact_revision: i64, peers: &[PeerHash]) -> bool {
 
 /// Stops this member as damaged if it has the CORRUPT alarm and a majority of the voters agrees on other data. Otherwise it
 /// would keep serving reads.
-pub(super) async fn check_own_alarm(node: NodeHandle, reader: Reader, limit: Duration) {
+pub(super) async fn check_own_alarm(node: Node, reader: Reader, limit: Duration) {
     const PERIOD: Duration = Duration::from_secs(1);
     let alarm =
-        pb::AlarmMember { member_id: node.member_id(), alarm: pb::AlarmType::Corrupt as i32 };
+        pb::AlarmMember { member_id: node.local.member_id(), alarm: pb::AlarmType::Corrupt as i32 };
     loop {
         tokio::time::sleep(PERIOD).await;
         if !reader.has_alarm(pb::AlarmType::Corrupt) || !reader.alarms().contains(&alarm) {
             continue;
         }
-        let Ok(own) = node.hash_kv(0).await else { continue };
+        let Ok(own) = node.database.hash_kv(0).await else { continue };
         if !own.has_keys {
             continue;
         }
-        let peers = fetch_hashes(&node, &reader, own.hash_revision, limit).await;
+        let peers =
+            fetch_hashes(&node.local, &node.membership, &reader, own.hash_revision, limit).await;
         if is_outvoted(own.hash, own.compact_revision, &peers) {
-            node.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
+            node.failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
             return;
         }
     }
@@ -141,24 +144,27 @@ fn differs_at_start(member: u64, own: &HashKv, peer: &PeerHash) -> bool {
 }
 
 /// Every `period`, the leader checks all members' hashes, and a learner checks its own against the voters'. Runs until it is dropped.
-pub(super) async fn check_data(
-    node: NodeHandle,
-    reader: Reader,
-    period: Duration,
-    limit: Duration,
-) {
+pub(super) async fn check_data(node: Node, reader: Reader, period: Duration, limit: Duration) {
     tracing::info!(
-        local_member_id = %format!("{:x}", node.member_id()),
+        local_member_id = %format!("{:x}", node.local.member_id()),
         interval = %logging::took(period),
         "enabled corruption checking"
     );
     loop {
         tokio::time::sleep(period).await;
-        if node.is_learner() && node.profile().holds_keys {
-            if let Ok(own) = node.hash_kv(0).await {
-                compare_with_voters(&node, &reader, &own, limit).await;
+        if node.status.is_learner() && node.local.profile().holds_keys {
+            if let Ok(own) = node.database.hash_kv(0).await {
+                compare_with_voters(
+                    &node.local,
+                    &node.failures,
+                    &node.membership,
+                    &reader,
+                    &own,
+                    limit,
+                )
+                .await;
             }
-        } else if node.is_leader()
+        } else if node.status.is_leader()
             && let Err(error) = compare_data(&node, &reader, limit).await
         {
             tracing::warn!(%error, "failed to check hash KV");
@@ -166,22 +172,23 @@ pub(super) async fn check_data(
     }
 }
 
-async fn compare_data(node: &NodeHandle, reader: &Reader, limit: Duration) -> Result<(), RpcError> {
-    let before = node.hash_kv(0).await?;
+async fn compare_data(node: &Node, reader: &Reader, limit: Duration) -> Result<(), RpcError> {
+    let before = node.database.hash_kv(0).await?;
     if !before.has_keys {
         return Ok(());
     }
-    let peers = fetch_hashes(node, reader, before.hash_revision, limit).await;
+    let peers =
+        fetch_hashes(&node.local, &node.membership, reader, before.hash_revision, limit).await;
     // After this the leader has applied everything that a follower had applied when it answered.
-    node.read_barrier().await?;
-    let after = node.hash_kv(0).await?;
+    node.reads.read_barrier().await?;
+    let after = node.database.hash_kv(0).await?;
     let [voters, others]: [Vec<_>; 2] = [true, false].map(|is_voter| {
         let some = peers.iter().filter(|peer| peer.is_voter == is_voter);
         some.filter_map(|peer| Some((peer.id, *peer.answer.as_ref().ok()?))).collect()
     });
-    if let Some(id) = suspect(node.member_id(), &before, &after, &voters) {
-        raise_alarm(node, id);
-    } else if let Some(id) = suspect(node.member_id(), &before, &after, &others) {
+    if let Some(id) = suspect(node.local.member_id(), &before, &after, &voters) {
+        raise_alarm(&node.proposer, id);
+    } else if let Some(id) = suspect(node.local.member_id(), &before, &after, &others) {
         report_non_voter(id);
     }
     let number_of_peers_checked = voters.len() + others.len();
@@ -197,11 +204,18 @@ pub(super) fn report_non_voter(id: u64) {
 }
 
 /// Stops this learner or observer as damaged if a majority of the voters is comparable, and all of those agree on a different hash.
-async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, limit: Duration) {
+async fn compare_with_voters(
+    local: &LocalMember,
+    failures: &Failures,
+    membership: &Membership,
+    reader: &Reader,
+    own: &HashKv,
+    limit: Duration,
+) {
     if !own.has_keys {
         return;
     }
-    let peers = fetch_hashes(node, reader, own.hash_revision, limit).await;
+    let peers = fetch_hashes(local, membership, reader, own.hash_revision, limit).await;
     let voters = peers.iter().filter(|peer| peer.is_voter);
     let answers = voters.clone().filter_map(|peer| peer.answer.as_ref().ok());
     let comparable = answers.filter(|answer| answer.compact_revision == own.compact_revision);
@@ -209,7 +223,7 @@ async fn compare_with_voters(node: &NodeHandle, reader: &Reader, own: &HashKv, l
     if hashes.len() > voters.count() / 2
         && hashes.iter().all(|it| *it == hashes[0] && *it != own.hash)
     {
-        node.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
+        failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
     }
 }
 
@@ -267,7 +281,7 @@ fn suspect(
 
 /// Like [`check_data`], but compares the hashes stored at compactions. Runs until it is dropped.
 pub(super) async fn check_compactions(
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     period: Duration,
     limit: Duration,
@@ -276,41 +290,63 @@ pub(super) async fn check_compactions(
     let mut checked = 0;
     loop {
         tokio::time::sleep(period).await;
-        if node.is_leader() {
-            compare_compactions(&node, &reader, limit, &mut checked).await;
-        } else if node.is_learner()
-            && node.profile().holds_keys
+        if node.status.is_leader() {
+            compare_compactions(
+                &node.local,
+                &node.membership,
+                &node.proposer,
+                &reader,
+                limit,
+                &mut checked,
+            )
+            .await;
+        } else if node.status.is_learner()
+            && node.local.profile().holds_keys
             && let Some(newest) = reader.compaction_hashes().first()
         {
-            compare_with_voters(&node, &reader, newest, limit).await;
+            compare_with_voters(
+                &node.local,
+                &node.failures,
+                &node.membership,
+                &reader,
+                newest,
+                limit,
+            )
+            .await;
         }
     }
 }
 
 /// Compares the newest compaction that all members have a hash of.
 async fn compare_compactions(
-    node: &NodeHandle,
+    local: &LocalMember,
+    membership: &Membership,
+    proposer: &Proposer,
     reader: &Reader,
     limit: Duration,
     checked: &mut i64,
 ) {
-    let local_member_id = format!("{:x}", node.member_id());
+    let local_member_id = format!("{:x}", local.member_id());
     let timeout = logging::took(limit);
     tracing::info!(local_member_id, %timeout, "starting compact hash check");
     let hashes = reader.compaction_hashes();
     let mut number_of_hashes_checked = 0;
     let unchecked = hashes.iter().take_while(|hash| hash.hash_revision > *checked);
     for hash in unchecked.filter(|hash| hash.has_keys) {
-        let peers = fetch_hashes(node, reader, hash.hash_revision, limit).await;
+        let peers = fetch_hashes(local, membership, reader, hash.hash_revision, limit).await;
         number_of_hashes_checked += 1;
-        let verdict = judge(node.member_id(), hash, &peers);
+        let verdict = judge(local.member_id(), hash, &peers);
         match &verdict {
             // Try an older compaction. A single-member cluster always gets this verdict.
             Verdict::Unknown => continue,
             Verdict::Equal => *checked = (*checked).max(hash.hash_revision),
             Verdict::Corrupt(members) => {
                 for &id in members {
-                    if has_vote(&peers, id) { raise_alarm(node, id) } else { report_non_voter(id) }
+                    if has_vote(&peers, id) {
+                        raise_alarm(proposer, id);
+                    } else {
+                        report_non_voter(id);
+                    }
                 }
             }
         }
@@ -418,13 +454,13 @@ fn has_vote(peers: &[PeerHash], id: u64) -> bool {
     peers.iter().all(|peer| peer.id != id || peer.is_voter)
 }
 
-pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
+pub(super) fn raise_alarm(proposer: &Proposer, member_id: u64) {
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,
         member_id,
         alarm: pb::AlarmType::Corrupt as i32,
     };
-    if let Err(error) = node.propose_detached(Request::Alarm, &request, None) {
+    if let Err(error) = proposer.propose_detached(Request::Alarm, &request, None) {
         tracing::warn!(
             %error,
             corrupt_member_id = %format!("{member_id:x}"),
@@ -435,7 +471,8 @@ pub(super) fn raise_alarm(node: &NodeHandle, member_id: u64) {
 
 /// Requests all other members' hashes at a revision, at the same time. Returns them in order of the ids.
 async fn fetch_hashes(
-    node: &NodeHandle,
+    local: &LocalMember,
+    membership: &Membership,
     reader: &Reader,
     revision: i64,
     limit: Duration,
@@ -443,10 +480,10 @@ async fn fetch_hashes(
     let mut requests = tokio::task::JoinSet::new();
     for member in reader.members() {
         let has_keys = member.kind != MemberKind::Arbiter;
-        if member.id == node.member_id() || member.peer_urls.is_empty() || !has_keys {
+        if member.id == local.member_id() || member.peer_urls.is_empty() || !has_keys {
             continue;
         }
-        let (dialer, cluster_id) = (node.network().dialer().clone(), node.cluster_id());
+        let (dialer, cluster_id) = (membership.network().dialer().clone(), local.cluster_id());
         requests.spawn(async move {
             let answer = fetch_hash(&dialer, cluster_id, &member.peer_urls, revision, limit).await;
             if let Err(error) = &answer {

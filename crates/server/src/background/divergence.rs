@@ -13,7 +13,7 @@ use retcd_state_machine::Reader;
 use tokio::task::JoinSet;
 
 use super::corruption::{fetch_hash, raise_alarm, report_non_voter};
-use crate::node::NodeHandle;
+use crate::node::{Database, Node};
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
 /// etcd reads its whole database for a hash. The pause is this many times as long as the last comparison.
@@ -27,7 +27,7 @@ struct Comparison {
 }
 
 /// Raises the alarm CORRUPT for a member that differs in two consecutive rounds. Runs until it is dropped.
-pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
+pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
     let (mut pause, mut suspects) = (PERIOD_MIN, BTreeSet::new());
     // The applied index at which all members were last found equal. The revision would not do: an entry may have changed only
     // another member's keys.
@@ -35,8 +35,8 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
     loop {
         tokio::time::sleep(std::mem::replace(&mut pause, PERIOD_MIN)).await;
         let is_due = reader.may_have_etcd_members()
-            && node.serving_leader().is_some()
-            && !node.is_learner()
+            && node.status.serving_leader().is_some()
+            && !node.status.is_learner()
             && !reader.has_alarm(AlarmType::Corrupt);
         let applied = Some(reader.applied_index());
         if !is_due || applied == checked {
@@ -48,7 +48,7 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
         // Learners need not answer: a shadow never does.
         let is_complete = found.different.is_empty()
             && members.iter().all(|it| {
-                it.is_learner || it.id == node.member_id() || found.equal.contains(&it.id)
+                it.is_learner || it.id == node.local.member_id() || found.equal.contains(&it.id)
             });
         checked = applied.filter(|_| is_complete);
         let earlier = std::mem::replace(&mut suspects, found.different.clone());
@@ -59,17 +59,19 @@ pub(super) async fn check(node: NodeHandle, reader: Reader, limit: Duration) {
         found.different.retain(|id| earlier.contains(id));
         let voters = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
         found.different.difference(&voters).for_each(|id| report_non_voter(*id));
-        for id in blame(node.member_id(), &voters, &found) {
-            raise_alarm(&node, id);
+        for id in blame(node.local.member_id(), &voters, &found) {
+            raise_alarm(&node.proposer, id);
         }
     }
 }
 
 /// Compares each other member's hash with the local one. Also returns how long the slowest request took.
-async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
+async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
     let mut requests = JoinSet::new();
-    for member in reader.members().into_iter().filter(|member| member.id != node.member_id()) {
-        let (dialer, cluster) = (node.network().dialer().clone(), node.cluster_id());
+    for member in reader.members().into_iter().filter(|member| member.id != node.local.member_id())
+    {
+        let (dialer, cluster) =
+            (node.membership.network().dialer().clone(), node.local.cluster_id());
         requests.spawn(async move {
             let began = Instant::now();
             let answer = fetch_hash(&dialer, cluster, &member.peer_urls, 0, limit).await;
@@ -81,12 +83,12 @@ async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Compar
     let slowest = answers.iter().map(|(_, _, took)| *took).max().unwrap_or_default();
     let mut comparison = Comparison::default();
     // After this, this member has applied every entry that another one had applied when it answered.
-    if node.read_barrier().await.is_err() {
+    if node.reads.read_barrier().await.is_err() {
         return (comparison, slowest);
     }
     for (id, answer, _) in answers {
         let Some(answer) = answer else { continue };
-        match is_equal(node, reader, &answer).await {
+        match is_equal(&node.database, reader, &answer).await {
             Some(true) => drop(comparison.equal.insert(id)),
             Some(false) => {
                 tracing::error!(
@@ -104,14 +106,14 @@ async fn compare(node: &NodeHandle, reader: &Reader, limit: Duration) -> (Compar
 }
 
 /// `None` if the hashes cannot be compared.
-async fn is_equal(node: &NodeHandle, reader: &Reader, other: &HashAnswer) -> Option<bool> {
+async fn is_equal(database: &Database, reader: &Reader, other: &HashAnswer) -> Option<bool> {
     // Older releases do not name the revision of the hash, which is then that of the header.
     let revision =
         if other.hash_revision > 0 { other.hash_revision } else { other.header.revision };
     if revision > reader.revision() {
         return Some(false);
     }
-    let own = node.hash_kv(revision).await.ok()?;
+    let own = database.hash_kv(revision).await.ok()?;
     if !own.has_keys {
         return Some(true);
     }

@@ -1,19 +1,22 @@
 //! Lease expiry: the leader periodically revokes the leases that have expired by its clock.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use retcd_replica::leases;
 use retcd_state_machine::Reader;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::{NodeHandle, Request};
+use crate::node::{LocalMember, Node, Proposer, Request, Status};
 
 /// How often the leader looks for expired leases, as in etcd.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Revokes expired leases until `stop`. With `writes_checkpoints`, also checkpoints the remaining TTLs of long leases.
 pub(super) async fn expire_leases(
-    node: NodeHandle,
+    local: Arc<LocalMember>,
+    status: Arc<Status>,
+    proposer: Arc<Proposer>,
     reader: Reader,
     writes_checkpoints: bool,
     stop: CancellationToken,
@@ -25,32 +28,32 @@ pub(super) async fn expire_leases(
             _ = interval.tick() => {}
             () = stop.cancelled() => return,
         }
-        let Some(term) = node.leading_term() else { continue };
-        revoke_expired(&node, &reader, term);
+        let Some(term) = status.leading_term() else { continue };
+        revoke_expired(&local, &proposer, &reader, term);
         if writes_checkpoints {
-            leases::write_checkpoints(&reader, node.now(), |checkpoints| {
-                let _ = node.propose_as_leader(term, Request::LeaseCheckpoint, &checkpoints);
+            leases::write_checkpoints(&reader, local.now(), |checkpoints| {
+                let _ = proposer.propose_as_leader(term, Request::LeaseCheckpoint, &checkpoints);
             });
         }
     }
 }
 
 /// Advances the lease clock. A leader returns once the expired leases are revoked, or it has lost the leadership.
-pub(crate) async fn advance_lease_clock(node: NodeHandle, reader: Reader, by: Duration) {
+pub(crate) async fn advance_lease_clock(node: Node, reader: Reader, by: Duration) {
     const POLL: Duration = Duration::from_millis(1);
     // A new leader restarts all TTLs with its first entry.
-    if node.is_leader() {
-        let _ = node.read_barrier().await;
+    if node.status.is_leader() {
+        let _ = node.reads.read_barrier().await;
     }
     reader.lessor().advance_clock(by);
-    while let Some(term) = node.leading_term()
-        && reader.lessor().has_expired(node.now())
+    while let Some(term) = node.status.leading_term()
+        && reader.lessor().has_expired(node.local.now())
     {
-        revoke_expired(&node, &reader, term);
+        revoke_expired(&node.local, &node.proposer, &reader, term);
         tokio::time::sleep(POLL).await;
     }
 }
 
-fn revoke_expired(node: &NodeHandle, reader: &Reader, term: u64) {
-    leases::revoke_expired(reader, node.now(), |revoke| node.propose_expiry(term, revoke));
+fn revoke_expired(local: &LocalMember, proposer: &Proposer, reader: &Reader, term: u64) {
+    leases::revoke_expired(reader, local.now(), |revoke| proposer.propose_expiry(term, revoke));
 }

@@ -19,7 +19,7 @@ use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
-use crate::node::NodeHandle;
+use crate::node::{LocalMember, Membership, Node, Proposer, Reads};
 
 /// The pause doubles after each round.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -27,14 +27,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
 /// Compares the member list with that of each other member that was known at the start, until each has agreed once.
-pub(super) async fn repair(node: NodeHandle, reader: Reader) {
-    let others = reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.member_id());
+pub(super) async fn repair(node: Node, reader: Reader) {
+    let others =
+        reader.members().into_iter().map(|it| it.id).filter(|id| *id != node.local.member_id());
     // The changes that each member lacked in the last round.
     let mut pending: BTreeMap<u64, Vec<ConfChange>> = others.map(|id| (id, Vec::new())).collect();
     let mut pause = PAUSE_MIN;
     while !pending.is_empty() {
         tokio::time::sleep(pause).await;
-        if node.serving_leader().is_none() || node.read_barrier().await.is_err() {
+        if node.status.serving_leader().is_none() || node.reads.read_barrier().await.is_err() {
             continue;
         }
         pause = PAUSE_MAX.min(2 * pause);
@@ -45,7 +46,7 @@ pub(super) async fn repair(node: NodeHandle, reader: Reader) {
         let mut changes = Vec::new();
         for member in reader.members() {
             let Some(earlier) = pending.get_mut(&member.id) else { continue };
-            let list = fetch_list(&node, &member).await;
+            let list = fetch_list(&node.local, &node.membership, &member).await;
             if strays.contains(&member.id) {
                 // A host that answers as this member is left to the operator.
                 let removal = change(ConfChangeType::ConfChangeRemoveNode, member.id, Vec::new());
@@ -68,17 +69,21 @@ pub(super) async fn repair(node: NodeHandle, reader: Reader) {
                 "member lists differ from the Raft configuration; proposing a change that repairs them"
             );
             // The next round shows whether it has worked.
-            let _ = node.propose_change(change).await;
+            let _ = node.proposer.propose_change(change).await;
         }
     }
 }
 
 /// Fetches a member's member list. The list must belong to this cluster and contain that member.
-async fn fetch_list(node: &NodeHandle, member: &Member) -> Option<Vec<Member>> {
-    let (dialer, limit) = (node.network().dialer(), node.peer_timeout());
+async fn fetch_list(
+    local: &LocalMember,
+    membership: &Membership,
+    member: &Member,
+) -> Option<Vec<Member>> {
+    let (dialer, limit) = (membership.network().dialer(), local.peer_timeout());
     for url in member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
         if let Ok(list) = (Client { dialer, url: &url, limit }).members().await
-            && list.cluster_id == node.cluster_id()
+            && list.cluster_id == local.cluster_id()
             && list.members.iter().any(|listed| listed.id == member.id)
         {
             return Some(list.members);
@@ -107,7 +112,12 @@ fn missing_changes(own: &[Member], other: &[Member]) -> Vec<ConfChange> {
 
 /// Gives the only member the peer URLs of `--initial-advertise-peer-urls`, if it has the default URL or starts for the first time.
 /// No other host could join it otherwise.
-pub(super) async fn adopt_advertised_urls(node: &NodeHandle, reader: &Reader, config: &Config) {
+pub(super) async fn adopt_advertised_urls(
+    proposer: &Proposer,
+    reads: &Reads,
+    reader: &Reader,
+    config: &Config,
+) {
     let mut peer_urls = config.initial_advertise_peer_urls.to_strings();
     peer_urls.sort();
     let [own] = &reader.members()[..] else { return };
@@ -116,12 +126,15 @@ pub(super) async fn adopt_advertised_urls(node: &NodeHandle, reader: &Reader, co
         return;
     }
     // The log may still have a membership change that is not applied.
-    if node.read_barrier().await.is_err() || reader.members() != [own.clone()] {
+    if reads.read_barrier().await.is_err() || reader.members() != [own.clone()] {
         return;
     }
     let (from, to) = (own.peer_urls.join(","), peer_urls.join(","));
     let context = Member { id: own.id, peer_urls, ..Member::default() }.to_json();
-    match node.propose_change(change(ConfChangeType::ConfChangeUpdateNode, own.id, context)).await {
+    match proposer
+        .propose_change(change(ConfChangeType::ConfChangeUpdateNode, own.id, context))
+        .await
+    {
         Ok(_) => tracing::info!(from, to, "the only member has taken the advertised peer URLs"),
         Err(error) => {
             tracing::warn!(%error, from, to, "could not update the peer URLs; use `etcdctl member update`");

@@ -9,14 +9,13 @@ use std::time::Duration;
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::membershippb;
-use retcd_config::Config;
-use retcd_config::logging;
+use retcd_config::{Config, logging};
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
 use super::versions::set_own_version;
-use crate::node::{NodeHandle, Request};
+use crate::node::{LocalMember, Node, Proposer, Reads, Request, Status};
 
 /// Both intervals poll only local state, so they can be short.
 const LEADER_POLL: Duration = Duration::from_millis(1);
@@ -26,29 +25,37 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Waits for a leader and publishes this member. A sole voter starts the election itself, and sets the first cluster
 /// version.
-pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config) {
-    while node.leader().is_none() {
-        if node.is_sole_voter() {
-            node.campaign();
+pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
+    while node.status.leader().is_none() {
+        if node.status.is_sole_voter() {
+            node.leadership.campaign();
         }
         tokio::time::sleep(LEADER_POLL).await;
     }
     // The entry that adds this member must be applied first.
-    while reader.member(node.member_id()).is_none() {
+    while reader.member(node.local.member_id()).is_none() {
         tokio::time::sleep(MEMBER_POLL).await;
     }
-    super::member_repair::adopt_advertised_urls(node, reader, config).await;
-    let client_urls = node.profile().client_urls.clone();
+    super::member_repair::adopt_advertised_urls(&node.proposer, &node.reads, reader, config).await;
+    let client_urls = node.local.profile().client_urls.clone();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
-    propose_attributes(node, config, &levels_to_publish(node, reader, config).await, None).await;
+    propose_attributes(
+        &node.local,
+        &node.status,
+        &node.proposer,
+        config,
+        &levels_to_publish(&node.local, &node.reads, reader, config).await,
+        None,
+    )
+    .await;
     tracing::info!(
-        local_member_id = %format!("{:x}", node.member_id()),
+        local_member_id = %format!("{:x}", node.local.member_id()),
         local_member_attributes = attributes,
-        cluster_id = %format!("{:x}", node.cluster_id()),
+        cluster_id = %format!("{:x}", node.local.cluster_id()),
         publish_timeout = %logging::took(config.request_timeout()),
         "published local member to cluster through raft"
     );
-    warn_of_other_kind(node, config);
+    warn_of_other_kind(&node.status, config);
     if config.holds_cluster_version {
         tracing::info!(
             cluster_version = reader.cluster_version(),
@@ -56,14 +63,14 @@ pub(crate) async fn publish(node: &NodeHandle, reader: &Reader, config: &Config)
             "holding the cluster version and the feature level; to release them, restart every member without --hold-cluster-version"
         );
     }
-    if node.is_sole_voter() && reader.cluster_version().is_none() {
-        set_own_version(node).await;
+    if node.status.is_sole_voter() && reader.cluster_version().is_none() {
+        set_own_version(&node.proposer).await;
     }
 }
 
 /// Warns if `--observer` disagrees with this member's kind. Adding or removing the flag does not change an existing member.
-fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
-    let mismatch = match (node.kind() == MemberKind::Observer, config.joining.is_observer) {
+fn warn_of_other_kind(status: &Status, config: &Config) {
+    let mismatch = match (status.kind() == MemberKind::Observer, config.joining.is_observer) {
         (true, false) if !config.joining.urls.is_empty() => {
             "this member is an observer and has no vote, although --observer is not set"
         }
@@ -77,30 +84,37 @@ fn warn_of_other_kind(node: &NodeHandle, config: &Config) {
 
 /// Records in the replicated state that the backup has a copy of the database, and whether its directory is a mount point.
 pub(crate) async fn publish_backup_copy(
-    node: &NodeHandle,
+    node: &Node,
     reader: &Reader,
     config: &Config,
     is_mounted: bool,
 ) {
     propose_attributes(
-        node,
+        &node.local,
+        &node.status,
+        &node.proposer,
         config,
-        &levels_to_publish(node, reader, config).await,
+        &levels_to_publish(&node.local, &node.reads, reader, config).await,
         Some(is_mounted),
     )
     .await;
 }
 
 /// The feature levels to publish. Never empty, since the member's attributes are published with each level.
-async fn levels_to_publish(node: &NodeHandle, reader: &Reader, config: &Config) -> Vec<u32> {
+async fn levels_to_publish(
+    local: &LocalMember,
+    reads: &Reads,
+    reader: &Reader,
+    config: &Config,
+) -> Vec<u32> {
     // The level to hold must not come from a stale state.
     while config.holds_cluster_version
-        && !matches!(node.read_barrier().await, Ok(()) | Err(RpcError::Stopped))
+        && !matches!(reads.read_barrier().await, Ok(()) | Err(RpcError::Stopped))
     {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     let level = own_level(reader, config);
-    let missing = reader.missing_rules_levels(node.member_id(), level);
+    let missing = reader.missing_rules_levels(local.member_id(), level);
     if missing.is_empty() { vec![level] } else { missing }
 }
 
@@ -109,13 +123,15 @@ fn own_level(reader: &Reader, config: &Config) -> u32 {
 }
 
 /// Publishes this member again whenever the members' feature levels were reset. Runs until it is dropped.
-pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, config: &Config) {
+pub(crate) async fn keep_rules_published(node: &Node, reader: &Reader, config: &Config) {
     loop {
         // Publish without delay: if this member fails first, the cluster stays at level 0 until it returns.
-        node.publications_changed().await;
-        if reader.member(node.member_id()).is_some() {
-            let missing = reader.missing_rules_levels(node.member_id(), own_level(reader, config));
-            propose_attributes(node, config, &missing, None).await;
+        node.membership.publications_changed().await;
+        if reader.member(node.local.member_id()).is_some() {
+            let missing =
+                reader.missing_rules_levels(node.local.member_id(), own_level(reader, config));
+            propose_attributes(&node.local, &node.status, &node.proposer, config, &missing, None)
+                .await;
         }
     }
 }
@@ -123,7 +139,9 @@ pub(crate) async fn keep_rules_published(node: &NodeHandle, reader: &Reader, con
 /// Proposes this member's attributes once per feature level. `mounted_backup` is set if the backup has a copy, and tells
 /// whether its directory is a mount point.
 async fn propose_attributes(
-    node: &NodeHandle,
+    local: &LocalMember,
+    status: &Status,
+    proposer: &Proposer,
     config: &Config,
     rules_levels: &[u32],
     mounted_backup: Option<bool>,
@@ -136,23 +154,34 @@ async fn propose_attributes(
     });
     for rules_level in rules_levels {
         let publish = membershippb::ClusterMemberAttrSetRequest {
-            member_id: node.member_id(),
+            member_id: local.member_id(),
             member_attributes: Some(membershippb::Attributes {
                 name: config.name.clone(),
-                client_urls: node.profile().client_urls.clone(),
+                client_urls: local.profile().client_urls.clone(),
             }),
             rules_level: *rules_level,
             backup: backup.clone(),
-            is_arbiter: !node.profile().holds_keys,
+            is_arbiter: !local.profile().holds_keys,
         };
-        propose_until_done(node, Request::ClusterMemberAttrSet, &publish.encode_to_vec()).await;
+        propose_until_done(
+            status,
+            proposer,
+            Request::ClusterMemberAttrSet,
+            &publish.encode_to_vec(),
+        )
+        .await;
     }
 }
 
-async fn propose_until_done(node: &NodeHandle, request: Request, message: &[u8]) {
+async fn propose_until_done(
+    status: &Status,
+    proposer: &Proposer,
+    request: Request,
+    message: &[u8],
+) {
     loop {
-        let installed = node.database_installed();
-        let outcome = match node.propose(request, message, None) {
+        let installed = status.database_installed();
+        let outcome = match proposer.propose(request, message, None) {
             Ok(pending) => tokio::select! {
                 outcome = pending => outcome.map(drop),
                 // If the installed database already contains the request, no answer will come.

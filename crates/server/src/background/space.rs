@@ -8,7 +8,7 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Size;
 
 use super::alarms;
-use crate::node::NodeHandle;
+use crate::node::Node;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The pause between automatic defragmentations, each of which rewrites all live data.
@@ -31,7 +31,7 @@ fn percent(quota: u64, part: u64) -> u64 {
 
 /// Runs until it is dropped. `disarm_after` is how long the data must fit the quota before the alarm is disarmed; `None` for never.
 pub(super) async fn reclaim(
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     quota: Option<u64>,
     disarm_after: Option<Duration>,
@@ -53,8 +53,10 @@ pub(super) async fn reclaim(
         }
         is_warned = size.total_bytes > percent(quota, if is_warned { 75 } else { 80 });
 
-        let mut alarms = alarms::of_removed_members(&node, &reader);
-        alarms.extend(reader.alarms().into_iter().filter(|it| it.member_id == node.member_id()));
+        let mut alarms = alarms::of_removed_members(&node.status, &reader);
+        alarms.extend(
+            reader.alarms().into_iter().filter(|it| it.member_id == node.local.member_id()),
+        );
         alarms.retain(|alarm| alarm.alarm() == pb::AlarmType::Nospace);
         let has_free_space = !alarms.is_empty() && size.in_use_bytes <= percent(quota, 80);
         below_quota_since =
@@ -66,7 +68,7 @@ pub(super) async fn reclaim(
         // A running compaction is about to free more space, so defragment after it.
         let is_compacting = reader.finished_compaction_revision() < reader.compacted_revision();
         if ends_alarm && size.total_bytes <= percent(quota, 90) {
-            if alarms.iter().all(|alarm| alarms::disarm(&node, alarm)) {
+            if alarms.iter().all(|alarm| alarms::disarm(&node.proposer, alarm)) {
                 tracing::info!("the database has free space again; disarming the NOSPACE alarm");
             }
             below_quota_since = None;
@@ -74,7 +76,7 @@ pub(super) async fn reclaim(
             || is_fragmented(size) && !is_compacting && is_due(DEFRAG_PAUSE)
         {
             shrunk = Some(Instant::now());
-            if let Err(error) = node.defragment().await {
+            if let Err(error) = node.database.defragment().await {
                 tracing::warn!(%error, "could not reclaim the database's free space");
             }
         }

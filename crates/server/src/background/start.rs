@@ -13,35 +13,50 @@ use super::compactor::{Compactor, Retention};
 use super::{
     alarms, arbiter, clock, corruption, divergence, leases, member_repair, shadow, space, versions,
 };
-use crate::node::NodeHandle;
+use crate::node::{Failures, Node};
 
 /// Starts all tasks on the caller's runtime. They run until `stop`.
 pub(crate) fn start(
     config: &Config,
-    node: &NodeHandle,
+    node: &Node,
     reader: &Reader,
     keys: &Keys,
     tracer: Option<&Arc<Tracer>>,
     stop: &CancellationToken,
     tasks: &TaskTracker,
 ) {
-    let tasks = Tasks { node, tracker: tasks, stop };
-    tasks.until_stop(clock::tick(node.clone(), config.heartbeat_interval));
+    let tasks = Tasks { failures: &node.failures, tracker: tasks, stop };
+    tasks.until_stop(clock::tick(node.leadership.clone(), config.heartbeat_interval));
     if config.initial_election_tick_advance {
-        tasks.until_stop(clock::advance_ticks(node.clone(), config.election_ticks()));
+        tasks.until_stop(clock::advance_ticks(
+            node.membership.clone(),
+            node.status.clone(),
+            node.leadership.clone(),
+            config.election_ticks(),
+        ));
     }
     let writes_checkpoints = config.feature_gates.is_enabled(Gate::LeaseCheckpoint);
-    let expiry =
-        leases::expire_leases(node.clone(), reader.clone(), writes_checkpoints, stop.clone());
+    let expiry = leases::expire_leases(
+        node.local.clone(),
+        node.status.clone(),
+        node.proposer.clone(),
+        reader.clone(),
+        writes_checkpoints,
+        stop.clone(),
+    );
     tasks.spawn(expiry);
     let (quota, disarm_after) = (config.quota_backend_bytes, config.auto_disarm_after);
     tasks.until_stop(space::reclaim(node.clone(), reader.clone(), quota, disarm_after));
     if let Some(tracer) = tracer {
         tasks.spawn(Exporter::new(tracer.clone()).run(stop.clone()));
     }
-    if let Some(state) = node.shadow() {
+    if let Some(state) = node.local.shadow() {
         let tls = shadow::identities(config);
-        tasks.until_stop(shadow::leave_if_promoted(node.clone(), reader.clone()));
+        tasks.until_stop(shadow::leave_if_promoted(
+            node.local.clone(),
+            node.proposer.clone(),
+            reader.clone(),
+        ));
         let user = config.joining.shadow_user.clone();
         tasks.until_stop(shadow::compare(
             node.clone(),
@@ -50,7 +65,14 @@ pub(crate) fn start(
             tls.clone(),
             user,
         ));
-        tasks.until_stop(shadow::measure(node.clone(), reader.clone(), state.clone(), tls));
+        tasks.until_stop(shadow::measure(
+            node.local.clone(),
+            node.database.clone(),
+            node.reads.clone(),
+            reader.clone(),
+            state.clone(),
+            tls,
+        ));
         // The remaining tasks change the cluster.
         return;
     }
@@ -66,18 +88,23 @@ pub(crate) fn start(
     if let Some(period) = config.corrupt_check_time {
         tasks.until_stop(corruption::check_data(node.clone(), reader.clone(), period, limit));
     }
-    if node.profile().holds_keys {
+    if node.local.profile().holds_keys {
         tasks.until_stop(divergence::check(node.clone(), reader.clone(), limit));
-        if node.damage().is_enabled() {
+        if node.failures.damage().is_enabled() {
             tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));
         }
     } else {
-        let (dir, period) = (node.profile().layout.wal_dir(), config.heartbeat_interval);
-        tasks.until_stop(arbiter::report_log_start(node.clone(), dir.clone(), period));
+        let (dir, period) = (node.local.profile().layout.wal_dir(), config.heartbeat_interval);
+        tasks.until_stop(arbiter::report_log_start(node.replica.clone(), dir.clone(), period));
         tasks.until_stop(arbiter::send_missing_entries(node.clone(), dir, keys.clone()));
     }
     tasks.until_stop(member_repair::repair(node.clone(), reader.clone()));
-    tasks.until_stop(alarms::disarm_corrupt(node.clone(), reader.clone()));
+    tasks.until_stop(alarms::disarm_corrupt(
+        node.local.clone(),
+        node.status.clone(),
+        node.proposer.clone(),
+        reader.clone(),
+    ));
     if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
         let period = config.compact_hash_check_time;
         let check = corruption::check_compactions(node.clone(), reader.clone(), period, limit);
@@ -85,20 +112,25 @@ pub(crate) fn start(
     }
     if let Some(retention) = retention(config.auto_compaction) {
         let compactor = Compactor::new(retention);
-        tasks.spawn(compactor.run(node.clone(), reader.clone(), stop.clone()));
+        tasks.spawn(compactor.run(
+            node.status.clone(),
+            node.proposer.clone(),
+            reader.clone(),
+            stop.clone(),
+        ));
     }
 }
 
 /// Spawns tasks so that a panic in any of them fails the member.
 struct Tasks<'a> {
-    node: &'a NodeHandle,
+    failures: &'a Arc<Failures>,
     tracker: &'a TaskTracker,
     stop: &'a CancellationToken,
 }
 
 impl Tasks<'_> {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(self.node.critical(task));
+        self.tracker.spawn(self.failures.critical(task));
     }
 
     fn until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {

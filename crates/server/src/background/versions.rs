@@ -16,7 +16,7 @@ use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
-use crate::node::{NodeHandle, Request};
+use crate::node::{LocalMember, Membership, Node, Proposer, Request};
 
 /// Pause between two rounds in which the leader requests the versions. A round waits for its responses.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -33,18 +33,20 @@ pub(crate) fn held_version(reader: &Reader) -> Option<Minor> {
 }
 
 /// Keeps the cluster version up to date. Runs until it is dropped.
-pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader, is_held: bool) {
+pub(super) async fn monitor_versions(node: Node, reader: Reader, is_held: bool) {
     let mut due: Option<Instant> = None;
     let mut logged = reader.cluster_version();
     let mut downgrade = reader.downgrade();
     loop {
         tokio::select! {
             () = tokio::time::sleep(POLL) => {}
-            () = node.term_began() => due = None,
+            () = node.status.term_began() => due = None,
         }
-        log_change(&node, &mut logged, reader.cluster_version());
+        log_change(&node.local, &mut logged, reader.cluster_version());
         // A sole voter sets the first version when it publishes itself.
-        if !node.is_leader() || node.is_sole_voter() && reader.cluster_version().is_none() {
+        if !node.status.is_leader()
+            || node.status.is_sole_voter() && reader.cluster_version().is_none()
+        {
             due = None;
             continue;
         }
@@ -56,10 +58,10 @@ pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader, is_held: 
             continue;
         }
         // The entry with the version to hold may not be applied yet.
-        if is_held && node.read_barrier().await.is_err() {
+        if is_held && node.reads.read_barrier().await.is_err() {
             continue;
         }
-        let lowest = lowest_version(&node, &reader.members()).await;
+        let lowest = lowest_version(&node.local, &node.membership, &reader.members()).await;
         let held = held_version(&reader).filter(|_| is_held);
         let lowest = lowest.min(held.or(lowest));
         let present = reader.cluster_version().as_deref().and_then(Minor::parse);
@@ -68,24 +70,24 @@ pub(super) async fn monitor_versions(node: NodeHandle, reader: Reader, is_held: 
         due = Some(Instant::now() + wait);
         let target = Minor::parse(&downgrade.target_version).filter(|_| downgrade.is_enabled);
         if let Some(version) = decide(present, lowest, target) {
-            set_version(&node, version).await;
+            set_version(&node.proposer, version).await;
         }
     }
 }
 
 /// Ends a downgrade that has finished. Checks every `period`; runs until it is dropped.
-pub(super) async fn monitor_downgrade(node: NodeHandle, reader: Reader, period: Duration) {
+pub(super) async fn monitor_downgrade(node: Node, reader: Reader, period: Duration) {
     loop {
         tokio::time::sleep(period).await;
         let downgrade = reader.downgrade();
         let target = Minor::parse(&downgrade.target_version).filter(|_| downgrade.is_enabled);
-        let (Some(target), Some(term)) = (target, node.leading_term()) else { continue };
-        let versions = versions(&node, &reader.members()).await;
+        let (Some(target), Some(term)) = (target, node.status.leading_term()) else { continue };
+        let versions = versions(&node.local, &node.membership, &reader.members()).await;
         if has_finished(target, &versions) {
             let cluster_version = downgrade.target_version;
             tracing::info!(cluster_version, "the cluster has been downgraded");
             let done = membershippb::DowngradeInfoSetRequest { enabled: false, ver: String::new() };
-            let _ = node.propose_as_leader(term, Request::DowngradeInfoSet, &done);
+            let _ = node.proposer.propose_as_leader(term, Request::DowngradeInfoSet, &done);
         }
     }
 }
@@ -104,11 +106,11 @@ fn has_finished(target: Minor, versions: &[(u64, Option<Minor>)]) -> bool {
 }
 
 /// Logs a change of the cluster version, whichever member proposed it.
-fn log_change(node: &NodeHandle, logged: &mut Option<String>, version: Option<String>) {
+fn log_change(local: &LocalMember, logged: &mut Option<String>, version: Option<String>) {
     let Some(now) = version.as_deref().filter(|_| version != *logged) else { return };
     let short = Minor::parse(now).map_or_else(|| now.to_owned(), Minor::short_text);
-    let cluster_id = format!("{:x}", node.cluster_id());
-    let local_member_id = format!("{:x}", node.member_id());
+    let cluster_id = format!("{:x}", local.cluster_id());
+    let local_member_id = format!("{:x}", local.member_id());
     if let Some(from) = logged.as_deref().and_then(Minor::parse) {
         let from = from.short_text();
         tracing::info!(cluster_id, local_member_id, from, to = short, "updated cluster version");
@@ -135,13 +137,14 @@ fn decide(present: Option<Minor>, lowest: Option<Minor>, target: Option<Minor>) 
 }
 
 /// Proposes this member's release as the cluster version. For a sole voter.
-pub(super) async fn set_own_version(node: &NodeHandle) {
-    set_version(node, Minor::own()).await;
+pub(super) async fn set_own_version(proposer: &Proposer) {
+    set_version(proposer, Minor::own()).await;
 }
 
-async fn set_version(node: &NodeHandle, version: Minor) {
+async fn set_version(proposer: &Proposer, version: Minor) {
     let request = membershippb::ClusterVersionSetRequest { ver: version.text() };
-    let outcome = match node.propose(Request::ClusterVersionSet, &request.encode_to_vec(), None) {
+    let outcome = match proposer.propose(Request::ClusterVersionSet, &request.encode_to_vec(), None)
+    {
         Ok(pending) => pending.await.map(drop),
         Err(error) => Err(error),
     };
@@ -151,22 +154,30 @@ async fn set_version(node: &NodeHandle, version: Minor) {
 }
 
 /// The lowest release among `members`. `None` if any member does not answer.
-async fn lowest_version(node: &NodeHandle, members: &[Member]) -> Option<Minor> {
-    let versions = versions(node, members).await;
+async fn lowest_version(
+    local: &LocalMember,
+    membership: &Membership,
+    members: &[Member],
+) -> Option<Minor> {
+    let versions = versions(local, membership, members).await;
     versions.into_iter().map(|(_, version)| version).min().flatten()
 }
 
 /// The release of each member, this one first; `None` if it does not answer.
-async fn versions(node: &NodeHandle, members: &[Member]) -> Vec<(u64, Option<Minor>)> {
+async fn versions(
+    local: &LocalMember,
+    membership: &Membership,
+    members: &[Member],
+) -> Vec<(u64, Option<Minor>)> {
     let mut requests = tokio::task::JoinSet::new();
-    for member in members.iter().filter(|member| member.id != node.member_id()) {
+    for member in members.iter().filter(|member| member.id != local.member_id()) {
         let urls: Vec<Url> =
             member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
         let id = member.id;
-        let (dialer, limit) = (node.network().dialer().clone(), node.peer_timeout());
+        let (dialer, limit) = (membership.network().dialer().clone(), local.peer_timeout());
         requests.spawn(async move { (id, fetch_version(&dialer, &urls, limit).await) });
     }
-    let mut versions = vec![(node.member_id(), Minor::parse(ETCD_VERSION))];
+    let mut versions = vec![(local.member_id(), Minor::parse(ETCD_VERSION))];
     versions.extend(requests.join_all().await);
     versions
 }

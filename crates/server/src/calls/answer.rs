@@ -1,6 +1,7 @@
 //! Encoded responses ([`Answer`]) and decoding of requests, for all services.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
@@ -10,7 +11,7 @@ use retcd_state_machine::Response;
 use retcd_state_machine::mvcc::Pieces;
 
 use super::header::HeaderKind;
-use crate::node::NodeHandle;
+use crate::node::Failures;
 
 /// A response. The body is the encoded message without field 1, the header.
 pub(crate) struct Answer {
@@ -52,13 +53,13 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, RpcError
 pub(crate) struct Rest {
     pieces: Pieces,
     ready: VecDeque<Bytes>,
-    node: NodeHandle,
+    failures: Arc<Failures>,
     _held: Reservation,
 }
 
 impl Rest {
-    pub(crate) fn new(pieces: Pieces, node: NodeHandle, held: Reservation) -> Self {
-        Rest { pieces, ready: VecDeque::new(), node, _held: held }
+    pub(crate) fn new(pieces: Pieces, failures: Arc<Failures>, held: Reservation) -> Self {
+        Rest { pieces, ready: VecDeque::new(), failures, _held: held }
     }
 
     /// Bytes that are still to come.
@@ -77,7 +78,7 @@ impl Rest {
             Ok(true) if self.ready.len() == 1 => self.ready.pop_front().map(Ok),
             Ok(true) => Some(Ok(self.ready.drain(..).collect::<Vec<_>>().concat().into())),
             Ok(false) => None,
-            Err(error) => Some(Err(self.node.read_error(error))),
+            Err(error) => Some(Err(self.failures.read_error(error))),
         })
     }
 }
@@ -90,7 +91,7 @@ impl Iterator for Rest {
             match self.pieces.next(&mut self.ready) {
                 Ok(true) => {}
                 Ok(false) => return None,
-                Err(error) => return Some(Err(self.node.read_error(error))),
+                Err(error) => return Some(Err(self.failures.read_error(error))),
             }
         }
         self.ready.pop_front().map(Ok)

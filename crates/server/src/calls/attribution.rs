@@ -67,7 +67,7 @@ impl AttributedCall<'_> {
         let mut request = SlowRequest::default();
         request.time_ms = i64::try_from(start.as_millis()).unwrap_or(i64::MAX);
         request.seconds = took.as_secs_f64();
-        request.member = self.calls.node.member_id();
+        request.member = self.calls.local.member_id();
         request.method = self.rpc.method().into();
         [request.key, request.range_end] =
             [key, range_end].map(|part| self.request.slice_ref(part));

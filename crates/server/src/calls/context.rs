@@ -8,12 +8,16 @@ use retcd_state_machine::Reader;
 use retcd_tokens::Tokens;
 
 use crate::load::Load;
-use crate::node::NodeHandle;
+use crate::node::{Database, LocalMember, Proposer, Reads, Status};
 
 /// Shared by all calls of a member.
 pub(crate) struct CallContext {
     pub(crate) config: Arc<Config>,
-    pub(crate) node: NodeHandle,
+    pub(crate) local: Arc<LocalMember>,
+    pub(crate) database: Arc<Database>,
+    pub(crate) status: Arc<Status>,
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) reads: Arc<Reads>,
     pub(crate) reader: Reader,
     pub(crate) tokens: Tokens,
     pub(crate) access_log: Option<AccessLog>,

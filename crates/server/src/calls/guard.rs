@@ -1,6 +1,7 @@
 //! Checks before a call is served: leader, kind of member, quota, authentication and authorization.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
@@ -17,15 +18,15 @@ use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
 use super::CallContext;
-use crate::node::NodeHandle;
+use crate::node::Status;
 
 /// Refuses a call that requires a leader when this member knows none, and does not learn of one soon.
 pub(crate) async fn require_leader(
     calls: &CallContext,
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
-    if metadata.requires_leader && calls.node.leader().is_none() {
-        return Box::pin(calls.node.next_leader()).await;
+    if metadata.requires_leader && calls.status.leader().is_none() {
+        return Box::pin(calls.status.next_leader()).await;
     }
     Ok(())
 }
@@ -34,13 +35,13 @@ pub(crate) async fn require_leader(
 /// enabled.
 pub(crate) fn check_member(calls: &CallContext, rpc: Rpc, request: &[u8]) -> Result<(), RpcError> {
     check_required_auth(calls)?;
-    if !calls.node.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
+    if !calls.local.profile().holds_keys && !rpc.is_served_by(LimitedMember::Arbiter) {
         return Err(no_keys());
     }
     let is_serializable = || pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
-    let is_served = match (calls.node.shadow(), rpc) {
+    let is_served = match (calls.local.shadow(), rpc) {
         (None, _) => {
-            !calls.node.is_promotable()
+            !calls.status.is_promotable()
                 || rpc.is_served_by(LimitedMember::Learner)
                 || (rpc == Rpc::Range && is_serializable())
         }
@@ -50,9 +51,8 @@ pub(crate) fn check_member(calls: &CallContext, rpc: Rpc, request: &[u8]) -> Res
         }
         (Some(_), Rpc::Alarm) => pb::AlarmRequest::decode(request)
             .is_ok_and(|it| it.action == pb::alarm_request::AlarmAction::Get as i32),
-        (Some(_), Rpc::MemberRemove) => {
-            pb::MemberRemoveRequest::decode(request).is_ok_and(|it| it.id == calls.node.member_id())
-        }
+        (Some(_), Rpc::MemberRemove) => pb::MemberRemoveRequest::decode(request)
+            .is_ok_and(|it| it.id == calls.local.member_id()),
         (Some(_), _) => rpc.effect() == Effect::Read || rpc.is_served_by(LimitedMember::Shadow),
     };
     if is_served { Ok(()) } else { Err(RpcError::NotSupportedForLearner) }
@@ -68,7 +68,7 @@ pub(crate) struct RequireLeader {
     stream: Box<dyn MessageStream>,
     /// Set while the stream waits for a leader at its start.
     leader: Option<NextLeader>,
-    node: NodeHandle,
+    status: Arc<Status>,
     next_check: tokio::time::Interval,
 }
 
@@ -82,15 +82,15 @@ impl RequireLeader {
     pub(crate) fn wrap(body: Body, calls: &CallContext, metadata: &Metadata) -> Body {
         match body {
             Body::Stream(stream) if metadata.requires_leader => {
-                let node = calls.node.clone();
+                let status = calls.status.clone();
                 let mut next_check = tokio::time::interval(LEADER_CHECK_INTERVAL);
                 next_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-                let is_leaderless = node.leader().is_none();
+                let is_leaderless = status.leader().is_none();
                 let leader = is_leaderless.then(|| -> NextLeader {
-                    let node = node.clone();
-                    Box::pin(async move { node.next_leader().await })
+                    let status = status.clone();
+                    Box::pin(async move { status.next_leader().await })
                 });
-                Body::Stream(Box::new(RequireLeader { stream, leader, node, next_check }))
+                Body::Stream(Box::new(RequireLeader { stream, leader, status, next_check }))
             }
             body => body,
         }
@@ -109,7 +109,7 @@ impl MessageStream for RequireLeader {
             self.leader = None;
         }
         while self.next_check.poll_tick(context).is_ready() {
-            if self.node.has_lost_leader() {
+            if self.status.has_lost_leader() {
                 return Poll::Ready(Some(Err(RpcError::NoLeader)));
             }
         }
@@ -134,11 +134,11 @@ pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), 
     if charge == 0 {
         return Ok(());
     }
-    calls.node.disk_space().check()?;
-    if calls.reader.fits_quota(charge) || !calls.node.enforces_quota() {
+    calls.database.disk_space().check()?;
+    if calls.reader.fits_quota(charge) || !calls.proposer.enforces_quota() {
         return Ok(());
     }
-    calls.node.raise_no_space_alarm().await;
+    calls.proposer.raise_no_space_alarm().await;
     Err(RpcError::NoSpace)
 }
 
@@ -179,7 +179,7 @@ fn user_of_token(calls: &CallContext, token: &str) -> Option<String> {
     let found = match &calls.tokens {
         _ if !calls.reader.auth_is_enabled() => None,
         Tokens::None => None,
-        Tokens::Simple => token_user(calls, token, calls.node.now()),
+        Tokens::Simple => token_user(calls, token, calls.local.now()),
         Tokens::Signed(signer) => signed_token(signer, token),
     };
     found.map(|identity| identity.user)
@@ -229,7 +229,7 @@ pub(crate) async fn check_before_proposal(
         return Ok(());
     }
     // The permission may just have been granted through another member.
-    Box::pin(calls.node.read_barrier()).await?;
+    Box::pin(calls.reads.read_barrier()).await?;
     reader.permit(caller, action).map_err(|rejection| RpcError::from(&rejection))
 }
 
@@ -262,7 +262,7 @@ pub(crate) async fn require_administrator_linearizable(
     metadata: &Metadata,
 ) -> Result<(), RpcError> {
     if calls.reader.auth_is_enabled() {
-        calls.node.read_barrier().await?;
+        calls.reads.read_barrier().await?;
     }
     require_administrator(calls, metadata).await
 }
@@ -338,10 +338,10 @@ const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 async fn simple_token(calls: &CallContext, token: &str) -> Option<Identity> {
     let (_, index) = token.split_once('.')?;
     let index: u64 = index.parse().ok()?;
-    let mut deadline = calls.node.now() + calls.config.request_timeout();
+    let mut deadline = calls.local.now() + calls.config.request_timeout();
     let mut pause = TOKEN_POLL_INTERVAL;
     loop {
-        let (now, applied) = (calls.node.now(), calls.reader.applied_index());
+        let (now, applied) = (calls.local.now(), calls.reader.applied_index());
         if applied >= index {
             let found = token_user(calls, token, now);
             if found.is_some() || applied > index {

@@ -3,7 +3,7 @@
 use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::etcdserverpb::ResponseHeader;
 
-use crate::node::NodeHandle;
+use crate::node::Status;
 
 /// Which header a response has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub(crate) struct Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn of(node: &NodeHandle) -> Self {
-        Leadership { raft_term: node.term(), leader_id: node.leader().unwrap_or_default() }
+    pub(crate) fn of(status: &Status) -> Self {
+        Leadership { raft_term: status.term(), leader_id: status.leader().unwrap_or_default() }
     }
 }
 

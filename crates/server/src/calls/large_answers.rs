@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::Answer;
 use super::answer::Rest;
-use crate::node::NodeHandle;
+use crate::node::{Failures, LocalMember};
 
 /// Answers up to this size are built in one piece, which is cheaper than streaming.
 const WHOLE_BYTES: usize = 4 << 20;
@@ -26,19 +26,25 @@ const IN_FLIGHT_BYTES: usize = 512 << 10;
 /// Threads for long reads, and the limits of all reads.
 pub(crate) struct LargeAnswers {
     permits: Arc<Semaphore>,
-    node: NodeHandle,
+    local: Arc<LocalMember>,
+    failures: Arc<Failures>,
     limits: Limits,
 }
 
 impl LargeAnswers {
-    pub(crate) fn new(node: NodeHandle) -> Self {
+    pub(crate) fn new(local: Arc<LocalMember>, failures: Arc<Failures>) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let limits = Limits {
             whole_bytes: WHOLE_BYTES,
             piece_bytes: PIECE_BYTES,
-            held_bytes: node.memory().largest_request(),
+            held_bytes: local.memory().largest_request(),
         };
-        LargeAnswers { permits: Arc::new(Semaphore::new(processors.max(2))), node, limits }
+        LargeAnswers {
+            permits: Arc::new(Semaphore::new(processors.max(2))),
+            local,
+            failures,
+            limits,
+        }
     }
 
     /// Runs `read` on this thread, or on a blocking thread if `is_long` is set.
@@ -56,7 +62,7 @@ impl LargeAnswers {
         } else {
             read(reader, self.limits)
         };
-        self.account(answer.map_err(|error| self.node.read_error(error))?)
+        self.account(answer.map_err(|error| self.failures.read_error(error))?)
     }
 
     /// Like [`read`](Self::read), for a small result.
@@ -93,14 +99,14 @@ impl LargeAnswers {
     fn account(&self, answer: mvcc::Answer) -> Result<Answer, RpcError> {
         let mvcc::Answer { revision, body, rest } = answer;
         if let Some(pieces) = rest {
-            let held = self.node.memory().reserve(Use::Answers, IN_FLIGHT_BYTES)?;
-            let rest = Rest::new(pieces, self.node.clone(), held);
+            let held = self.local.memory().reserve(Use::Answers, IN_FLIGHT_BYTES)?;
+            let rest = Rest::new(pieces, self.failures.clone(), held);
             return Ok(Answer { rest: Some(Box::new(rest)), ..Answer::at(revision, body) });
         }
         if body.len() <= SMALL_BYTES {
             return Ok(Answer::at(revision, body));
         }
-        let held = self.node.memory().reserve(Use::Answers, body.len())?;
+        let held = self.local.memory().reserve(Use::Answers, body.len())?;
         Ok(Answer::at(revision, Bytes::from_owner(Held { body, _held: held })))
     }
 }

@@ -103,9 +103,9 @@ fn charge_rates(calls: &CallContext, demand: &Demand<'_>) -> Result<bool, Exceed
     let permitted = Demand { action: demand.action.filter(|_| is_permitted), ..*demand };
     let limits = permitted.limits(&table);
     LimitTable::admit(&permitted.limits_of_returned(&table), Call::ReadInWrite, || {
-        calls.node.coarse_now()
+        calls.local.coarse_now()
     })?;
-    LimitTable::admit(&limits, demand.call, || calls.node.coarse_now())?;
+    LimitTable::admit(&limits, demand.call, || calls.local.coarse_now())?;
     let (puts, bytes) = match (demand.action, demand.call) {
         (Some(Action::Put(_)), Call::Write(bytes)) => (1, bytes),
         (Some(Action::Txn(_)), Call::Write(bytes)) => (calls.config.max_txn_ops, bytes),
@@ -130,7 +130,7 @@ async fn refuse_if_exceeded(
     };
     if checked.is_ok() && check_capacity().is_err() {
         // Keys may just have been deleted through another member.
-        calls.node.read_barrier().await?;
+        calls.reads.read_barrier().await?;
         checked = check_capacity();
     }
     let Err(exceeded) = checked else { return Ok(()) };
@@ -139,7 +139,7 @@ async fn refuse_if_exceeded(
         return Ok(());
     }
     calls.reader.limits().count_refusal(&exceeded);
-    let into_group = calls.node.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
+    let into_group = calls.local.now().subsec_nanos() % (REFUSAL_GROUP_MILLIS * 1_000_000);
     tokio::time::sleep(REFUSAL_PAUSE.saturating_sub(Duration::from_nanos(into_group.into()))).await;
     Err(exceeded.into())
 }
@@ -165,7 +165,7 @@ async fn is_release(calls: &CallContext, action: Option<Action<'_>>) -> bool {
     };
     // The lock may just have been taken through another member.
     delete.range_end.is_empty()
-        && (has_lease() || calls.node.read_barrier().await.is_ok() && has_lease())
+        && (has_lease() || calls.reads.read_barrier().await.is_ok() && has_lease())
 }
 
 /// Collects the start key of each range and `prev_kv` operation in a write.
@@ -221,7 +221,7 @@ impl ResponseMeters {
     pub(crate) fn add(&self, calls: &CallContext, bytes: u64) {
         let call = if self.is_of_write { Call::ReadInWrite } else { Call::Read };
         for limit in &self.limits {
-            limit.add_response(call, bytes, calls.node.coarse_now());
+            limit.add_response(call, bytes, calls.local.coarse_now());
         }
     }
 
@@ -250,7 +250,7 @@ impl Throttle {
                 ready!(sleep.as_mut().poll(context));
                 self.0 = None;
             }
-            let (table, now) = (calls.reader.limits(), calls.node.coarse_now());
+            let (table, now) = (calls.reader.limits(), calls.local.coarse_now());
             let limits = table.of_call(author, [key]);
             let delay =
                 limits.iter().map(|limit| limit.response_delay(now)).max().unwrap_or_default();

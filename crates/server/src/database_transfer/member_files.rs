@@ -25,7 +25,7 @@ use retcd_storage::backend::{Format, Pinned, PinnedFile};
 use retcd_storage::encryption::KeyId;
 use retcd_storage_thread::{Hold, Importer, snapshot_of};
 
-use crate::node::NodeHandle;
+use crate::node::Node;
 
 /// How long a file stays pinned without a read: its receiver may be restarting. A round trip is negligible beside it.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -36,7 +36,7 @@ const PINNED_MAX: usize = 16;
 
 #[derive(Clone)]
 pub(crate) struct MemberFiles {
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     importer: Importer,
     /// The pinned files, by the receiver's member ID.
@@ -51,7 +51,7 @@ struct Export {
 }
 
 impl MemberFiles {
-    pub(crate) fn new(node: NodeHandle, reader: Reader, importer: Importer) -> Self {
+    pub(crate) fn new(node: Node, reader: Reader, importer: Importer) -> Self {
         MemberFiles { node, reader, importer, pinned: Arc::default() }
     }
 
@@ -66,8 +66,11 @@ impl MemberFiles {
         if export.file.key_ids() != [KeyId(open.key_id)] {
             return Err(io::Error::other("the two members do not encrypt with the same key"));
         }
-        let fitted =
-            with_snapshot(open.message.clone(), self.node.member_id(), export.snapshot.clone());
+        let fitted = with_snapshot(
+            open.message.clone(),
+            self.node.local.member_id(),
+            export.snapshot.clone(),
+        );
         let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
         export.used = Instant::now();
         Ok(Opened {
@@ -80,7 +83,7 @@ impl MemberFiles {
     }
 
     async fn open_file(self, open: Open) -> io::Result<Opened> {
-        if !self.node.profile().holds_keys {
+        if !self.node.local.profile().holds_keys {
             return Err(io::Error::other("an arbiter has no database to give"));
         }
         let receiver = open.message.to;
@@ -97,7 +100,8 @@ impl MemberFiles {
         }
         // A follower learns and applies what its leader has committed within an election timeout.
         let (wanted, began) = (snapshot_index(&open.message), Instant::now());
-        while self.reader.applied_index() < wanted && began.elapsed() < self.node.election_timeout()
+        while self.reader.applied_index() < wanted
+            && began.elapsed() < self.node.local.election_timeout()
         {
             tokio::time::sleep(APPLY_POLL).await;
         }
@@ -107,12 +111,12 @@ impl MemberFiles {
         if open.without_keys {
             return self.open_rows(open.message).await;
         }
-        let file = self.node.storage().pin_file().await;
+        let file = self.node.database.storage().pin_file().await;
         let file =
             file.map_err(|error| io::Error::other(error.to_string()))?.map_err(io::Error::other)?;
         let snapshot = file.with_state(snapshot_of).map_err(io::Error::other)?;
         let snapshot = snapshot.ok_or_else(|| io::Error::other("the database is empty"))?;
-        let id = self.node.new_request_id();
+        let id = self.node.channels.new_request_id();
         let mut export = Export { id, file: Arc::new(file), snapshot, used: Instant::now() };
         let opened = self.describe(&mut export, &open)?;
         self.pinned.lock().insert(receiver, export);
@@ -122,14 +126,15 @@ impl MemberFiles {
 
     /// Reads the rows of the current state that an arbiter stores.
     async fn open_rows(&self, message: Message) -> io::Result<Opened> {
-        let state = self.node.storage().pin().await;
+        let state = self.node.database.storage().pin().await;
         let state = state
             .map_err(|error| io::Error::other(error.to_string()))?
             .map_err(io::Error::other)?;
         let read = move || Ok::<_, Failure>((snapshot_of(&state)?, rows_without_keys(&state)?));
         let (snapshot, rows) =
             tokio::task::spawn_blocking(read).await?.map_err(io::Error::other)?;
-        let fitted = with_snapshot(message, self.node.member_id(), snapshot.unwrap_or_default());
+        let fitted =
+            with_snapshot(message, self.node.local.member_id(), snapshot.unwrap_or_default());
         let snapshot = fitted.map_err(io::Error::other)?.snapshot.unwrap_or_default();
         Ok(Opened { id: 0, bytes: 0, snapshot, rows, key_id: 0 })
     }
@@ -172,9 +177,9 @@ impl DatabaseFiles for MemberFiles {
 
     fn lead(&self, message: &Message) -> Box<dyn Leadership> {
         let node = self.node.clone();
-        let hold = node.storage().exports().hold(snapshot_index(message));
+        let hold = node.database.storage().exports().hold(snapshot_index(message));
         let (term, reader) = (message.term, self.reader.clone());
-        Box::new(Leader { id: node.new_request_id(), term, node, reader, hold })
+        Box::new(Leader { id: node.channels.new_request_id(), term, node, reader, hold })
     }
 
     fn open(&self, open: Open) -> BoxFuture<io::Result<Opened>> {
@@ -214,7 +219,7 @@ impl DatabaseFiles for MemberFiles {
 struct Leader {
     id: u64,
     term: u64,
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     hold: Hold,
 }
@@ -225,18 +230,20 @@ impl Leadership for Leader {
     }
 
     fn followers(&self) -> Vec<u64> {
-        let mut peers = self.node.replica().status().progress;
+        let mut peers = self.node.replica.status().progress;
         peers.retain(|peer| {
             let holds_keys =
                 self.reader.member(peer.id).is_some_and(|it| it.kind != MemberKind::Arbiter);
-            peer.id != self.node.member_id() && peer.state == ProgressState::Replicate && holds_keys
+            peer.id != self.node.local.member_id()
+                && peer.state == ProgressState::Replicate
+                && holds_keys
         });
         peers.sort_by_key(|peer| Reverse(peer.matched));
         peers.into_iter().map(|peer| peer.id).collect()
     }
 
     fn is_held(&self) -> bool {
-        self.node.leading_term() == Some(self.term)
+        self.node.status.leading_term() == Some(self.term)
     }
 
     fn complete(self: Box<Self>) {

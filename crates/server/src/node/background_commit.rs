@@ -9,8 +9,8 @@ use retcd_state_machine::NoStoreLock;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
+use super::channels::enter_runtime;
 use super::committer::Committer;
-use super::handle::enter_runtime;
 use super::mailbox::WaitingCalls;
 
 /// The background runtime, its mailbox number and its waiting calls while its thread takes turns. Locked while another thread runs it.
@@ -49,9 +49,9 @@ pub(crate) fn run<T>(
     mut serving: JoinHandle<T>,
 ) -> Option<T> {
     enter_runtime(number);
-    let scheduler = committer.node.scheduler();
+    let scheduler = committer.node.channels.scheduler();
     let expiries = runtime.block_on(async { committer.timer.expiries() });
-    runtime.spawn(committer.node.clone().begin_due_read_rounds());
+    runtime.spawn(committer.node.reads.clone().begin_due_read_rounds());
     loop {
         let ended = {
             let _no_store = NoStoreLock::enter();

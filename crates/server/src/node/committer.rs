@@ -15,12 +15,13 @@ use retcd_telemetry::metrics::Counter;
 
 use super::background_commit::ParkedRuntime;
 use super::environment::ServerEnvironment;
-use super::handle::NodeHandle;
+use super::handle::Node;
+use super::inline_commit;
 use super::mailbox::ReplyTo;
 use super::short_timer::ShortTimer;
 
 pub(crate) struct Committer {
-    pub(super) node: NodeHandle,
+    pub(super) node: Node,
     /// Lock order: before Raft and the scheduler. Released during a write or an apply, so that another thread can take turns.
     commit_loop: Mutex<(CommitLoop<ReplyTo>, Environment)>,
     pub(super) background: ParkedRuntime,
@@ -30,14 +31,14 @@ pub(crate) struct Committer {
     turns: [Arc<Counter>; 5],
 }
 
-type Environment = ServerEnvironment<NodeHandle>;
+type Environment = ServerEnvironment<Node>;
 type Locked<'a> = MutexGuard<'a, (CommitLoop<ReplyTo>, Environment)>;
 
 impl Committer {
-    pub(crate) fn new(node: NodeHandle, commit_loop: CommitLoop<ReplyTo>) -> Self {
+    pub(crate) fn new(node: Node, commit_loop: CommitLoop<ReplyTo>) -> Self {
         let commit_loop = Mutex::new((commit_loop, Environment::of_commit_loop(node.clone())));
         let threads = ["client", "background", "commit", "slow_disk", "log"];
-        let turns = threads.map(|thread| node.metrics().commit_turns_total.with([thread]));
+        let turns = threads.map(|thread| node.local.metrics().commit_turns_total.with([thread]));
         // One log thread may be the driver while the others write.
         let (timer, log_threads) = (ShortTimer::new(), LogThreads::new(WRITES_MAX + 1));
         Committer {
@@ -52,7 +53,7 @@ impl Committer {
 
     /// Runs offloaded writes on this thread, and on further threads in `scope`, until the log threads are stopped.
     pub(crate) fn run_log_thread<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
-        let _guard = self.node.fail_on_panic();
+        let _guard = self.node.failures.fail_on_panic();
         let spawn = || {
             let thread = thread::Builder::new().name("log".to_owned());
             thread.spawn_scoped(scope, || self.run_log_thread(scope)).is_ok()
@@ -61,14 +62,14 @@ impl Committer {
     }
 
     fn run_offloaded(&self, mut write: Write) {
-        if self.node.failed().is_none() {
+        if self.node.failures.failed().is_none() {
             write.run();
         }
         self.with_loop(|locked| {
             let (commit, environment) = self.unless_failed(locked)?;
             commit.end_write(write, environment)
         });
-        self.node.scheduler().drive_after_write(self);
+        self.node.channels.scheduler().drive_after_write(self);
     }
 
     /// Fails the member on an error or a panic, before unlocking the loop. Unwinding would leave this thread the driver forever.
@@ -76,7 +77,7 @@ impl Committer {
         let mut locked = self.commit_loop.lock();
         let result = catch_unwind(AssertUnwindSafe(|| run(&mut locked)));
         let result = result.unwrap_or_else(|_| Err(Failure::new("the commit loop has panicked")));
-        result.map_err(|failure| self.node.fail(&failure)).ok()
+        result.map_err(|failure| self.node.failures.fail(&failure)).ok()
     }
 
     fn run_steps(&self, locked: &mut Locked<'_>, mode: Mode) -> Result<Progress, Failure> {
@@ -89,7 +90,7 @@ impl Committer {
         {
             // During an apply, report the write as slow: a fast write would clear the scheduler's `is_late`, which the apply has set.
             let took = if commit.is_applying() { Some(Duration::MAX) } else { commit.write_took() };
-            self.node.scheduler().write_begins(took.unwrap_or_default());
+            self.node.channels.scheduler().write_begins(took.unwrap_or_default());
             MutexGuard::unlocked(locked, || write.run());
             (commit, environment) = self.unless_failed(locked)?;
             commit.end_write(write, environment)?;
@@ -127,7 +128,7 @@ impl Committer {
         &self,
         locked: &'a mut Locked<'_>,
     ) -> Result<(&'a mut CommitLoop<ReplyTo>, &'a mut Environment), Failure> {
-        if self.node.failed().is_some() {
+        if self.node.failures.failed().is_some() {
             return Err(Failure::new("the member has failed before"));
         }
         let (commit, environment) = &mut **locked;
@@ -148,7 +149,7 @@ impl Committer {
 
 impl Member for Committer {
     fn now(&self) -> Duration {
-        self.node.now()
+        self.node.local.now()
     }
 
     fn advance(&self, mode: Mode) -> Progress {
@@ -156,7 +157,7 @@ impl Member for Committer {
     }
 
     fn set_timer(&self, due: Duration) {
-        self.timer.set(self.node.instant(due));
+        self.timer.set(self.node.local.instant(due));
     }
 
     fn write_commit_index(&self) {
@@ -165,5 +166,25 @@ impl Member for Committer {
 
     fn run_background(&self, until: impl Future<Output = ()>) {
         self.background.run_until(until);
+    }
+}
+
+/// Takes the turns that are [requested](inline_commit::request) on this thread. Never ends.
+pub(crate) async fn run_inline(committer: Arc<Committer>) {
+    let requested = inline_commit::register();
+    let (node, timer) = (&committer.node, ShortTimer::new());
+    let expiries = timer.expiries();
+    let mut due = None;
+    loop {
+        tokio::select! {
+            biased;
+            () = requested.notified() => {}
+            () = expiries.next(), if due.is_some() => {}
+        }
+        due = inline_commit::client(&node.replica)
+            .and_then(|client| node.channels.scheduler().drive_inline(&*committer, client));
+        if let Some(due) = due {
+            timer.set(node.local.instant(due));
+        }
     }
 }

@@ -1,88 +1,63 @@
 //! [`ServerEnvironment`]: the server's implementation of the environment of [`retcd_replica`], with its metrics and logs.
 
 use std::borrow::Borrow;
-use std::sync::Arc;
 use std::time::Duration;
 
-use retcd_api::raftpb::{ConfState, Entry, Message};
-use retcd_api::walpb;
-use retcd_backup::writer;
+use retcd_api::raftpb::Message;
 use retcd_config::logging;
-use retcd_failpoints::hit;
-use retcd_http_server::memory_budget::Use;
-use retcd_replica::{
-    Backlog, CommitEnvironment, Environment, LogWrite, Outcome, Proposal, Requests,
-};
-use retcd_state_machine::backend::Failure;
-use retcd_state_machine::{Applied, StateMachine};
-use retcd_storage::backend::LmdbBackend;
-use retcd_storage::snapshot::SaveTimes;
-use retcd_telemetry::metrics::{Hop, request_id};
+use retcd_replica::{Environment, Outcome};
 
-use super::handle::{NodeHandle, Shared};
-use super::mailbox::{Mailbox, ReplyTo};
+use super::channels::Channels;
+use super::mailbox::ReplyTo;
 
-/// A sync that takes longer is logged.
-const SYNC_WARNING: Duration = Duration::from_secs(1);
-
-/// `H` is a [`NodeHandle`], or a reference to one.
+/// `H` is a reference to the node's [`Channels`], or the whole [`Node`](super::Node) for the
+/// commit loop.
 pub(super) struct ServerEnvironment<H> {
-    node: H,
+    pub(super) node: H,
     /// Answers of the current batch, by client thread. Only the commit loop has any.
-    answers: Vec<Vec<(ReplyTo, Outcome)>>,
+    pub(super) answers: Vec<Vec<(ReplyTo, Outcome)>>,
 }
 
-impl ServerEnvironment<NodeHandle> {
-    pub(super) fn of_commit_loop(node: NodeHandle) -> Self {
-        let answers = node.shared.mailboxes.iter().map(|_| Vec::new()).collect();
-        ServerEnvironment { node, answers }
-    }
-}
-
-impl<H: Borrow<NodeHandle>> ServerEnvironment<H> {
+impl<H: Borrow<Channels>> ServerEnvironment<H> {
     pub(super) fn new(node: H) -> Self {
         ServerEnvironment { node, answers: Vec::new() }
     }
 
-    fn node(&self) -> &NodeHandle {
+    fn channels(&self) -> &Channels {
         self.node.borrow()
-    }
-
-    fn shared(&self) -> &Shared {
-        &self.node().shared
     }
 }
 
-impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
+impl<H: Borrow<Channels>> Environment for ServerEnvironment<H> {
     type ReplyTo = ReplyTo;
 
     fn now(&self) -> Duration {
-        self.node().now()
+        self.channels().local.now()
     }
 
     fn new_request_id(&mut self) -> u64 {
-        self.node().new_request_id()
+        self.channels().new_request_id()
     }
 
     fn send(&mut self, messages: Vec<Message>) {
-        self.shared().network.send(messages);
+        self.channels().network.send(messages);
     }
 
     fn wake_commit_loop(&mut self) {
-        self.node().scheduler().request_turn(|_| {});
+        self.channels().scheduler().request_turn(|_| {});
     }
 
     fn proposal_forwarded(&mut self) {
         // Raft holds the proposal, so there is nothing to queue.
-        let _ = self.node().scheduler().propose(None, |_| Ok::<(), ()>(()));
+        let _ = self.channels().scheduler().propose(None, |_| Ok::<(), ()>(()));
     }
 
     fn begin_read_round_at(&mut self, due: Duration) {
-        self.shared().read_timer.set(self.node().instant(due));
+        self.channels().read_timer.set(self.channels().local.instant(due));
     }
 
     fn answer_reads(&mut self, reads: Vec<ReplyTo>) {
-        let mailboxes = &self.shared().mailboxes;
+        let mailboxes = &self.channels().mailboxes;
         let mut answers: Vec<Vec<_>> = mailboxes.iter().map(|_| Vec::new()).collect();
         for reply_to in reads {
             answers[usize::from(reply_to.runtime)].push((reply_to, Ok(<_>::default())));
@@ -93,15 +68,15 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
     }
 
     fn longest_connected(&self, members: &[u64]) -> Option<u64> {
-        self.shared().network.longest_connected(members)
+        self.channels().network.longest_connected(members)
     }
 
     fn round_trip(&self, member: u64) -> Option<Duration> {
-        self.shared().network.round_trip(member)
+        self.channels().network.round_trip(member)
     }
 
     fn read_index_overdue(&mut self, context: u64, timeout: Duration) {
-        self.shared().metrics.server_slow_read_indexes_total.increment();
+        self.channels().local.metrics.server_slow_read_indexes_total.increment();
         tracing::warn!(
             sent_request_id = context,
             retry_timeout = %logging::took(timeout),
@@ -119,157 +94,5 @@ impl<H: Borrow<NodeHandle>> Environment for ServerEnvironment<H> {
             to = %format!("{to:x}"),
             "the log's disk stalls, transferring leadership"
         );
-    }
-}
-
-impl CommitEnvironment for ServerEnvironment<NodeHandle> {
-    fn take_requests(&mut self, requests: &mut Requests<ReplyTo>, backlog: Backlog) {
-        self.node.scheduler().take(|queue| queue.take(requests, backlog, self.node.memory()));
-    }
-
-    fn answer(&mut self, reply_to: ReplyTo, outcome: Outcome) {
-        self.answers[usize::from(reply_to.runtime)].push((reply_to, outcome));
-    }
-
-    fn post(&mut self, has_events: bool) {
-        for (mailbox, answers) in self.node.shared.mailboxes.iter().zip(&mut self.answers) {
-            mailbox.post(answers, has_events);
-        }
-    }
-
-    fn has_watchers(&self) -> bool {
-        self.shared().mailboxes.iter().any(Mailbox::has_watchers)
-    }
-
-    fn needed_index(&self) -> Option<u64> {
-        self.shared().storage.exports().lowest_index()
-    }
-
-    fn set_logged_index(&mut self, index: u64) {
-        self.shared().storage.set_logged_index(index);
-    }
-
-    fn flush_soon(&mut self) {
-        self.shared().storage.flush_soon();
-    }
-
-    fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
-        hit("applyBeforeOpenSnapshot");
-        let install = |backend: Arc<LmdbBackend>| {
-            tracing::info!("applySnapshot: opened snapshot backend");
-            hit("applyAfterOpenSnapshot");
-            let state = backend.clone();
-            backend.skim(|| machine.install(state))
-        };
-        self.shared().storage.install(index, install)
-    }
-
-    fn set_log_full(&mut self, is_full: bool) {
-        if !self.shared().storage.disk_space().set_log_full(is_full) {
-            return;
-        }
-        if is_full {
-            tracing::warn!("the log's disk is full, waiting for free space");
-        } else {
-            tracing::info!("the log has free space again, resuming");
-        }
-    }
-
-    fn members_changed(&mut self, _: &ConfState) {
-        self.node.scheduler().set_sole_voter(self.node.is_sole_voter());
-        self.node.members_changed();
-    }
-
-    fn quota_exceeded(&mut self) {
-        self.node().raise_no_space_alarm_detached();
-    }
-
-    fn leadership_changed(&mut self, leader: u64, is_leader: bool, is_new_leader: bool) {
-        if is_new_leader {
-            self.node().note_leader(leader);
-        }
-        tracing::info!(leader = %format!("{leader:x}"), is_leader, "raft leadership changed");
-    }
-
-    /// Records the batch size, and how long the first request has waited.
-    fn proposed(&mut self, proposals: &[Proposal<ReplyTo>]) {
-        let Shared { metrics, settings, .. } = self.shared();
-        #[expect(clippy::cast_precision_loss, reason = "a queue has a bound")]
-        metrics.commit_batch_requests.observe(proposals.len() as f64);
-        if let Some(waiter) = proposals.iter().find_map(|proposal| proposal.waiter) {
-            let pushed = waiter.deadline.saturating_sub(settings.request_timeout);
-            let took = self.now().saturating_sub(pushed);
-            metrics.hop_took(Hop::Queue, took);
-            metrics.timeline.record(Hop::Queue, took, proposals.iter().map(|proposal| proposal.id));
-        }
-    }
-
-    fn applied(&mut self, entries: &[Entry], results: &[Applied], took: Duration) {
-        let Shared { metrics, storage, backup, reader, .. } = self.shared();
-        if let Some(backup) = backup {
-            backup.push(entries, reader.revision(), writer::now_ms());
-        }
-        let new = entries.iter().zip(results).filter(|(_, result)| !result.is_skipped);
-        metrics.entries_applied(new.map(|(entry, result)| (entry, result.outcome.is_ok())), took);
-        metrics.timeline.record(Hop::Apply, took, results.iter().map(|result| result.request_id));
-        storage.applied(entries.last().map_or(0, |entry| entry.index));
-    }
-
-    fn slice_applied(&mut self, took: Duration, pending_bytes: usize) {
-        let Shared { metrics, settings, .. } = self.shared();
-        settings.memory.set(Use::Unwritten, pending_bytes);
-        if took > settings.apply_warning {
-            metrics.server_slow_apply_total.increment();
-            tracing::warn!(
-                took = %logging::took(took),
-                expected_duration = %logging::took(settings.apply_warning),
-                "apply request took too long"
-            );
-        }
-    }
-
-    fn term_began(&mut self) {
-        self.shared().term_began.notify_one();
-    }
-
-    fn member_published(&mut self) {
-        self.shared().publications_changed.notify_one();
-    }
-
-    fn log_written(&mut self, write: LogWrite<'_>) {
-        let LogWrite { entries, bytes, took, sync_took, .. } = write;
-        let metrics = self.node.metrics();
-        metrics.disk_wal_write_bytes_total.add_count(bytes);
-        let write_took = took.saturating_sub(sync_took.unwrap_or_default());
-        metrics.disk_wal_write_duration_seconds.observe_duration(write_took);
-        metrics.hop_took(Hop::Log, took);
-        metrics.timeline.record(Hop::Log, took, entries.iter().map(request_id));
-        let Some(took) = sync_took else { return };
-        self.node.scheduler().set_last_sync(took, write.has_slow_syncs);
-        if write.has_overlapped {
-            metrics.disk_wal_overlapping_syncs_total.increment();
-        }
-        metrics.disk_wal_fsync_duration_seconds.observe_duration(took);
-        if took > SYNC_WARNING {
-            tracing::warn!(took = %logging::took(took), expected_duration = %logging::took(SYNC_WARNING), "slow fdatasync");
-        }
-    }
-
-    fn snapshot_saved(&mut self, times: SaveTimes) {
-        self.shared().metrics.snapshot_saved(times.encode, times.sync, times.total);
-    }
-
-    fn installs(&mut self, applied: u64, snapshot: &walpb::Snapshot, is_done: bool) {
-        tracing::info!(
-            current_applied_index = applied,
-            incoming_leader_snapshot_index = snapshot.index,
-            incoming_leader_snapshot_term = snapshot.term,
-            "{}",
-            if is_done { "applied snapshot" } else { "applying snapshot" }
-        );
-        if is_done {
-            self.shared().database_installed.notify_waiters();
-            self.shared().publications_changed.notify_one();
-        }
     }
 }

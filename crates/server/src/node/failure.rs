@@ -4,15 +4,24 @@
 //! `etcd` ends its process right there. In any other program the member halts: no thread begins another write, and all
 //! connections close.
 
+use std::sync::{Arc, OnceLock};
+
 use retcd_api::error::{Code, RpcError};
-use retcd_startup::lifeline::Failed;
+use retcd_startup::lifeline::{Failed, Lifeline};
 use retcd_state_machine::ReadError;
 use retcd_state_machine::backend::Failure;
+use retcd_storage_thread::{StorageHandle, damage};
 use tokio_util::sync::CancellationToken;
 
-use super::handle::NodeHandle;
+/// Halts the member after a local failure.
+pub(crate) struct Failures {
+    pub(super) storage: StorageHandle,
+    pub(super) damage: damage::Reporter,
+    pub(super) lifeline: Lifeline,
+    pub(super) failed: OnceLock<Failed>,
+}
 
-impl NodeHandle {
+impl Failures {
     /// Converts a read error into the client's error. A local failure also halts the member.
     pub(crate) fn read_error(&self, error: ReadError) -> RpcError {
         match error {
@@ -28,28 +37,32 @@ impl NodeHandle {
 
     /// Halts the member, and writes a damage note if it is to be replaced. Returns the error for the call that hit the failure.
     pub(crate) fn fail(&self, failure: &Failure) -> RpcError {
-        let shared = &self.shared;
         // Only the first failure is reported, because it may have caused the later ones. Other callers block here.
-        shared.failed.get_or_init(|| {
-            shared.storage.abandon();
+        self.failed.get_or_init(|| {
+            self.storage.abandon();
             let reason = failure.to_string();
             let is_noted = failure.is_damage && self.damage().leave_note(&reason);
             let failed = Failed { reason, is_noted };
-            (shared.lifeline.report_failure)(failed.clone());
+            (self.lifeline.report_failure)(failed.clone());
             failed
         });
-        shared.lifeline.halt.cancel();
+        self.lifeline.halt.cancel();
         RpcError::Stopped
     }
 
     /// Fires when the member must stop immediately.
     pub(crate) fn halt(&self) -> &CancellationToken {
-        &self.shared.lifeline.halt
+        &self.lifeline.halt
     }
 
     /// The failure that halted the member, if any.
     pub(crate) fn failed(&self) -> Option<&Failed> {
-        self.shared.failed.get()
+        self.failed.get()
+    }
+
+    /// The reporter for damaged files.
+    pub(crate) fn damage(&self) -> &damage::Reporter {
+        &self.damage
     }
 
     /// Until the guard is dropped, a panic of this thread or task is a failure.
@@ -58,17 +71,20 @@ impl NodeHandle {
     }
 
     /// Wraps a task whose panic must fail the member.
-    pub(crate) fn critical<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
-        let node = self.clone();
+    pub(crate) fn critical<F: Future>(
+        self: &Arc<Self>,
+        task: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let failures = self.clone();
         async move {
-            let _guard = node.fail_on_panic();
+            let _guard = failures.fail_on_panic();
             task.await
         }
     }
 }
 
-/// See [`NodeHandle::fail_on_panic`].
-pub(crate) struct PanicGuard<'a>(&'a NodeHandle);
+/// See [`Failures::fail_on_panic`].
+pub(crate) struct PanicGuard<'a>(&'a Failures);
 
 impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {

@@ -21,26 +21,46 @@
 //! - **Reads** run on the client's thread against the shared state; with other voters, they first obtain a read index that
 //!   must be applied ([`reads`]).
 //!
+//! The rest of the server uses the node through small handles, which [`Node`] lists.
+//!
 //! Order: an answer leaves after its entry was applied, that is after a quorum synced it. Watchers are woken with the answers
-//! of the same batch, not later. A local failure ([`fail`](NodeHandle::fail)) halts the member: acknowledged writes are in the
+//! of the same batch, not later. A local failure ([`fail`](Failures::fail)) halts the member: acknowledged writes are in the
 //! log, and the next start replays them.
 
 pub(crate) mod background_commit;
+mod channels;
+mod clients;
 mod coarse_clock;
+mod commit_environment;
 pub(crate) mod committer;
+mod database;
 mod environment;
 mod failure;
-mod full_disk;
 mod handle;
-pub(crate) mod inline_commit;
+mod inline_commit;
 pub(crate) mod leader_requests;
+mod leadership;
+mod local_member;
 pub(crate) mod mailbox;
+mod membership;
 pub(crate) mod peers;
 pub(crate) mod proposals;
+mod proposer;
 mod reads;
 mod renewals;
 mod request;
 mod short_timer;
+mod status;
 
-pub(crate) use handle::{NodeHandle, NodeSettings, enter_runtime};
+pub(crate) use channels::{Channels, enter_runtime};
+pub(crate) use clients::Clients;
+pub(crate) use database::Database;
+pub(crate) use failure::Failures;
+pub(crate) use handle::Node;
+pub(crate) use leadership::Leadership;
+pub(crate) use local_member::{LocalMember, NodeSettings};
+pub(crate) use membership::Membership;
+pub(crate) use proposer::Proposer;
+pub(crate) use reads::Reads;
 pub(crate) use request::Request;
+pub(crate) use status::Status;

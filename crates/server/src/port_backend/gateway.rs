@@ -73,7 +73,7 @@ impl retcd_gateway::Services for InProcessServices<'_> {
     ) -> Result<Message, RpcError> {
         let services = self.services;
         let StartedCall { metadata, mut call, .. } =
-            self.begin(&**services.node.metrics(), method, &metadata)?;
+            self.begin(&**services.node.local.metrics(), method, &metadata)?;
         call.received(&request);
         let answer = execute(services, &mut call, &metadata, request, None).await;
         call.end(answer.as_ref().err());
@@ -89,7 +89,7 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         }
         // A transaction's ranges are nested fields, so the JSON conversion needs the whole message.
         let bytes = usize::try_from(rest.remaining()).unwrap_or(usize::MAX);
-        let _held = services.node.memory().reserve(Use::Answers, bytes.saturating_mul(3))?;
+        let _held = services.node.local.memory().reserve(Use::Answers, bytes.saturating_mul(3))?;
         for piece in *rest {
             first.extend_from_slice(&piece?);
         }
@@ -103,7 +103,7 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         request: Bytes,
     ) -> Result<Box<dyn Answers>, RpcError> {
         let StartedCall { rpc, metadata, call } =
-            self.begin(self.services.node.metrics().clone(), method, &metadata)?;
+            self.begin(self.services.node.local.metrics().clone(), method, &metadata)?;
         let call = call.shared();
         call.lock().received(&request);
         responses(dispatch::server_stream(rpc, self.services, &metadata, request), call)
@@ -116,7 +116,7 @@ impl retcd_gateway::Services for InProcessServices<'_> {
         requests: Requests,
     ) -> Result<Box<dyn Answers>, RpcError> {
         let StartedCall { rpc, metadata, call } =
-            self.begin(self.services.node.metrics().clone(), method, &metadata)?;
+            self.begin(self.services.node.local.metrics().clone(), method, &metadata)?;
         let call = call.shared();
         let requests =
             CallRequests::Gateway(Box::new(JsonRequests { requests, call: call.clone() }));

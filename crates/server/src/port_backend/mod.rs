@@ -29,11 +29,11 @@ const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 impl Backend for Services {
     fn metrics(&self) -> &Arc<Metrics> {
-        self.node.metrics()
+        self.node.local.metrics()
     }
 
     fn memory(&self) -> &Arc<MemoryBudget> {
-        self.node.memory()
+        self.node.local.memory()
     }
 
     async fn unary(

@@ -63,7 +63,7 @@ async fn admin_endpoint<B>(
     services: &Services,
 ) -> Response<Body> {
     if request.uri().path() == "/metrics" {
-        services.node.storage().measure().await;
+        services.node.database.storage().measure().await;
     }
     admin::handle(settings.scope, request, services).await.map(Body::Plain)
 }
@@ -108,7 +108,7 @@ where
         };
         return response.map(Body::Plain);
     }
-    let account = match Account::open(request.headers(), services.node.memory()) {
+    let account = match Account::open(request.headers(), services.node.local.memory()) {
         Ok(account) => account,
         Err(error) => {
             return received_body::refuse(&error).map(Body::Plain);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::committer::Committer;
-use crate::node::{self, NodeHandle, inline_commit};
+use crate::node::committer::{self, Committer};
+use crate::node::{self, Channels, Clients};
 use crate::services::Services;
 use crate::services::watch::{self, LocalHub};
 
@@ -27,20 +27,24 @@ pub(crate) fn run(
     LocalHub::install(services, number);
     let node = &services.node;
     let serve = async {
-        tokio::spawn(node.critical(deliver_answers(node.clone(), number)));
-        tokio::spawn(node.critical(watch::run_hub()));
-        tokio::spawn(node.critical(inline_commit::run(committer.clone())));
+        tokio::spawn(node.failures.critical(deliver_answers(
+            node.channels.clone(),
+            node.clients.clone(),
+            number,
+        )));
+        tokio::spawn(node.failures.critical(watch::run_hub()));
+        tokio::spawn(node.failures.critical(committer::run_inline(committer.clone())));
         stop.cancelled().await;
         watch::end_streams();
         // The last answers of this thread still have to be delivered and sent.
         std::future::pending::<()>().await;
     };
-    runtime.block_on(node.halt().run_until_cancelled(end.run_until_cancelled(serve)));
+    runtime.block_on(node.failures.halt().run_until_cancelled(end.run_until_cancelled(serve)));
 }
 
 /// Delivers the commit loop's answers to this runtime's calls, and times out late calls. Never returns.
-pub(crate) async fn deliver_answers(node: NodeHandle, runtime: u16) {
-    let mailboxes = node.mailboxes().clone();
+pub(crate) async fn deliver_answers(channels: Arc<Channels>, clients: Arc<Clients>, runtime: u16) {
+    let mailboxes = channels.mailboxes().clone();
     let mailbox = &mailboxes[usize::from(runtime)];
     let mut scratch = Vec::new();
     let mut sweep = tokio::time::interval(DEADLINE_SWEEP);
@@ -51,9 +55,9 @@ pub(crate) async fn deliver_answers(node: NodeHandle, runtime: u16) {
                 if delivery.has_events {
                     watch::deliver_events(&delivery.reads);
                 }
-                node.forget_cancelled();
+                clients.forget_cancelled();
             }
-            _ = sweep.tick() => node.expire_waiting(),
+            _ = sweep.tick() => clients.expire_waiting(),
         }
     }
 }

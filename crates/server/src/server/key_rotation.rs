@@ -20,8 +20,8 @@ pub(super) async fn advance_log(services: Arc<Services>) {
             continue;
         }
         // A request that lists the alarms serves as a no-op entry.
-        let _ = node.propose_detached(Request::Alarm, &AlarmRequest::default(), None);
-        if !node.profile().holds_keys {
+        let _ = node.proposer.propose_detached(Request::Alarm, &AlarmRequest::default(), None);
+        if !node.local.profile().holds_keys {
             let applied = inspection::applied_by_other_voters(&services).await;
             encryption.purgeable_index.fetch_max(applied, Ordering::Relaxed);
         }

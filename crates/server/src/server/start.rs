@@ -26,7 +26,7 @@ use crate::background::backup::Backup;
 use crate::host::Host;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
-use crate::node::{NodeHandle, NodeSettings};
+use crate::node::{Node, NodeSettings};
 use crate::services::Services;
 use crate::shadow::Shadow;
 
@@ -134,7 +134,7 @@ impl Member {
         );
         let applied = Position { term: machine.applied_term(), index: machine.applied_index() };
         let tail = config.backup.is_some().then(|| Arc::new(Tail::new(applied, reader.revision())));
-        let node = NodeHandle::new(
+        let node = Node::new(
             ids,
             settings,
             reader.clone(),
@@ -147,34 +147,34 @@ impl Member {
             metrics,
             tail.clone(),
         );
-        node.add_peers(&peers);
-        node.load_members();
+        node.membership.add_peers(&peers);
+        node.membership.load_members();
 
         let settings = commit_loop::Settings {
             catch_up_entries: profile.catch_up_entries,
             request_timeout: config.request_timeout(),
             sync: retcd_replica::SyncSettings {
                 is_unsynced: config.unsafe_no_fsync,
-                slow_from: node.scheduler().policy().offload_from,
+                slow_from: node.channels.scheduler().policy().offload_from,
                 interval: SYNC_INTERVAL,
             },
             group_wait: GROUP_WAIT,
             notice_wait: NOTICE_WAIT,
         };
-        let replica = node.replica().clone();
+        let replica = node.replica.clone();
         let commit_loop = CommitLoop::new(replica, machine, wal, snapshots.clone(), settings);
         let committer = Arc::new(Committer::new(node.clone(), commit_loop));
         let importer = Importer::new(
             data_dir.layout(),
             files::backend_options(&config, &context),
-            node.metrics().clone(),
+            node.local.metrics().clone(),
             memory,
         );
         let importer = if profile.holds_keys { importer } else { importer.without_keys() };
         let inputs = storage_thread::Inputs {
             member_id: ids.member,
             reader: reader.clone(),
-            metrics: node.metrics().clone(),
+            metrics: node.local.metrics().clone(),
             backend,
             snapshots,
             snapshot_index,
@@ -184,8 +184,8 @@ impl Member {
             data_dir,
             encryption: encryption.clone(),
         };
-        let log = node.clone();
-        let note_snapshot = move |record| log.command(Command::SnapshotSaved(record));
+        let channels = node.channels.clone();
+        let note_snapshot = move |record| channels.command(Command::SnapshotSaved(record));
         let storage_loop = StorageLoop::new(inputs, storage_requests, note_snapshot);
         let checks_at_start = !is_new
             && !is_shadow

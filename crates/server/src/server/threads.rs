@@ -7,12 +7,12 @@ use std::thread::JoinHandle;
 use retcd_storage_thread::StorageLoop;
 
 use crate::background::backup::Backup;
-use crate::node::NodeHandle;
+use crate::node::Node;
 use crate::node::committer::Committer;
 
 /// Dropping this stops the threads once all accepted requests are applied and written. After a failure they write nothing more.
 pub(super) struct Threads {
-    node: NodeHandle,
+    node: Node,
     commit: Option<JoinHandle<()>>,
     slow_disk: Option<JoinHandle<()>>,
     /// The first log thread, which joins the others.
@@ -22,7 +22,7 @@ pub(super) struct Threads {
 }
 
 impl Threads {
-    pub(super) fn new(node: NodeHandle) -> Self {
+    pub(super) fn new(node: Node) -> Self {
         Threads { node, commit: None, slow_disk: None, log: None, storage: None, backup: None }
     }
 
@@ -34,16 +34,16 @@ impl Threads {
         // Start the storage thread first: the commit thread may wait for it.
         self.storage = Some(self.spawn("storage", move |node| {
             if let Err(failure) = storage_loop.run() {
-                node.fail(&failure);
+                node.failures.fail(&failure);
             }
         })?);
         let member = committer.clone();
-        let run = move |_: &NodeHandle| std::thread::scope(|scope| member.run_log_thread(scope));
+        let run = move |_: &Node| std::thread::scope(|scope| member.run_log_thread(scope));
         self.log = Some((self.spawn("log", run)?, committer.clone()));
         let member = committer.clone();
-        let run = move |node: &NodeHandle| node.scheduler().run_commit_thread(&*member);
+        let run = move |node: &Node| node.channels.scheduler().run_commit_thread(&*member);
         self.commit = Some(self.spawn("commit", run)?);
-        let run = move |node: &NodeHandle| node.scheduler().run_slow_disk_thread(&*committer);
+        let run = move |node: &Node| node.channels.scheduler().run_slow_disk_thread(&*committer);
         self.slow_disk = Some(self.spawn("slow-disk", run)?);
         Ok(())
     }
@@ -52,11 +52,11 @@ impl Threads {
     fn spawn(
         &self,
         name: &str,
-        run: impl FnOnce(&NodeHandle) + Send + 'static,
+        run: impl FnOnce(&Node) + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
         let node = self.node.clone();
         std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let _guard = node.fail_on_panic();
+            let _guard = node.failures.fail_on_panic();
             run(&node);
         })
     }
@@ -64,12 +64,12 @@ impl Threads {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.node.close();
+        self.node.channels.close();
         if let Some(commit) = self.commit.take() {
             let _ = commit.join();
         }
         if let Some(slow_disk) = self.slow_disk.take() {
-            self.node.scheduler().stop();
+            self.node.channels.scheduler().stop();
             let _ = slow_disk.join();
         }
         if let Some((log, committer)) = self.log.take() {
@@ -80,7 +80,7 @@ impl Drop for Threads {
             backup.stop();
         }
         if let Some(storage) = self.storage.take() {
-            self.node.storage().stop();
+            self.node.database.storage().stop();
             let _ = storage.join();
         }
     }

@@ -13,7 +13,7 @@ use crate::calls::guard;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
-        self.node.serving_leader().is_some()
+        self.node.status.serving_leader().is_some()
     }
 
     fn alarms(&self) -> Vec<Alarm> {
@@ -27,7 +27,7 @@ impl HealthSource for Services {
     }
 
     fn is_learner(&self) -> bool {
-        self.node.is_promotable()
+        self.node.status.is_promotable()
     }
 
     async fn serializable_read(&self) -> Result<(), String> {
@@ -35,7 +35,7 @@ impl HealthSource for Services {
     }
 
     async fn linearizable_read(&self) -> Result<(), String> {
-        self.node.read_barrier().await.map_err(|error| error.to_string())?;
+        self.node.reads.read_barrier().await.map_err(|error| error.to_string())?;
         guard::check_required_auth(&self.calls).map_err(|error| error.to_string())?;
         self.read_probe_key()
     }
@@ -50,9 +50,9 @@ impl HealthSource for Services {
     }
 
     fn raft_vars(&self) -> RaftVars {
-        let status = self.node.status();
+        let status = self.node.status.summary();
         RaftVars {
-            id: self.node.member_id(),
+            id: self.node.local.member_id(),
             term: status.term,
             commit: status.committed,
             applied: self.reader.applied_index(),
@@ -66,11 +66,11 @@ impl HealthSource for Services {
     }
 
     fn metrics(&self) -> &Metrics {
-        self.node.metrics()
+        self.node.local.metrics()
     }
 
     fn render_metrics(&self) -> String {
-        self.node.metrics().render(self)
+        self.node.local.metrics().render(self)
     }
 }
 
@@ -80,15 +80,15 @@ impl Services {
         let request =
             RangeRequest { key: Bytes::from_static(b"a"), limit: 1, ..Default::default() };
         let read = self.reader.range(&request);
-        read.map(drop).map_err(|error| self.node.read_error(error).to_string())
+        read.map(drop).map_err(|error| self.node.failures.read_error(error).to_string())
     }
 }
 
 impl Sources for Services {
     fn sample(&self, metrics: &Metrics) {
-        let status = self.node.status();
+        let status = self.node.status.summary();
         let size = self.reader.size();
-        let redundancy = self.node.own_redundancy();
+        let redundancy = self.node.leader_requests.own_redundancy();
         let commits = redundancy.as_ref().is_none_or(Redundancy::commits);
         metrics.server_has_leader.set_bool(status.leader.is_some() && commits);
         metrics.data_copies.clear();
@@ -100,7 +100,7 @@ impl Sources for Services {
                 metrics.member_needed.with([&id]).set_bool(redundancy.needs(voter));
             }
         }
-        metrics.server_is_leader.set_bool(self.node.is_leader());
+        metrics.server_is_leader.set_bool(self.node.status.is_leader());
         metrics.server_is_learner.set_bool(status.is_learner);
         self.encryption.sample(metrics);
         super::limits::sample(self, metrics);
@@ -108,20 +108,20 @@ impl Sources for Services {
             .access_log_dropped_total
             .copy_from(self.calls.access_log.as_ref().map_or(0, AccessLog::dropped));
         metrics.cluster_version_held.set_bool(self.config.holds_cluster_version);
-        if let Some(shadow) = self.node.shadow() {
+        if let Some(shadow) = self.node.local.shadow() {
             shadow.sample(&self.reader, metrics);
         }
         metrics.member_kind.clear();
-        metrics.member_kind.with([self.node.kind().name()]).set(1.0);
+        metrics.member_kind.with([self.node.status.kind().name()]).set(1.0);
         metrics.observer_source.clear();
-        let source = self.node.replica().raft().source();
+        let source = self.node.replica.raft().source();
         if let Some(source) = source {
             metrics.observer_source.with([&format!("{source:x}")]).set(1.0);
         }
-        metrics.server_id.with([&format!("{:x}", self.node.member_id())]).set(1.0);
+        metrics.server_id.with([&format!("{:x}", self.node.local.member_id())]).set(1.0);
         metrics.server_proposals_committed_total.set_count(status.committed);
         metrics.server_proposals_applied_total.set_count(self.reader.applied_index());
-        metrics.server_proposals_pending.set_count(self.node.proposals_waiting() as u64);
+        metrics.server_proposals_pending.set_count(self.node.channels.proposals_waiting() as u64);
         metrics
             .server_quota_backend_bytes
             .set_count(self.config.quota_backend_bytes.unwrap_or_default());
@@ -159,19 +159,19 @@ impl Sources for Services {
         let compacted = self.reader.compacted_revision().max(0);
         let history = self.reader.revision() - compacted;
         metrics.mvcc_history_revisions.set_count(history.max(0).cast_unsigned());
-        let watch = self.node.watch_counters();
-        let waiting = self.node.proposals_waiting() as u64;
+        let watch = self.node.clients.watch_counters();
+        let waiting = self.node.channels.proposals_waiting() as u64;
         metrics.queue_depth.with(["proposals"]).set_count(waiting);
         metrics.queue_depth.with(["watch_events"]).set_count(watch.pending_events as u64);
-        let peers = self.node.network().waiting();
+        let peers = self.node.membership.network().waiting();
         metrics.queue_depth.with(["peer_messages"]).set_count(peers.messages as u64);
         metrics.queue_bytes.with(["peer_messages"]).set_count(peers.bytes as u64);
         metrics.queue_bytes.with(["backend"]).set_count(self.reader.pending_bytes() as u64);
-        let disk_space = self.node.disk_space();
+        let disk_space = self.node.database.disk_space();
         metrics.disk_shortage.with(["log"]).set_bool(disk_space.is_log_short());
         metrics.disk_shortage.with(["database"]).set_bool(disk_space.is_database_short());
         for by in Use::ALL {
-            let bytes = self.node.memory().held(by) as u64;
+            let bytes = self.node.local.memory().held(by) as u64;
             metrics.request_memory_bytes.with([by.name()]).set_count(bytes);
         }
         metrics.replacements_total.copy_from(self.replacements.count() as u64);

@@ -46,14 +46,14 @@ pub(super) async fn join_token(
             return Err(RpcError::other(Code::InvalidArgument, text));
         }
     };
-    let now = services.node.now();
+    let now = services.node.local.now();
     let mut tokens = services.join_tokens.0.lock();
     tokens.retain(|_, end| *end > now);
     if tokens.len() >= TOKENS_MAX {
         let text = "etcdserver: too many tokens to join with are valid";
         return Err(RpcError::other(Code::ResourceExhausted, text));
     }
-    let token = format!("{:x}.{}", services.node.member_id(), retcd_tokens::random_letters());
+    let token = format!("{:x}.{}", services.node.local.member_id(), retcd_tokens::random_letters());
     tokens.insert(hash(&token), now + Duration::from_secs(ttl_secs));
     Ok(Answer::message(HeaderKind::WithoutRevision, &pb::JoinTokenResponse { header: None, token }))
 }
@@ -66,7 +66,7 @@ pub(super) fn admit(services: &Services, application: &JoinRequest) -> Result<()
     if has_users && !has_certificate {
         let token = application.token.as_ref().ok_or(Denial::NeedsToken)?;
         let end = services.join_tokens.0.lock().get(&hash(token)).copied();
-        end.filter(|end| *end > services.node.now()).ok_or(Denial::InvalidToken)?;
+        end.filter(|end| *end > services.node.local.now()).ok_or(Denial::InvalidToken)?;
     }
     if application.kind.is_full() { Ok(()) } else { check_kinds_are_known(services) }
 }

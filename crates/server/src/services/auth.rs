@@ -80,7 +80,7 @@ impl Call<'_> {
     ) -> Result<Answer, RpcError> {
         decode::<M>(message.clone())?;
         let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
-        let pending = self.services.node.propose(request, &message, caller.as_ref())?;
+        let pending = self.services.node.proposer.propose(request, &message, caller.as_ref())?;
         pending.await.map(Answer::from)
     }
 
@@ -91,7 +91,8 @@ impl Call<'_> {
                 hash(self.services, std::mem::take(&mut request.password)).await?;
         }
         let node = &self.services.node;
-        let pending = node.propose(Request::AuthUserAdd, &encoded(&request), caller.as_ref())?;
+        let pending =
+            node.proposer.propose(Request::AuthUserAdd, &encoded(&request), caller.as_ref())?;
         pending.await.map(Answer::from)
     }
 
@@ -107,7 +108,8 @@ impl Call<'_> {
         }
         let node = &self.services.node;
         let message = encoded(&request);
-        let pending = node.propose(Request::AuthUserChangePassword, &message, caller.as_ref())?;
+        let pending =
+            node.proposer.propose(Request::AuthUserChangePassword, &message, caller.as_ref())?;
         pending.await.map(Answer::from)
     }
 }
@@ -121,15 +123,16 @@ async fn authenticate(
     services: &Services,
     request: pb::AuthenticateRequest,
 ) -> Result<Answer, RpcError> {
-    services.node.read_barrier().await?;
+    services.node.reads.read_barrier().await?;
     let pb::AuthenticateRequest { name, password } = request;
     // The voters may use simple tokens although a shadow does not. They must not register an empty one.
-    let simple_token =
-        if matches!(services.calls.tokens, Tokens::Simple) || services.node.shadow().is_some() {
-            random_letters()
-        } else {
-            String::new()
-        };
+    let simple_token = if matches!(services.calls.tokens, Tokens::Simple)
+        || services.node.local.shadow().is_some()
+    {
+        random_letters()
+    } else {
+        String::new()
+    };
     let login = pb::InternalAuthenticateRequest { name, password: String::new(), simple_token };
     loop {
         let found = services.reader.password_hash(&login.name);
@@ -141,7 +144,8 @@ async fn authenticate(
             tracing::warn!(user = login.name, "invalid authentication was requested");
             return Err(RpcError::AuthFailed);
         }
-        let pending = services.node.propose(Request::Authenticate, &encoded(&login), None)?;
+        let pending =
+            services.node.proposer.propose(Request::Authenticate, &encoded(&login), None)?;
         let response = pending.await?;
         // The password or the user may have changed since the check.
         if services.reader.auth_revision() != revision {

@@ -37,7 +37,7 @@ pub(super) async fn member_list(
     let request: pb::MemberListRequest = decode(message)?;
     guard::require_authenticated(&services.calls, metadata).await?;
     if request.linearizable {
-        services.node.read_barrier().await?;
+        services.node.reads.read_barrier().await?;
     }
     let members = to_api_list(services.reader.members());
     Ok(answer(&pb::MemberListResponse { header: None, members }))
@@ -60,7 +60,7 @@ pub(super) async fn add_observer(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    services.node.read_barrier().await?;
+    services.node.reads.read_barrier().await?;
     admission::check_kinds_are_known(services).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
     })?;
@@ -129,7 +129,7 @@ pub(super) async fn member_promote(
     {
         return Err(RpcError::from(&Rejection::MemberIsObserver(request.id)));
     }
-    let members = if services.node.is_leader() {
+    let members = if services.node.status.is_leader() {
         promote(services, request.id).await?
     } else {
         forward_promotion(services, metadata, request.id).await?
@@ -155,18 +155,19 @@ async fn forward_promotion(
 ) -> Result<Vec<Member>, RpcError> {
     let node = &services.node;
     let token = metadata.token();
-    let deadline = node.now() + services.config.request_timeout();
-    while node.now() < deadline {
-        for url in node.leader_urls() {
-            let limit = deadline.saturating_sub(node.now());
-            let client = client::Client { dialer: node.network().dialer(), url: &url, limit };
+    let deadline = node.local.now() + services.config.request_timeout();
+    while node.local.now() < deadline {
+        for url in node.membership.leader_urls() {
+            let limit = deadline.saturating_sub(node.local.now());
+            let client =
+                client::Client { dialer: node.membership.network().dialer(), url: &url, limit };
             match client.promote(id, token.as_deref()).await {
                 Ok(members) => return Ok(members),
                 Err(client::Error::Rpc(error)) => return Err(error),
                 Err(error) => tracing::debug!(%error, "could not forward a promotion"),
             }
         }
-        if node.is_leader() {
+        if node.status.is_leader() {
             return promote(services, id).await;
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -177,7 +178,7 @@ async fn forward_promotion(
 /// Refuses to promote a learner that lags behind the leader, since as a voter it could cost the cluster its quorum.
 /// Members that do not exist or are voters already are refused when the entry is applied.
 fn check_caught_up(services: &Services, id: u64) -> Result<(), RpcError> {
-    let status = services.node.replica().status();
+    let status = services.node.replica.status();
     let peer = |id: u64| status.progress.iter().find(|peer| peer.id == id);
     let learner = peer(id).filter(|peer| peer.is_learner);
     match (learner, peer(status.id)) {
@@ -201,7 +202,7 @@ async fn change(
 ) -> Result<(), RpcError> {
     let node = &services.node;
     let change = ConfChange { r#type: kind.into(), node_id, context: context.into(), id: 0 };
-    let deadline = node.now() + services.config.request_timeout();
+    let deadline = node.local.now() + services.config.request_timeout();
     loop {
         if services.config.strict_reconfig_check {
             check()?;
@@ -209,8 +210,8 @@ async fn change(
         if kind == ConfChangeType::ConfChangeRemoveNode {
             check_redundancy(services, node_id).await?;
         }
-        match node.propose_change(change.clone()).await {
-            Err(RpcError::ProposalDropped) if node.now() < deadline => {
+        match node.proposer.propose_change(change.clone()).await {
+            Err(RpcError::ProposalDropped) if node.local.now() < deadline => {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             done => return done.map(drop),
@@ -255,8 +256,8 @@ fn check_removal(services: &Services, id: u64) -> Result<(), RpcError> {
     if started < quorum(rest.len()) {
         return Err(RpcError::MemberNotEnoughStarted);
     }
-    let is_disconnected =
-        id != services.node.member_id() && services.node.network().active_since(id).is_none();
+    let is_disconnected = id != services.node.local.member_id()
+        && services.node.membership.network().active_since(id).is_none();
     if !is_disconnected && connected(services, &voters) < 1 + quorum(voters.len() - 1) {
         return Err(RpcError::Unhealthy);
     }
@@ -271,7 +272,7 @@ async fn check_redundancy(services: &Services, id: u64) -> Result<(), RpcError> 
     if !has_successor || voters.iter().all(|voter| voter.id != id) {
         return Ok(());
     }
-    let shortfall = match services.node.redundancy().await {
+    let shortfall = match services.node.leader_requests.redundancy().await {
         Ok(redundancy) => redundancy.check_removal(id).err(),
         // Without an arbiter, each quorum has all data.
         Err(Unknown::NoAnswer) if voters.iter().any(|voter| voter.kind == MemberKind::Arbiter) => {
@@ -301,8 +302,8 @@ fn voters(services: &Services) -> Vec<Member> {
 /// How many of these members are healthy: connected for [`HEALTHY_AFTER`], or this member.
 fn connected(services: &Services, members: &[Member]) -> usize {
     let is_connected = |member: &&Member| {
-        let since = services.node.network().active_since(member.id);
-        member.id == services.node.member_id()
+        let since = services.node.membership.network().active_since(member.id);
+        member.id == services.node.local.member_id()
             || since.is_some_and(|since| since.elapsed() >= HEALTHY_AFTER)
     };
     members.iter().filter(is_connected).count()

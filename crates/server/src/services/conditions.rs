@@ -15,7 +15,7 @@ const SLOW_READ: Duration = Duration::from_secs(2);
 pub(super) fn current(services: &Services) -> Vec<String> {
     let node = &services.node;
     let mut conditions = Vec::new();
-    if let Some(damage) = node.damage().first_report() {
+    if let Some(damage) = node.failures.damage().first_report() {
         conditions.push(format!(
             "files of this member are damaged ({damage}); it serves what is intact until it is replaced"
         ));
@@ -23,28 +23,28 @@ pub(super) fn current(services: &Services) -> Vec<String> {
     if let Some(problem) = &*services.encryption.problem.lock() {
         conditions.push(format!("a restart of this member would fail: {problem}"));
     }
-    conditions.extend(node.shadow().and_then(|shadow| shadow.problem()));
+    conditions.extend(node.local.shadow().and_then(|shadow| shadow.problem()));
     conditions.extend(services.waiting.lock().clone());
-    if node.is_learner_without_leader() {
+    if node.status.is_learner_without_leader() {
         conditions.push("this member has no vote, and waits for contact with a leader".to_owned());
-    } else if node.leader().is_some() && node.serving_leader().is_none() {
+    } else if node.status.leader().is_some() && node.status.serving_leader().is_none() {
         conditions.push(
             "the arbiter leads, so nothing is served until a member with keys has all entries; if the arbiter's log does not reach \
              far enough, the member with the newest data has to return".to_owned(),
         );
-    } else if node.is_catching_up() {
+    } else if node.status.is_catching_up() {
         conditions.push(
             "this member lags behind the leader; linearizable reads wait until it has caught up"
                 .to_owned(),
         );
-    } else if node.leader().is_some() && services.has_slow_reads.load(Ordering::Relaxed) {
+    } else if node.status.leader().is_some() && services.has_slow_reads.load(Ordering::Relaxed) {
         conditions.push(format!(
             "linearizable reads take longer than {} s; the leader's responses or entries reach this member late, or it applies them \
              slowly",
             SLOW_READ.as_secs()
         ));
     }
-    if let Some(redundancy) = node.own_redundancy() {
+    if let Some(redundancy) = node.leader_requests.own_redundancy() {
         if redundancy.lacks_second_copy() {
             let left = if redundancy.copies() == 0 { "no intact copy" } else { "only one copy" };
             conditions.push(format!(
@@ -66,11 +66,11 @@ pub(crate) async fn probe_reads(services: Arc<Services>) {
     loop {
         tokio::time::sleep(SLOW_READ / 4).await;
         // A missing leader is reported separately, and must not leave reads marked as slow after the election.
-        let leader = node.serving_leader();
+        let leader = node.status.serving_leader();
         is_slow = leader.is_some()
-            && (is_slow || node.replica().has_waiting_reads())
-            && tokio::time::timeout(SLOW_READ, node.read_barrier()).await.is_err()
-            && node.serving_leader() == leader;
+            && (is_slow || node.replica.has_waiting_reads())
+            && tokio::time::timeout(SLOW_READ, node.reads.read_barrier()).await.is_err()
+            && node.status.serving_leader() == leader;
         services.has_slow_reads.store(is_slow, Ordering::Relaxed);
     }
 }

@@ -108,7 +108,7 @@ pub(super) async fn leader(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: LeaderRequest = decode(message)?;
-    services.node.read_barrier().await.map_err(without_code)?;
+    services.node.reads.read_barrier().await.map_err(without_code)?;
     let queue = LockQueue::new(&request.name);
     let (_, meters) = admit_read(&services.calls, metadata, read_action(&queue.first()))
         .await
@@ -121,8 +121,10 @@ pub(super) async fn leader(
 
 /// Reads the current leader's key from this member. Also returns the revision of the read.
 fn first(services: &Services, queue: &LockQueue) -> Result<(i64, Option<KeyValue>), RpcError> {
-    let response =
-        services.reader.range(&queue.first()).map_err(|error| services.node.read_error(error))?;
+    let response = services
+        .reader
+        .range(&queue.first())
+        .map_err(|error| services.node.failures.read_error(error))?;
     let found: pb::RangeResponse = own_message(&response.body);
     Ok((response.revision, found.kvs.into_iter().next()))
 }
@@ -164,7 +166,7 @@ async fn authorize_observe(
     metadata: Metadata,
     first: pb::RangeRequest,
 ) -> Result<Vec<u8>, RpcError> {
-    services.node.read_barrier().await?;
+    services.node.reads.read_barrier().await?;
     let caller = guard::authorize(&services.calls, &metadata, read_action(&first)).await?;
     Ok(guard::author(metadata.origin.as_deref(), caller.as_ref()).name.to_vec())
 }

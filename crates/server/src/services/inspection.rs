@@ -73,8 +73,10 @@ pub(super) async fn history(
     let request: pb::HistoryRequest = decode(message)?;
     let read = Action::Read { key: &request.key, range_end: b"" };
     let (caller, meters) = admit_read(&services.calls, metadata, read).await?;
-    let history =
-        services.reader.history(&request).map_err(|error| services.node.read_error(error))?;
+    let history = services
+        .reader
+        .history(&request)
+        .map_err(|error| services.node.failures.read_error(error))?;
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
     Ok(meters.counted(&services.calls, answer(services, &history)))
 }
@@ -89,14 +91,14 @@ pub(super) async fn locks(
     let read = move |reader: &Reader| reader.locks(&request);
     let locks = services.large_answers.run(&services.reader, true, read).await?;
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
-    let locks = locks.map_err(|error| services.node.read_error(error))?;
+    let locks = locks.map_err(|error| services.node.failures.read_error(error))?;
     Ok(meters.counted(&services.calls, answer(services, &locks)))
 }
 
 pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
-    let own_id = services.node.member_id();
-    let dialer = services.node.network().dialer();
+    let own_id = services.node.local.member_id();
+    let dialer = services.node.membership.network().dialer();
     // Query all members concurrently.
     let asked = services.reader.members().into_iter().map(|member| {
         let urls = member.peer_urls.clone();
@@ -141,7 +143,7 @@ pub(super) async fn redundancy(
 ) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
     let mut response = pb::RedundancyResponse::default();
-    if let Ok(redundancy) = services.node.redundancy().await {
+    if let Ok(redundancy) = services.node.leader_requests.redundancy().await {
         response.copies = u32::try_from(redundancy.copies()).unwrap_or(u32::MAX);
         for voter in &redundancy.voters {
             let mut state = pb::VoterState::default();
@@ -172,7 +174,7 @@ fn answer(services: &Services, message: &impl prost::Message) -> Answer {
 
 /// This member's status and its round-trip times to its peers.
 pub(super) async fn own_state(services: &Services) -> pb::MemberState {
-    let round_trips = services.node.network().round_trips().into_iter();
+    let round_trips = services.node.membership.network().round_trips().into_iter();
     let round_trips = round_trips
         .map(|(member, took)| pb::RoundTrip { member, seconds: took.as_secs_f64() })
         .collect();
@@ -183,11 +185,11 @@ pub(super) async fn own_state(services: &Services) -> pb::MemberState {
 /// The highest index that this member and all other voters have applied; 0 if a voter does not respond.
 pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
     let is_other_voter =
-        |member: &Member| !member.is_learner && member.id != services.node.member_id();
+        |member: &Member| !member.is_learner && member.id != services.node.local.member_id();
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
         let state = fetch_state(
-            services.node.network().dialer().clone(),
+            services.node.membership.network().dialer().clone(),
             member.peer_urls,
             services.config.peer_timeout(),
         )
@@ -220,5 +222,5 @@ pub(super) async fn fetch_state(
 
 /// Measures the load for as long as it is polled.
 pub(crate) async fn measure_load(services: Arc<Services>) {
-    services.calls.load.measure(services.node.metrics(), &*services).await;
+    services.calls.load.measure(services.node.local.metrics(), &*services).await;
 }

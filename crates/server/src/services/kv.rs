@@ -52,7 +52,10 @@ async fn propose(
     let demand =
         Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
     let meters = metering::admit(&services.calls, demand).await?;
-    Ok((services.node.propose_by(demand.author, request, message, caller.as_ref())?, meters))
+    Ok((
+        services.node.proposer.propose_by(demand.author, request, message, caller.as_ref())?,
+        meters,
+    ))
 }
 
 /// Releases a lock or a leadership. Exempt from limits, because other clients wait for the release.
@@ -64,8 +67,11 @@ pub(super) async fn release(
 ) -> Result<Answer, RpcError> {
     let caller = guard::authenticate(&services.calls, metadata).await?;
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
-    let response =
-        services.node.propose_by(author, request, &encoded(message), caller.as_ref())?.await?;
+    let response = services
+        .node
+        .proposer
+        .propose_by(author, request, &encoded(message), caller.as_ref())?
+        .await?;
     Ok(Answer::at(response.revision, Bytes::new()))
 }
 
@@ -91,7 +97,7 @@ pub(super) async fn range(
     let request: pb::RangeRequest = decode(message)?;
     check::range(&request).map_err(|rejection| RpcError::from(&rejection))?;
     if !request.serializable {
-        services.node.read_barrier().await?;
+        services.node.reads.read_barrier().await?;
     }
     let (caller, meters) = admit_read(&services.calls, metadata, read_action(&request)).await?;
     let started = Instant::now();
@@ -100,14 +106,14 @@ pub(super) async fn range(
     let read = move |reader: &Reader, limits| reader.answer_range(&request, limits);
     let answer = services.large_answers.read(&services.reader, is_long, read).await;
     meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
-    services.node.metrics().range_took(answer.is_ok(), started.elapsed());
+    services.node.local.metrics().range_took(answer.is_ok(), started.elapsed());
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
     // A client may read a watch's prefix as a key, only to learn the revision. Trigger a progress notification for such watches.
     if let (Some(key), Ok(Answer { header: HeaderKind::Full { revision }, body, .. })) =
         (key, &answer)
         && body.is_empty()
     {
-        services.node.announce_read(Topic::of(&key), *revision);
+        services.node.reads.announce_read(Topic::of(&key), *revision);
     }
     answer
 }
@@ -127,7 +133,7 @@ pub(super) async fn txn(
         .map_err(|rejection| RpcError::from(&rejection))?;
     if check::is_read_only(&request) {
         if !check::is_serializable(&request) {
-            services.node.read_barrier().await?;
+            services.node.reads.read_barrier().await?;
         }
         let (caller, meters) = admit_read(&services.calls, metadata, Action::Txn(&request)).await?;
         let is_long = services.reader.is_long_txn(&request);
@@ -150,11 +156,11 @@ pub(super) async fn compact(
 ) -> Result<Answer, RpcError> {
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let request: pb::CompactionRequest = decode(message.clone())?;
-    let pending = services.node.propose(Request::Compaction, &message, None)?;
+    let pending = services.node.proposer.propose(Request::Compaction, &message, None)?;
     let answer = pending.await.map(Answer::from);
     if request.physical {
         // Also after an error: an earlier compaction may still be running.
-        services.node.storage().compacted(services.reader.compacted_revision()).await?;
+        services.node.database.storage().compacted(services.reader.compacted_revision()).await?;
     }
     answer
 }
@@ -185,7 +191,7 @@ async fn authorize_stream(
     request: pb::RangeRequest,
 ) -> Result<Admitted, RpcError> {
     if !request.serializable {
-        services.node.read_barrier().await?;
+        services.node.reads.read_barrier().await?;
     }
     admit_read(&services.calls, &metadata, read_action(&request)).await
 }
@@ -237,7 +243,7 @@ impl MessageStream for RangeStream {
                             let stream = self.services.reader.range_stream(request, chunk_bytes);
                             stream
                                 .map(|stream| (stream, caller))
-                                .map_err(|error| self.services.node.read_error(error))
+                                .map_err(|error| self.services.node.failures.read_error(error))
                         }
                         Err(error) => Err(error),
                     };
@@ -261,7 +267,9 @@ impl MessageStream for RangeStream {
                             meters.add(&self.services.calls, chunk.response.body.len() as u64);
                             Some(Ok(self.frame(chunk)))
                         }
-                        Some(Err(error)) => Some(Err(self.services.node.read_error(error))),
+                        Some(Err(error)) => {
+                            Some(Err(self.services.node.failures.read_error(error)))
+                        }
                     };
                     return Poll::Ready(next);
                 }

@@ -41,7 +41,7 @@ pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Ans
         .all()
         .iter()
         .filter(is_shown)
-        .map(|limit| limit.report(services.node.coarse_now()))
+        .map(|limit| limit.report(services.node.local.coarse_now()))
         .collect();
     Ok(answer(services, &pb::LimitsResponse { header: None, limits }))
 }
@@ -56,7 +56,7 @@ pub(super) async fn set(
     check(&wanted)
         .map_err(|text| RpcError::other(Code::InvalidArgument, format!("etcdserver: {text}")))?;
     loop {
-        services.node.read_barrier().await?;
+        services.node.reads.read_barrier().await?;
         let mut stored = services.reader.limits().stored();
         let position =
             stored.limits.iter().position(|limit| Subject::of(limit) == Subject::of(&wanted));
@@ -121,7 +121,7 @@ fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
 async fn propose(services: &Services, stored: StoredLimits) -> Result<(), RpcError> {
     let request =
         LimitsSetRequest { based_on: stored.version, limits: stored.encode_to_vec().into() };
-    services.node.propose_limits(&request)?.await.map(drop)
+    services.node.proposer.propose_limits(&request)?.await.map(drop)
 }
 
 /// Proposes this member's limits again whenever all members support limits but have no agreed version. Runs until it is dropped.
@@ -132,7 +132,7 @@ pub(crate) async fn keep_agreed(services: Arc<Services>) {
         let is_due =
             || reader.has_limits() && reader.all_know_limits() && reader.limits().version() == 0;
         // Without the read barrier, a lagging member could restore limits that were removed.
-        if is_due() && services.node.read_barrier().await.is_ok() && is_due() {
+        if is_due() && services.node.reads.read_barrier().await.is_ok() && is_due() {
             let stored = StoredLimits { version: 0, ..reader.limits().stored() };
             // The proposal is rejected if another member's was applied first.
             let _ = propose(&services, stored).await;
@@ -154,7 +154,7 @@ pub(super) fn sample(services: &Services, metrics: &Metrics) {
             Subject::User(user) => ("user", user.into()),
             Subject::Prefix(prefix) => ("prefix", String::from_utf8_lossy(prefix)),
         };
-        let report = limit.report(services.node.coarse_now());
+        let report = limit.report(services.node.local.coarse_now());
         metrics.limit_refused_total.with([scope, &name]).copy_from(report.refused.cast_unsigned());
         let mut allowed = report.limit.and_then(|limit| limit.allowed).unwrap_or_default();
         let mut used = report.used.unwrap_or_default();

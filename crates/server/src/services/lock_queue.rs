@@ -81,7 +81,7 @@ impl Member for LocalMember<'_> {
         let call = Call::Write(message.len() as u64);
         let demand = Demand::new(self.metadata, caller.as_ref(), Some(Action::Txn(request)), call);
         metering::admit(&self.services.calls, demand).await?;
-        let pending = self.services.node.propose_by(
+        let pending = self.services.node.proposer.propose_by(
             demand.author,
             Request::Txn,
             &message,
@@ -93,7 +93,7 @@ impl Member for LocalMember<'_> {
     /// If the member is stopping or overloaded, the request is lost.
     fn propose_detached(&self, request: &pb::TxnRequest, caller: Option<&Identity>) {
         let author = guard::author(self.metadata.origin.as_deref(), caller);
-        let _ = self.services.node.propose_detached_by(author, request, caller);
+        let _ = self.services.node.proposer.propose_detached_by(author, request, caller);
     }
 
     fn follow_up(
@@ -104,25 +104,26 @@ impl Member for LocalMember<'_> {
     ) {
         // Without a runtime, the thread and the member are stopping.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (node, origin) = (self.services.node.clone(), self.metadata.origin.clone());
+        let (proposer, origin) =
+            (self.services.node.proposer.clone(), self.metadata.origin.clone());
         // The task needs no owner: a pending call is answered within the request timeout.
         runtime.spawn(async move {
             let Ok(response) = pending.await else { return };
             if let Some(request) = next(&response) {
                 let author = guard::author(origin.as_deref(), caller.as_ref());
-                let _ = node.propose_detached_by(author, &request, caller.as_ref());
+                let _ = proposer.propose_detached_by(author, &request, caller.as_ref());
             }
         });
     }
 
     async fn read_barrier(&self) -> Result<(), RpcError> {
-        self.services.node.read_barrier().await
+        self.services.node.reads.read_barrier().await
     }
 
     async fn read(&self, request: &pb::TxnRequest) -> Result<Response, RpcError> {
         guard::authorize(&self.services.calls, self.metadata, Action::Txn(request)).await?;
         let read = self.services.reader.txn_read_only(request);
-        read.map_err(|error| self.services.node.read_error(error))
+        read.map_err(|error| self.services.node.failures.read_error(error))
     }
 
     async fn watch(&self, watchers: [pb::WatchCreateRequest; 2]) -> Result<(), RpcError> {

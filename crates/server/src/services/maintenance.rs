@@ -23,15 +23,15 @@ pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<A
 }
 
 pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
-    let status = services.node.status();
-    services.node.storage().measure().await;
+    let status = services.node.status.summary();
+    services.node.database.storage().measure().await;
     let size = services.reader.size();
     let downgrade = services.reader.downgrade();
     let mut errors = Vec::new();
     if status.leader.is_none() {
         errors.push(RpcError::NoLeader.message().to_owned());
     }
-    if services.node.replica().raft().has_lost_entries() {
+    if services.node.replica.raft().has_lost_entries() {
         errors.push(
             "etcdserver: this member has lost entries of its log; remove it and add it again"
                 .to_owned(),
@@ -39,7 +39,7 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     }
     errors.extend(conditions::current(services).iter().map(|text| format!("etcdserver: {text}")));
     errors.extend(services.reader.alarms().iter().map(alarm_text));
-    errors.extend(services.node.disk_space().shortage().map(str::to_owned));
+    errors.extend(services.node.database.disk_space().shortage().map(str::to_owned));
     errors.extend(services.replacements.problem());
     if has_other_kinds(services) {
         let unknown = admission::check_kinds_are_known(services).err();
@@ -91,7 +91,7 @@ pub(super) async fn alarm(
     if request.action() == AlarmAction::Get {
         guard::require_authenticated(&services.calls, metadata).await?;
         // etcd sends this request through the log, so the read must be linearizable.
-        services.node.read_barrier().await?;
+        services.node.reads.read_barrier().await?;
         let wanted = request.alarm();
         let alarms = services
             .reader
@@ -103,12 +103,12 @@ pub(super) async fn alarm(
         return Ok(Answer::message(header, &pb::AlarmResponse { header: None, alarms }));
     }
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    services.node.propose(Request::Alarm, &message, None)?.await.map(Answer::from)
+    services.node.proposer.propose(Request::Alarm, &message, None)?.await.map(Answer::from)
 }
 
 pub(super) async fn hash(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_administrator(&services.calls, metadata).await?;
-    let hash = services.node.hash().await?;
+    let hash = services.node.database.hash().await?;
     let header = HeaderKind::Full { revision: services.reader.revision() };
     Ok(Answer::message(header, &pb::HashResponse { header: None, hash }))
 }
@@ -121,9 +121,9 @@ pub(super) async fn hash_kv(
     guard::require_administrator(&services.calls, metadata).await?;
     let request: pb::HashKvRequest = decode(message)?;
     if request.revision > 0 && request.revision == services.reader.compacted_revision() {
-        services.node.finish_compaction(request.revision).await?;
+        services.node.database.finish_compaction(request.revision).await?;
     }
-    let hash = services.node.hash_kv(request.revision).await?;
+    let hash = services.node.database.hash_kv(request.revision).await?;
     let response = pb::HashKvResponse {
         header: None,
         hash: hash.hash,
@@ -140,7 +140,7 @@ pub(super) async fn defragment(
     guard::require_administrator(&services.calls, metadata).await?;
     let stops = services.config.feature_gates.is_enabled(Gate::StopGrpcServiceOnDefrag);
     let _not_serving = stops.then(|| services.health.set_not_serving());
-    services.node.defragment().await?;
+    services.node.database.defragment().await?;
     Ok(Answer::at(services.reader.revision(), Bytes::new()))
 }
 
@@ -150,7 +150,7 @@ pub(super) async fn move_leader(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     guard::require_administrator(&services.calls, metadata).await?;
-    if !services.node.is_leader() {
+    if !services.node.status.is_leader() {
         return Err(RpcError::NotLeader);
     }
     transfer(services, &decode(message)?).await
@@ -163,7 +163,7 @@ pub(super) async fn transfer_leadership(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    if services.node.leader().is_none() {
+    if services.node.status.leader().is_none() {
         return Err(RpcError::NoLeader);
     }
     transfer(services, &decode(message)?).await
@@ -177,8 +177,8 @@ async fn transfer(
     if services.reader.member(to).is_none_or(|member| member.is_learner || !member.kind.is_full()) {
         return Err(RpcError::BadLeaderTransferee);
     }
-    if node.leader() != Some(to)
-        && !node.transfer_leader_and_wait(to, services.config.request_timeout()).await
+    if node.status.leader() != Some(to)
+        && !node.leadership.transfer_leader_and_wait(to, services.config.request_timeout()).await
     {
         return Err(RpcError::LeaderTransferTimeout);
     }
@@ -209,7 +209,7 @@ pub(super) async fn downgrade(
 
 /// Checks that `target` is one minor version below the cluster version and no downgrade is active.
 async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, RpcError> {
-    services.node.read_barrier().await?;
+    services.node.reads.read_barrier().await?;
     let target = Minor::parse(target).ok_or(RpcError::WrongDowngradeVersionFormat)?;
     let current = services.reader.cluster_version();
     let current = current.as_deref().and_then(Minor::parse);
@@ -229,7 +229,10 @@ async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, Rpc
 
 async fn set_downgrade(services: &Services, enabled: bool, ver: String) -> Result<(), RpcError> {
     let request = membershippb::DowngradeInfoSetRequest { enabled, ver };
-    let pending =
-        services.node.propose(Request::DowngradeInfoSet, &request.encode_to_vec(), None)?;
+    let pending = services.node.proposer.propose(
+        Request::DowngradeInfoSet,
+        &request.encode_to_vec(),
+        None,
+    )?;
     pending.await.map(drop)
 }

@@ -11,7 +11,7 @@ use crate::calls::{Answer, HeaderKind, guard};
 pub(super) async fn state(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
     let mut response = MigrationResponse::default();
-    match services.node.shadow() {
+    match services.node.local.shadow() {
         Some(shadow) => response.shadow = Some(shadow.report(&services.reader)),
         None => response.rollback = rollback(services),
     }

@@ -48,12 +48,12 @@ use crate::calls::header::{Headers, Leadership};
 use crate::calls::large_answers::LargeAnswers;
 use crate::calls::{Answer, CallContext, HeaderKind};
 use crate::load::Load;
-use crate::node::NodeHandle;
+use crate::node::Node;
 
 /// The state that all services share.
 pub(crate) struct Services {
     pub(crate) config: Arc<Config>,
-    pub(crate) node: NodeHandle,
+    pub(crate) node: Node,
     pub(crate) reader: Reader,
     pub(crate) headers: Headers,
     pub(crate) calls: Arc<CallContext>,
@@ -78,20 +78,24 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn new(
         config: Arc<Config>,
-        node: NodeHandle,
+        node: Node,
         reader: Reader,
         tokens: Tokens,
         backup: Option<backup::BackupStatus>,
         encryption: Arc<Encryption>,
         access_log: Option<AccessLog>,
     ) -> Self {
-        let headers = Headers::new(node.cluster_id(), node.member_id());
+        let headers = Headers::new(node.local.cluster_id(), node.local.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
-        let large_answers = LargeAnswers::new(node.clone());
+        let large_answers = LargeAnswers::new(node.local.clone(), node.failures.clone());
         let replacements = History::load(&config.data_dir);
         let calls = Arc::new(CallContext {
             config: config.clone(),
-            node: node.clone(),
+            local: node.local.clone(),
+            database: node.database.clone(),
+            status: node.status.clone(),
+            proposer: node.proposer.clone(),
+            reads: node.reads.clone(),
             reader: reader.clone(),
             tokens,
             access_log,
@@ -124,10 +128,10 @@ impl Services {
     }
 
     fn encode_header(&self, kind: HeaderKind) -> Vec<u8> {
-        self.headers.encode(kind, Leadership::of(&self.node))
+        self.headers.encode(kind, Leadership::of(&self.node.status))
     }
 
     fn header_message(&self, revision: i64) -> ResponseHeader {
-        self.headers.message(revision, Leadership::of(&self.node))
+        self.headers.message(revision, Leadership::of(&self.node.status))
     }
 }

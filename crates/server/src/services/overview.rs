@@ -33,12 +33,13 @@ pub(super) async fn overview(
     let mut forwarded = request.clone();
     forwarded.distributions = true;
 
-    let own_id = services.node.member_id();
+    let own_id = services.node.local.member_id();
     let listed =
         services.reader.members().into_iter().filter(|it| !request.local && it.id != own_id);
     let mut requests = tokio::task::JoinSet::new();
     for member in listed {
-        let (dialer, request) = (services.node.network().dialer().clone(), forwarded.clone());
+        let (dialer, request) =
+            (services.node.membership.network().dialer().clone(), forwarded.clone());
         let limit = services.config.peer_timeout().min(services.config.election_timeout * 2);
         requests.spawn(async move {
             let mut overview = fetch(&dialer, &member.peer_urls, &request, limit).await;
@@ -60,7 +61,7 @@ pub(super) async fn own(
 ) -> Result<MemberOverview, RpcError> {
     let mut state = inspection::own_state(services).await;
     // A member that has just joined does not yet find itself in the list.
-    let id = services.node.member_id();
+    let id = services.node.local.member_id();
     let unlisted = || Member { id, name: services.config.name.clone(), ..Member::default() };
     state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_api));
     let mut overview = MemberOverview::default();
@@ -68,8 +69,11 @@ pub(super) async fn own(
     overview.release = format!("retcd {RETCD_VERSION}");
     overview.backup = services.backup.as_ref().map(BackupStatus::state);
     overview.encryption = Some(services.encryption.state());
-    let (load, reader, metrics) =
-        (services.calls.load.clone(), services.reader.clone(), services.node.metrics().clone());
+    let (load, reader, metrics) = (
+        services.calls.load.clone(),
+        services.reader.clone(),
+        services.node.local.metrics().clone(),
+    );
     off_thread(services, move || {
         // Other pages show the number of keys, too, so it must not be that of the last sample.
         metrics.mvcc_keys_total.set_count(reader.census().live_versions);

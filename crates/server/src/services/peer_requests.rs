@@ -41,15 +41,15 @@ impl PeerRequests for PeerService {
     fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic> {
         let node = &self.services.node;
         for (topic, revision) in reads {
-            node.post_read(*topic, *revision);
+            node.reads.post_read(*topic, *revision);
         }
-        node.mailboxes().iter().flat_map(Mailbox::topics).collect()
+        node.channels.mailboxes().iter().flat_map(Mailbox::topics).collect()
     }
 
     fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            if !services.node.is_leader() {
+            if !services.node.status.is_leader() {
                 return Err(RpcError::NotLeader);
             }
             let credentials = token.map_or(Credentials::None, Credentials::Token);
@@ -63,17 +63,20 @@ impl PeerRequests for PeerService {
     }
 
     fn place(&self, request: VacancyRequest) -> Vacancy {
-        self.services.node.vacancy_for(request, self.services.config.joining.replace_after)
+        self.services
+            .node
+            .leader_requests
+            .vacancy_for(request, self.services.config.joining.replace_after)
     }
 
     fn redundancy(&self) -> Option<Redundancy> {
-        self.services.node.own_redundancy()
+        self.services.node.leader_requests.own_redundancy()
     }
 
     fn renew_leases(&self, ids: Vec<i64>, follower: Follower) -> BoxFuture<Vec<i64>> {
         let services = self.services.clone();
         Box::pin(async move {
-            let mut confirmation = services.node.confirm_by(follower);
+            let mut confirmation = services.node.renewals.confirm_by(follower);
             let ttls = lease::renewal::as_leader(&services, &ids, &mut confirmation).await;
             ttls.unwrap_or_else(|_| vec![0; ids.len()])
         })
@@ -86,7 +89,8 @@ impl PeerRequests for PeerService {
     ) -> BoxFuture<Result<i64, LeaseError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            let confirmation = follower.and_then(|follower| services.node.confirm_by(follower));
+            let confirmation =
+                follower.and_then(|follower| services.node.renewals.confirm_by(follower));
             match lease::renewal::for_trusting_follower(&services, id, confirmation).await {
                 Ok(0) => Err(LeaseError::NotFound),
                 Ok(ttl) => Ok(ttl),
@@ -103,10 +107,10 @@ impl PeerRequests for PeerService {
     ) -> BoxFuture<Result<pb::LeaseTimeToLiveResponse, LeaseError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            if !services.node.is_leader() {
+            if !services.node.status.is_leader() {
                 return Err(LeaseError::NotPrimary);
             }
-            services.node.read_barrier().await.map_err(|_| LeaseError::ApplyTimeout)?;
+            services.node.reads.read_barrier().await.map_err(|_| LeaseError::ApplyTimeout)?;
             let (answer, _) = lease::read_time_to_live(&services, id, keys);
             if answer.ttl < 0 { Err(LeaseError::NotFound) } else { Ok(answer) }
         })
@@ -115,16 +119,16 @@ impl PeerRequests for PeerService {
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            if !services.node.profile().holds_keys {
+            if !services.node.local.profile().holds_keys {
                 return Err(guard::no_keys());
             }
-            if services.node.shadow().is_some() {
+            if services.node.local.shadow().is_some() {
                 return Err(RpcError::other(
                     Code::FailedPrecondition,
                     "this member is a shadow, and takes no part in corruption checks",
                 ));
             }
-            services.node.hash_kv(revision).await
+            services.node.database.hash_kv(revision).await
         })
     }
 
@@ -141,7 +145,7 @@ impl PeerRequests for PeerService {
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>> {
         let services = self.services.clone();
         Box::pin(async move {
-            services.node.read_barrier().await?;
+            services.node.reads.read_barrier().await?;
             Ok(services.reader.downgrade().is_enabled)
         })
     }

@@ -165,7 +165,7 @@ impl Proposer<'_> {
     ) -> Result<R, RpcError> {
         let node = &self.services.node;
         let response =
-            node.propose(request, &message.encode_to_vec(), self.caller.as_ref())?.await?;
+            node.proposer.propose(request, &message.encode_to_vec(), self.caller.as_ref())?.await?;
         decode(response.body.into())
     }
 }

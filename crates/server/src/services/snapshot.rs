@@ -44,7 +44,7 @@ impl Snapshot {
         let (services, credentials) = (services.clone(), metadata.credentials());
         let opening = async move {
             guard::authorize_with(&services.calls, &credentials, Action::Administer).await?;
-            let export = services.node.exporter().for_client(Destination::Client).await?;
+            let export = services.node.database.exporter().for_client(Destination::Client).await?;
             if services.encryption.is_on() {
                 tracing::warn!(
                     "a snapshot is sent to a client; unlike the data directory it is not encrypted"

@@ -29,7 +29,7 @@ use super::Services;
 use super::watch_counts::{WatchCounts, first_key};
 use super::watch_throttle::WatchThrottle;
 use crate::calls::{decode, guard, logged_calls};
-use crate::node::NodeHandle;
+use crate::node::Node;
 
 /// Limit of a stream's unread output, beyond which the hub stops delivering to it.
 const STREAM_BUFFER_BYTES: usize = 1 << 20;
@@ -64,7 +64,7 @@ pub(crate) struct LocalHub {
 
 /// The store's history, for the hub.
 struct Store {
-    node: NodeHandle,
+    node: Node,
     reader: retcd_state_machine::Reader,
 }
 
@@ -72,7 +72,7 @@ impl Store {
     /// Unwraps the result of a hub operation. A local storage failure stops the member, and yields the default value.
     fn or_fail<T: Default>(&self, result: Result<T, Failure>) -> T {
         result.unwrap_or_else(|failure| {
-            self.node.fail(&failure);
+            self.node.failures.fail(&failure);
             T::default()
         })
     }
@@ -88,11 +88,11 @@ impl History for Store {
     }
 
     fn raft_term(&self) -> u64 {
-        self.node.term()
+        self.node.status.term()
     }
 
     fn leader_id(&self) -> u64 {
-        self.node.leader().unwrap_or_default()
+        self.node.status.leader().unwrap_or_default()
     }
 
     fn records(&self, from: i64, limit: usize, out: &mut Vec<Record>) -> Result<i64, HistoryError> {
@@ -109,12 +109,12 @@ impl LocalHub {
     pub(crate) fn install(services: &Services, runtime: u16) {
         let store = Store { node: services.node.clone(), reader: services.reader.clone() };
         let config = watch::Config {
-            cluster_id: services.node.cluster_id(),
-            member_id: services.node.member_id(),
+            cluster_id: services.node.local.cluster_id(),
+            member_id: services.node.local.member_id(),
             fragment_bytes: services.config.max_receive_bytes(),
             stream_buffer_bytes: STREAM_BUFFER_BYTES,
-            hub_buffer_bytes: services.node.memory().largest_request()
-                / services.node.mailboxes().len(),
+            hub_buffer_bytes: services.node.local.memory().largest_request()
+                / services.node.channels.mailboxes().len(),
         };
         let hub = Hub::new(config, store.current_revision());
         let hub = LocalHub {
@@ -142,14 +142,14 @@ impl LocalHub {
         self.streams += 1;
         if self.streams == 1 {
             // From now on the commit loop notifies this hub. Earlier revisions are read now.
-            self.store.node.mailboxes()[usize::from(self.runtime)].set_has_watchers(true);
+            self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_has_watchers(true);
             self.advance();
         }
         // Up to 10% more, so that streams that were opened together do not all send progress at once.
         let jitter = self.progress_interval / 10 * (u32::from(random_byte()) % 101) / 100;
         // `run_hub` must update when the next progress notification is due.
         self.work.notify_one();
-        self.hub.open_stream(self.progress_interval + jitter, self.store.node.now())
+        self.hub.open_stream(self.progress_interval + jitter, self.store.node.local.now())
     }
 
     fn close_stream(&mut self, id: StreamId) {
@@ -158,7 +158,7 @@ impl LocalHub {
         self.wakers.remove(&id);
         self.streams -= 1;
         if self.streams == 0 {
-            self.store.node.mailboxes()[usize::from(self.runtime)].set_has_watchers(false);
+            self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_has_watchers(false);
         }
         self.publish_counters();
     }
@@ -207,7 +207,7 @@ impl LocalHub {
     /// Output of a stream; an error when the member is stopping. `None`: no output yet.
     fn take_output(&mut self, id: StreamId, bytes_max: usize) -> Option<Result<Bytes, RpcError>> {
         // After a storage failure the output may have gaps, and must not be sent.
-        if self.store.node.failed().is_some() {
+        if self.store.node.failures.failed().is_some() {
             return Some(Err(RpcError::Stopped));
         }
         let Some(output) = self.hub.take_output(id, bytes_max) else {
@@ -238,7 +238,7 @@ impl LocalHub {
     /// Sends the progress notifications that are due.
     fn notify_progress(&mut self) {
         self.advance();
-        let result = self.hub.notify_progress(self.store.node.now(), &self.store);
+        let result = self.hub.notify_progress(self.store.node.local.now(), &self.store);
         self.store.or_fail(result);
         self.wake_ready();
     }
@@ -254,10 +254,10 @@ impl LocalHub {
     fn publish_counters(&mut self) {
         let counters = self.hub.counters();
         let held = std::mem::replace(&mut self.held_bytes, counters.pending_bytes);
-        self.store.node.memory().change(Use::Watches, held, counters.pending_bytes);
-        self.store.node.set_watch_counters(self.runtime, counters);
+        self.store.node.local.memory().change(Use::Watches, held, counters.pending_bytes);
+        self.store.node.clients.set_watch_counters(self.runtime, counters);
         if let Some(topics) = self.hub.changed_topics() {
-            self.store.node.mailboxes()[usize::from(self.runtime)].set_topics(topics);
+            self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_topics(topics);
         }
     }
 }
@@ -301,7 +301,7 @@ pub(crate) async fn run_hub() {
         let next_progress = LocalHub::with(|local| {
             local.counts.update(&local.store.reader, &local.hub);
             let due = local.hub.next_progress();
-            due.map(|due| due.saturating_sub(local.store.node.now()).min(LIMITS_POLL))
+            due.map(|due| due.saturating_sub(local.store.node.local.now()).min(LIMITS_POLL))
         });
         tokio::select! {
             () = work.notified() => {}

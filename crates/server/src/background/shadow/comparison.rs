@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use super::events::{Events, Outcome};
 use super::hashes::{Hashes, Skipped, voter_barrier};
 use super::request_timeout;
-use crate::node::NodeHandle;
+use crate::node::Node;
 use crate::shadow::budget::{Budget, Reason};
 use crate::shadow::report::{Shadow, voters};
 
@@ -30,7 +30,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// `identities`: the certificates that the voters' client ports may accept. Runs until it is dropped.
 pub(crate) async fn compare(
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     shadow: Arc<Shadow>,
     identities: Vec<tls::Settings>,
@@ -39,16 +39,17 @@ pub(crate) async fn compare(
     tracing::warn!(
         "this member is a shadow. It takes up a learner slot of the cluster, by default the only one, so no other learner can be \
          added until you run `etcdctl member remove {:x}`",
-        node.member_id()
+        node.local.member_id()
     );
-    while node.read_barrier().await.is_err() {
-        tokio::time::sleep(node.election_timeout()).await;
+    while node.reads.read_barrier().await.is_err() {
+        tokio::time::sleep(node.local.election_timeout()).await;
     }
     let (mut tasks, mut known, hash_lock) = (JoinSet::new(), BTreeSet::new(), Arc::default());
     let mut log_at = Instant::now();
     loop {
         // Member IDs are never reused.
-        for voter in voters(&reader, node.member_id()).into_iter().filter(|it| known.insert(it.id))
+        for voter in
+            voters(&reader, node.local.member_id()).into_iter().filter(|it| known.insert(it.id))
         {
             let comparison = Comparison {
                 node: node.clone(),
@@ -75,7 +76,7 @@ pub(crate) async fn compare(
 
 /// The comparison with one voter. Each has its own task, so that an unreachable voter does not delay the others.
 struct Comparison {
-    node: NodeHandle,
+    node: Node,
     reader: Reader,
     shadow: Arc<Shadow>,
     identities: Vec<tls::Settings>,
@@ -110,7 +111,7 @@ impl Comparison {
         self.compare_events(voter.id).await;
         if self.events.is_none() && self.retry_at <= Instant::now() {
             // A voter that is down must not lengthen the pause, so that the watch begins as soon as it is back.
-            voter_barrier(&self.node, voter).await?;
+            voter_barrier(&self.node.local, &self.node.membership, voter).await?;
             self.open_watch(voter).await;
         }
         let Comparison { node, reader, shadow, hash_lock, budget, reason, .. } = self;
@@ -128,7 +129,7 @@ impl Comparison {
 
     async fn compare_events(&mut self, voter: u64) {
         let Some(events) = &mut self.events else { return };
-        match events.compare(&self.node, &self.reader).await {
+        match events.compare(&self.node.local, &self.node.reads, &self.reader).await {
             // Equal events say nothing about the earlier revisions that wait for a hash.
             Outcome::Match(_) if self.reason != Reason::Routine => {}
             Outcome::Match(revisions) => self.shadow.note_match(voter, revisions),
@@ -149,7 +150,7 @@ impl Comparison {
     }
 
     async fn open_watch(&mut self, voter: &Member) {
-        let limit = request_timeout(&self.node);
+        let limit = request_timeout(&self.node.local);
         match Events::open(voter, &mut self.identities, self.user.as_ref(), limit).await {
             Ok(events) => {
                 (self.events, self.retry_pause) = (Some(events), TICK);

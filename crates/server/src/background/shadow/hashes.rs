@@ -20,7 +20,7 @@ use retcd_state_machine::cluster::Member;
 use tokio::sync::Mutex;
 
 use super::request_timeout;
-use crate::node::NodeHandle;
+use crate::node::{LocalMember, Membership, Node};
 use crate::shadow::Shadow;
 use crate::shadow::budget::{Budget, Reason};
 use crate::shadow::search::Search;
@@ -53,7 +53,7 @@ enum Outcome {
 }
 
 pub(super) struct Hashes<'a> {
-    pub(super) node: &'a NodeHandle,
+    pub(super) node: &'a Node,
     pub(super) reader: &'a Reader,
     pub(super) shadow: &'a Arc<Shadow>,
     pub(super) voter: &'a Member,
@@ -66,7 +66,7 @@ impl Hashes<'_> {
     /// Records a match or a difference.
     pub(super) async fn compare(&mut self, reason: Reason) -> Result<(), Skipped> {
         // The voter must not hash in vain for a shadow that lags.
-        self.node.read_barrier().await?;
+        self.node.reads.read_barrier().await?;
         if let Reason::Suspect(revision) = reason
             && revision <= self.reader.revision()
             && matches!(self.compare_at(revision).await, Ok(false))
@@ -77,7 +77,7 @@ impl Hashes<'_> {
         let mut outcome = self.compare_newest().await?;
         // A single mismatch proves nothing: the voter may have restarted between the two requests.
         if matches!(outcome, Outcome::Mismatch { .. }) {
-            tokio::time::sleep(self.node.election_timeout()).await;
+            tokio::time::sleep(self.node.local.election_timeout()).await;
             outcome = self.compare_newest().await?;
         }
         let voter = self.voter.id;
@@ -122,14 +122,14 @@ impl Hashes<'_> {
         let reader = self.reader;
         let position = || (reader.revision(), reader.compacted_revision().max(0));
         let (revision_min, compacted_min) = position();
-        voter_barrier(self.node, self.voter).await?;
+        voter_barrier(&self.node.local, &self.node.membership, self.voter).await?;
         let mut answer = self.voter_hash(0).await?;
         let revision = answer.header.revision;
         // After a compaction at revision 0, etcd answers a request for the newest hash with the stored hash of that compaction.
         if answer.compact_revision < 0 && reader.compacted_revision() >= 0 {
             answer = self.voter_hash(revision).await?;
         }
-        self.node.read_barrier().await?;
+        self.node.reads.read_barrier().await?;
         let (revision_max, compacted_max) = position();
         let compacted = answer.compact_revision.max(0);
         if !(revision_min..=revision_max).contains(&revision) {
@@ -152,7 +152,7 @@ impl Hashes<'_> {
     async fn matches(&self, answer: &HashAnswer, revision: i64) -> Result<bool, Skipped> {
         // A request for the compact revision itself returns the hash from before that compaction.
         let requested = if revision == answer.compact_revision { 0 } else { revision };
-        let own = match self.node.hash_kv(requested).await {
+        let own = match self.node.database.hash_kv(requested).await {
             Err(RpcError::Compacted) => return Err(Skipped::Compaction),
             own => own?,
         };
@@ -168,12 +168,13 @@ impl Hashes<'_> {
 
     async fn voter_hash(&mut self, revision: i64) -> Result<HashAnswer, client::Error> {
         let estimate = self.estimate().await;
-        let (url, overhead) = voter_ping(self.node, self.voter).await?;
-        let limit = request_timeout(self.node) + 10 * estimate;
-        let client = Client { dialer: self.node.network().dialer(), url: &url, limit };
+        let (url, overhead) =
+            voter_ping(&self.node.local, &self.node.membership, self.voter).await?;
+        let limit = request_timeout(&self.node.local) + 10 * estimate;
+        let client = Client { dialer: self.node.membership.network().dialer(), url: &url, limit };
         let _only_voter = self.lock.lock().await;
         let began = Instant::now();
-        let answer = client.hash_kv(self.node.cluster_id(), revision).await;
+        let answer = client.hash_kv(self.node.local.cluster_id(), revision).await;
         // etcd rejects a revision before it reads anything.
         if !matches!(answer, Err(client::Error::Rpc(_))) {
             self.budget.charge(began.elapsed().saturating_sub(overhead), estimate, Instant::now());
@@ -196,11 +197,18 @@ impl Hashes<'_> {
 }
 
 /// Waits until the voter has applied all committed entries. The downgrade state is the only linearizable read on etcd's peer port.
-pub(super) async fn voter_barrier(node: &NodeHandle, voter: &Member) -> Result<(), client::Error> {
+pub(super) async fn voter_barrier(
+    local: &LocalMember,
+    membership: &Membership,
+    voter: &Member,
+) -> Result<(), client::Error> {
     let mut result = Err(RpcError::MemberBadUrls.into());
     for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client =
-            Client { dialer: node.network().dialer(), url: &url, limit: request_timeout(node) };
+        let client = Client {
+            dialer: membership.network().dialer(),
+            url: &url,
+            limit: request_timeout(local),
+        };
         result = client.downgrade_enabled().await.map(drop);
         if result.is_ok() {
             break;
@@ -210,11 +218,18 @@ pub(super) async fn voter_barrier(node: &NodeHandle, voter: &Member) -> Result<(
 }
 
 /// Returns a peer URL that answers, and the duration of a request that costs the voter nothing.
-async fn voter_ping(node: &NodeHandle, voter: &Member) -> Result<(Url, Duration), client::Error> {
+async fn voter_ping(
+    local: &LocalMember,
+    membership: &Membership,
+    voter: &Member,
+) -> Result<(Url, Duration), client::Error> {
     let mut last_error = RpcError::MemberBadUrls.into();
     for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client =
-            Client { dialer: node.network().dialer(), url: &url, limit: request_timeout(node) };
+        let client = Client {
+            dialer: membership.network().dialer(),
+            url: &url,
+            limit: request_timeout(local),
+        };
         let began = Instant::now();
         match client.members().await {
             Ok(_) => return Ok((url, began.elapsed())),

@@ -11,7 +11,7 @@ use retcd_state_machine::cluster::Member;
 use retcd_telemetry::metrics;
 
 use super::request_timeout;
-use crate::node::NodeHandle;
+use crate::node::{Database, LocalMember, Reads};
 use crate::shadow::report::{Shadow, Usage, voters};
 
 /// The pause between two measurements grows from the first to the second of these.
@@ -27,7 +27,9 @@ struct Sample {
 
 /// Runs until it is dropped.
 pub(crate) async fn measure(
-    node: NodeHandle,
+    local: Arc<LocalMember>,
+    database: Arc<Database>,
+    reads: Arc<Reads>,
     reader: Reader,
     shadow: Arc<Shadow>,
     identities: Vec<tls::Settings>,
@@ -44,19 +46,19 @@ pub(crate) async fn measure(
             shadow.note_usage(id, Ok(Usage { cpu_cores, memory_bytes, database_bytes }));
         }
     };
-    while node.read_barrier().await.is_err() {
-        tokio::time::sleep(node.election_timeout()).await;
+    while reads.read_barrier().await.is_err() {
+        tokio::time::sleep(local.election_timeout()).await;
     }
     loop {
-        node.storage().measure().await;
+        database.storage().measure().await;
         let (memory_bytes, ..) = metrics::memory_and_files();
         let database_bytes = reader.size().total_bytes;
         note(
-            node.member_id(),
+            local.member_id(),
             Sample { cpu_seconds: metrics::cpu_seconds(), memory_bytes, database_bytes },
         );
-        for voter in voters(&reader, node.member_id()) {
-            match fetch(&mut dialers, &voter, request_timeout(&node)).await {
+        for voter in voters(&reader, local.member_id()) {
+            match fetch(&mut dialers, &voter, request_timeout(&local)).await {
                 Ok(sample) => note(voter.id, sample),
                 Err(error) => shadow.note_usage(voter.id, Err(error)),
             }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 
-use crate::node::NodeHandle;
+use crate::node::{LocalMember, Node, Status};
 use crate::services::Services;
 
 /// Short, because most attempts fail only while an entry is about to be applied. Doubles with each retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) struct Attempts<'a> {
-    node: &'a NodeHandle,
+    local: &'a LocalMember,
+    status: &'a Status,
     timeout: Duration,
     deadline: Duration,
     pause: Duration,
@@ -19,13 +20,14 @@ pub(super) struct Attempts<'a> {
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(services: &'a Services) -> Self {
-        let (node, timeout) = (&services.node, services.config.request_timeout());
-        Attempts { node, timeout, deadline: node.now() + timeout, pause: FIRST_PAUSE }
+        let Node { local, status, .. } = &services.node;
+        let timeout = services.config.request_timeout();
+        Attempts { local, status, timeout, deadline: local.now() + timeout, pause: FIRST_PAUSE }
     }
 
     /// Starts the timeout again.
     pub(super) fn extend_deadline(&mut self) {
-        self.deadline = self.node.now() + self.timeout;
+        self.deadline = self.local.now() + self.timeout;
     }
 
     /// Waits before the next attempt.
@@ -33,15 +35,15 @@ impl<'a> Attempts<'a> {
     /// # Errors
     /// The request has timed out.
     pub(super) async fn pause(&mut self) -> Result<(), RpcError> {
-        if self.node.now() >= self.deadline {
+        if self.local.now() >= self.deadline {
             return Err(self.timeout_error());
         }
         tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(self.node.poll_interval());
+        self.pause = (self.pause * 2).min(self.local.poll_interval());
         Ok(())
     }
 
     pub(super) fn timeout_error(&self) -> RpcError {
-        if self.node.leader().is_some() { RpcError::Timeout } else { RpcError::NoLeader }
+        if self.status.leader().is_some() { RpcError::Timeout } else { RpcError::NoLeader }
     }
 }

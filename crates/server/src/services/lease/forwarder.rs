@@ -19,10 +19,11 @@ use retcd_net::{Url, descriptors};
 use retcd_peer::client::{self, Client};
 use retcd_peer::{ConnectionPool, Ids, LeaseError};
 use retcd_ports::connection_limit::forwards_max;
-use retcd_replica::LeaseState;
+use retcd_replica::{LeaseState, Replica};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::node::NodeHandle;
+use crate::node::mailbox::ReplyTo;
+use crate::node::{LocalMember, Membership, Status};
 use crate::services::Services;
 
 /// The maximum number of renewal requests in flight. With more than one, a renewal is rarely queued for a whole round trip.
@@ -89,7 +90,7 @@ pub(super) async fn renew(services: &Arc<Services>, leases: &[i64]) -> Option<Ve
         queue.batches.push_back(Batch { leases: leases.to_vec(), ttls: sender });
         if queue.senders < SENDERS_MAX {
             queue.senders += 1;
-            tokio::spawn(services.node.critical(send_queued(services.clone())));
+            tokio::spawn(services.node.failures.critical(send_queued(services.clone())));
         }
     }
     ttls.await.ok()
@@ -102,11 +103,11 @@ pub(super) async fn time_to_live(
 ) -> Option<pb::LeaseTimeToLiveResponse> {
     let Services { node, forwarder, .. } = services;
     let ask = async {
-        let permit = tokio::time::timeout(node.peer_timeout(), forwarder.permits.acquire());
+        let permit = tokio::time::timeout(node.local.peer_timeout(), forwarder.permits.acquire());
         let _permit = permit.await.ok()?;
-        for url in node.leader_urls() {
+        for url in node.membership.leader_urls() {
             let limit = services.config.request_timeout();
-            let client = Client { limit, ..client_of(node, &url) };
+            let client = Client { limit, ..client_of(&node.local, &node.membership, &url) };
             match client.lease_time_to_live(request.id, request.keys, &forwarder.connections).await
             {
                 Ok(response) => return Some(response),
@@ -116,13 +117,20 @@ pub(super) async fn time_to_live(
         }
         None
     };
-    under_same_leader(node, ask).await
+    under_same_leader(&node.local, &node.status, &node.replica, ask).await
 }
 
 async fn send_queued(services: Arc<Services>) {
     while let Some(batches) = services.forwarder.take() {
         let leases: Vec<i64> = batches.iter().flat_map(|batch| &batch.leases).copied().collect();
-        let Some(ttls) = under_same_leader(&services.node, send(&services, &leases)).await else {
+        let Some(ttls) = under_same_leader(
+            &services.node.local,
+            &services.node.status,
+            &services.node.replica,
+            send(&services, &leases),
+        )
+        .await
+        else {
             continue;
         };
         let mut ttls = ttls.into_iter();
@@ -135,11 +143,11 @@ async fn send_queued(services: Arc<Services>) {
 
 async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let Services { node, forwarder, .. } = services;
-    let ids = Ids { cluster: node.cluster_id(), member: node.member_id() };
-    let term = node.replica().raft().term();
-    for url in node.leader_urls() {
+    let ids = Ids { cluster: node.local.cluster_id(), member: node.local.member_id() };
+    let term = node.replica.raft().term();
+    for url in node.membership.leader_urls() {
         if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
-            match client_of(node, &url)
+            match client_of(&node.local, &node.membership, &url)
                 .renew_leases(ids, term, leases, &forwarder.connections)
                 .await
             {
@@ -158,11 +166,14 @@ async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
 
 async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let Services { node, forwarder, .. } = services;
-    let urls = node.leader_urls();
+    let urls = node.membership.leader_urls();
     let renew_one = async |position: usize| {
         let _permit = forwarder.permits.acquire().await;
         for url in &urls {
-            match client_of(node, url).renew_lease(leases[position], &forwarder.connections).await {
+            match client_of(&node.local, &node.membership, url)
+                .renew_lease(leases[position], &forwarder.connections)
+                .await
+            {
                 Ok(ttl) => return (position, ttl.max(0)),
                 Err(client::Error::Lease(_)) => break,
                 Err(error) => tracing::debug!(%error, "could not renew a lease at the leader"),
@@ -172,14 +183,14 @@ async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     };
     let renewals = stream::iter(0..leases.len()).map(renew_one);
     let renewals = renewals.buffer_unordered(CONNECTIONS_MAX).collect::<Vec<_>>();
-    let (confirmation, renewed) = tokio::join!(node.confirm(), renewals);
+    let (confirmation, renewed) = tokio::join!(node.renewals.confirm(), renewals);
     let confirmation = confirmation.ok()?;
     let mut attempts = super::Attempts::new(services);
-    let mut states = node.replica().lease_states(confirmation, leases);
+    let mut states = node.replica.lease_states(confirmation, leases);
     // Wait for the entries up to the read index. Keep the same index: a fresh one could be ahead of this member every time.
     while states.iter().all(|state| *state == LeaseState::Undecided) {
         attempts.pause().await.ok()?;
-        states = node.replica().lease_states(confirmation, leases);
+        states = node.replica.lease_states(confirmation, leases);
     }
     let mut ttls = vec![0; leases.len()];
     for (position, ttl) in renewed {
@@ -190,20 +201,22 @@ async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     Some(ttls)
 }
 
-fn client_of<'a>(node: &'a NodeHandle, url: &'a Url) -> Client<'a> {
-    Client { dialer: node.network().dialer(), url, limit: node.peer_timeout() }
+fn client_of<'a>(local: &'a LocalMember, membership: &'a Membership, url: &'a Url) -> Client<'a> {
+    Client { dialer: membership.network().dialer(), url, limit: local.peer_timeout() }
 }
 
 /// Awaits a call to the leader, which may hang. Returns `None` if the leader or the term changes before the call completes.
 async fn under_same_leader<T>(
-    node: &NodeHandle,
+    local: &LocalMember,
+    status: &Status,
+    replica: &Replica<ReplyTo>,
     call: impl Future<Output = Option<T>>,
 ) -> Option<T> {
-    let (leader, term) = (node.leader()?, node.replica().raft().term());
+    let (leader, term) = (status.leader()?, replica.raft().term());
     let mut call = pin!(call);
     loop {
-        let result = tokio::time::timeout(node.poll_interval(), &mut call).await;
-        if node.leader() != Some(leader) || node.replica().raft().term() != term {
+        let result = tokio::time::timeout(local.poll_interval(), &mut call).await;
+        if status.leader() != Some(leader) || replica.raft().term() != term {
             return None;
         }
         if let Ok(result) = result {

@@ -118,16 +118,16 @@ impl KeepAlive {
     /// Fast path: renews a lease and writes the response. Returns false if that needs other members, a log entry or a permission check.
     fn renew_inline(&self, id: i64, output: &mut BytesMut) -> bool {
         let Services { node, reader, .. } = &*self.services;
-        if !node.replica().is_linearizable() || reader.auth_is_enabled() {
+        if !node.replica.is_linearizable() || reader.auth_is_enabled() {
             return false;
         }
         let header = self.header();
         retcd_failpoints::hit("beforeCheckpointInLeaseRenew");
-        let renewed = reader.lessor().keep_alive(id, node.now());
+        let renewed = reader.lessor().keep_alive(id, node.local.now());
         let Some(renewed) = renewed.ok().filter(|renewed| !renewed.needs_checkpoint_clear) else {
             return false;
         };
-        node.metrics().lease_renewed_total.increment();
+        node.local.metrics().lease_renewed_total.increment();
         write_response(&header, id, renewed.ttl_secs, output);
         true
     }

@@ -46,9 +46,9 @@ pub(super) async fn grant(
     let is_id_generated = request.id == 0;
     loop {
         if is_id_generated {
-            request.id = services.node.new_lease_id();
+            request.id = services.node.proposer.new_lease_id();
         }
-        let pending = services.node.propose_by(
+        let pending = services.node.proposer.propose_by(
             demand.author,
             Request::LeaseGrant,
             &encoded(&request),
@@ -73,6 +73,7 @@ pub(super) async fn revoke(
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
     services
         .node
+        .proposer
         .propose_by(author, Request::LeaseRevoke, &message, caller.as_ref())?
         .await
         .map(Answer::from)
@@ -90,13 +91,13 @@ pub(super) async fn time_to_live(
     if request.keys {
         // This member may not know yet which keys the lease has.
         if services.reader.auth_is_enabled() {
-            services.node.read_barrier().await?;
+            services.node.reads.read_barrier().await?;
         }
         meters =
             metering::admit_read(&services.calls, metadata, Action::ReadLease(request.id)).await?.1;
     }
-    let (response, revision) = if services.node.is_leader() {
-        services.node.read_barrier().await?;
+    let (response, revision) = if services.node.status.is_leader() {
+        services.node.reads.read_barrier().await?;
         read_time_to_live(services, request.id, request.keys)
     } else {
         let response = time_to_live_from_leader(services, &request).await?;
@@ -121,7 +122,7 @@ pub(super) fn read_time_to_live(
     let mut response = pb::LeaseTimeToLiveResponse { id, ttl: -1, ..Default::default() };
     let revision = services.reader.revision();
     let lessor = services.reader.lessor();
-    if let Some(lease) = lessor.time_to_live(id, services.node.now()) {
+    if let Some(lease) = lessor.time_to_live(id, services.node.local.now()) {
         response.ttl = lease.remaining_secs.unwrap_or(lease.granted_ttl_secs);
         response.granted_ttl = lease.granted_ttl_secs;
         if keys {
@@ -145,9 +146,9 @@ async fn time_to_live_from_leader(
             return Ok(pb::LeaseTimeToLiveResponse { header: None, ttl, ..response });
         }
         // The leader's report that a lease is gone is not enough: an etcd leader may have been deposed.
-        services.node.read_barrier().await.map_err(|_| attempts.timeout_error())?;
+        services.node.reads.read_barrier().await.map_err(|_| attempts.timeout_error())?;
         let (response, _) = read_time_to_live(services, request.id, request.keys);
-        if response.ttl < 0 || services.node.is_leader() {
+        if response.ttl < 0 || services.node.status.is_leader() {
             return Ok(response);
         }
         attempts.pause().await?;
@@ -156,7 +157,7 @@ async fn time_to_live_from_leader(
 
 pub(super) async fn leases(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
-    services.node.read_barrier().await?;
+    services.node.reads.read_barrier().await?;
     let caller = guard::authorize(&services.calls, metadata, Action::ReadAllLeases).await?;
     let leases =
         services.reader.lessor().leases().into_iter().map(|id| pb::LeaseStatus { id }).collect();

@@ -77,16 +77,16 @@ pub(in crate::services) async fn as_leader(
     confirmation: &mut Option<Confirmation>,
 ) -> Result<Vec<i64>, RpcError> {
     let node = &services.node;
-    let term = node.leading_term().ok_or(RpcError::NotLeader)?;
+    let term = node.status.leading_term().ok_or(RpcError::NotLeader)?;
     let confirmed = match confirmation.filter(|confirmed| confirmed.is_of_leader(term)) {
         Some(confirmed) => confirmed,
-        None => *confirmation.insert(node.confirm().await?),
+        None => *confirmation.insert(node.renewals.confirm().await?),
     };
     retcd_failpoints::hit("beforeCheckpointInLeaseRenew");
-    let mut renewed = node.renew_leases(confirmed, leases);
+    let mut renewed = node.renewals.renew_leases(confirmed, leases);
     let refused = leases.iter().zip(&renewed).filter(|(_, renewed)| renewed.is_none());
-    revoke_if_expired(&services.reader, refused.map(|(id, _)| *id), node.now(), |revoke| {
-        node.propose_expiry(term, revoke);
+    revoke_if_expired(&services.reader, refused.map(|(id, _)| *id), node.local.now(), |revoke| {
+        node.proposer.propose_expiry(term, revoke);
     });
     let checkpointed = leases.iter().zip(&renewed).filter_map(|(&id, renewed)| {
         let is_checkpointed = renewed.is_some_and(|renewed| renewed.needs_checkpoint_clear);
@@ -99,7 +99,7 @@ pub(in crate::services) async fn as_leader(
             renewed.take_if(|renewed| renewed.needs_checkpoint_clear && !is_cleared);
         }
     }
-    node.metrics().lease_renewed_total.add(renewed.iter().flatten().count() as u64);
+    node.local.metrics().lease_renewed_total.add(renewed.iter().flatten().count() as u64);
     Ok(renewed.into_iter().map(|renewed| renewed.map_or(0, |renewed| renewed.ttl_secs)).collect())
 }
 
@@ -110,7 +110,12 @@ async fn clear_checkpoints(
     checkpoints: Vec<pb::LeaseCheckpoint>,
 ) -> Result<(), RpcError> {
     let request = pb::LeaseCheckpointRequest { checkpoints };
-    services.node.propose(Request::LeaseCheckpoint, &encoded(&request), None)?.await.map(drop)
+    services
+        .node
+        .proposer
+        .propose(Request::LeaseCheckpoint, &encoded(&request), None)?
+        .await
+        .map(drop)
 }
 
 /// Whether a renewal may be forwarded to the leader.
@@ -154,10 +159,10 @@ async fn until_decided(
             }
             let confirmed = match confirmation {
                 Some(confirmed) => confirmed,
-                None => *confirmation.insert(node.confirm().await?),
+                None => *confirmation.insert(node.renewals.confirm().await?),
             };
             open = positions.iter().map(|position| leases[*position]).collect();
-            let mut states = node.replica().lease_states(confirmed, &open).into_iter();
+            let mut states = node.replica.lease_states(confirmed, &open).into_iter();
             positions.retain(|_| states.next() != Some(LeaseState::Gone));
             open = positions.iter().map(|position| leases[*position]).collect();
             if !open.is_empty() {
@@ -182,10 +187,10 @@ async fn authorize(
     let mut attempts = Attempts::new(services);
     let mut caller = guard::authenticate_with(&services.calls, credentials).await?;
     guard::check_authenticated(&services.calls, caller.as_ref())?;
-    let confirmation = node.confirm().await?;
+    let confirmation = node.renewals.confirm().await?;
     loop {
         let is_applied = reader.applied_index() >= confirmation.index();
-        if let Some(keys) = node.replica().unapplied_keys(confirmation, leases) {
+        if let Some(keys) = node.replica.unapplied_keys(confirmation, leases) {
             if caller.as_ref().is_some_and(|caller| caller.revision != reader.auth_revision()) {
                 caller = guard::authenticate_with(&services.calls, credentials).await?;
             }

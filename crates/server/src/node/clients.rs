@@ -1,0 +1,67 @@
+//! [`Clients`]: the waiting calls and the watch counters of the client threads.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use retcd_api::error::RpcError;
+use retcd_replica::Replica;
+use retcd_state_machine::watch;
+
+use super::channels::{Channels, RUNTIME};
+use super::local_member::{LocalMember, millis};
+use super::mailbox::{self, ReplyTo, WaitsFor};
+use super::status::Status;
+
+pub(crate) struct Clients {
+    pub(super) local: Arc<LocalMember>,
+    pub(super) channels: Arc<Channels>,
+    pub(super) status: Arc<Status>,
+    pub(super) replica: Arc<Replica<ReplyTo>>,
+    /// The counters of each client thread's watch hub.
+    pub(super) watch_counters: Box<[Mutex<watch::Counters>]>,
+}
+
+impl Clients {
+    /// Fails this thread's calls that are past their deadline with a timeout error.
+    pub(crate) fn expire_waiting(&self) {
+        mailbox::expire(millis(self.local.now()), |waits_for| match waits_for {
+            WaitsFor::Read => RpcError::Timeout,
+            WaitsFor::Apply => self.status.timeout_error(self.local.settings.request_timeout),
+        });
+        self.forget_cancelled();
+    }
+
+    /// Drops the requests of calls of this thread that have timed out, or whose clients have cancelled them.
+    pub(crate) fn forget_cancelled(&self) {
+        let mut cancelled = mailbox::take_cancelled(RUNTIME.get());
+        if !cancelled.is_empty() {
+            cancelled.sort_unstable();
+            self.replica.forget_reads(&cancelled);
+            self.channels
+                .scheduler()
+                .request_turn(|queue| queue.forget(cancelled, self.local.memory()));
+        }
+    }
+
+    /// Stores the counters of a client thread's watch hub.
+    pub(crate) fn set_watch_counters(&self, runtime: u16, counters: watch::Counters) {
+        *self.watch_counters[usize::from(runtime)].lock() = counters;
+    }
+
+    /// The sums over all watch hubs.
+    pub(crate) fn watch_counters(&self) -> watch::Counters {
+        let mut sum = watch::Counters::default();
+        for counters in &self.watch_counters {
+            let counters = *counters.lock();
+            sum.streams += counters.streams;
+            sum.watchers += counters.watchers;
+            sum.slow_watchers += counters.slow_watchers;
+            sum.events_sent += counters.events_sent;
+            sum.pending_events += counters.pending_events;
+            sum.pending_bytes += counters.pending_bytes;
+            let slowest = [sum.next_revision, counters.next_revision].into_iter().flatten().min();
+            sum.next_revision = slowest;
+        }
+        sum
+    }
+}

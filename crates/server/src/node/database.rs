@@ -1,0 +1,65 @@
+//! [`Database`]: requests to the storage thread. A failed hash or defragmentation halts the member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use retcd_api::error::RpcError;
+use retcd_http_server::memory_budget::Use;
+use retcd_storage_thread::{DiskSpace, Exporter, StorageHandle};
+
+use super::failure::Failures;
+use super::local_member::LocalMember;
+
+pub(crate) struct Database {
+    pub(super) local: Arc<LocalMember>,
+    pub(super) failures: Arc<Failures>,
+    pub(super) storage: StorageHandle,
+}
+
+impl Database {
+    pub(crate) fn storage(&self) -> &StorageHandle {
+        &self.storage
+    }
+
+    pub(crate) fn disk_space(&self) -> &DiskSpace {
+        self.storage.disk_space()
+    }
+
+    /// Flushes, and waits briefly until the records of compactions up to `revision` are removed. The hash at a
+    /// compacted revision is known only after the compaction has finished.
+    pub(crate) async fn finish_compaction(&self, revision: i64) -> Result<(), RpcError> {
+        const TIMEOUT: Duration = Duration::from_secs(2);
+        self.storage.flush_soon();
+        let finished = tokio::time::timeout(TIMEOUT, self.storage().compacted(revision)).await;
+        finished.unwrap_or(Ok(()))
+    }
+
+    pub(crate) async fn hash(&self) -> Result<u32, RpcError> {
+        self.storage.hash().await?.map_err(|failure| self.failures.fail(&failure))
+    }
+
+    pub(crate) async fn hash_kv(
+        &self,
+        revision: i64,
+    ) -> Result<retcd_state_machine::mvcc::HashKv, RpcError> {
+        self.storage.hash_kv(revision).await?.map_err(|error| self.failures.read_error(error))
+    }
+
+    pub(crate) async fn defragment(&self) -> Result<(), RpcError> {
+        self.storage.defragment().await?.map_err(|failure| self.failures.fail(&failure))
+    }
+
+    /// Exports the database to other members and to clients.
+    pub(crate) fn exporter(&self) -> Exporter {
+        Exporter::new(
+            self.storage.clone(),
+            self.local.metrics.clone(),
+            self.failures.damage().clone(),
+        )
+    }
+
+    /// Whether this member can write more entries, or at least keep them in memory.
+    pub(super) fn accepts_entries(&self) -> bool {
+        !self.disk_space().is_log_full() && !self.local.memory().is_used_up_by(Use::Unwritten)
+    }
+}

@@ -1,0 +1,100 @@
+//! [`LocalMember`]: this member's ids, settings, clock and metrics.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use retcd_http_server::memory_budget::MemoryBudget;
+use retcd_peer::Ids;
+use retcd_startup::member_profile::MemberProfile;
+use retcd_telemetry::metrics::Metrics;
+
+use crate::shadow::Shadow;
+
+/// The node's part of the configuration.
+pub(crate) struct NodeSettings {
+    pub(crate) profile: Arc<MemberProfile>,
+    pub(crate) shadow: Option<Arc<Shadow>>,
+    pub(crate) request_bytes_max: usize,
+    pub(crate) request_timeout: Duration,
+    /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).
+    pub(crate) peer_timeout: Duration,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) election_timeout: Duration,
+    /// An apply that takes longer is logged.
+    pub(crate) apply_warning: Duration,
+    /// Whether lease revocations are still accepted when the proposal queue refuses other requests as too many.
+    pub(crate) revokes_under_overload: bool,
+    pub(crate) memory: Arc<MemoryBudget>,
+}
+
+pub(crate) struct LocalMember {
+    pub(super) ids: Ids,
+    pub(super) settings: NodeSettings,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) started: Instant,
+    pub(super) started_since_boot: Duration,
+}
+
+impl LocalMember {
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.ids.cluster
+    }
+
+    pub(crate) fn member_id(&self) -> u64 {
+        self.ids.member
+    }
+
+    pub(crate) fn profile(&self) -> &MemberProfile {
+        &self.settings.profile
+    }
+
+    /// The findings of this member, if it is a shadow.
+    pub(crate) fn shadow(&self) -> Option<&Arc<Shadow>> {
+        self.settings.shadow.as_ref()
+    }
+
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
+        &self.settings.memory
+    }
+
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.settings.election_timeout
+    }
+
+    pub(crate) fn peer_timeout(&self) -> Duration {
+        self.settings.peer_timeout
+    }
+
+    /// How often a call that waits for other members checks the leader and the connections.
+    pub(crate) fn poll_interval(&self) -> Duration {
+        self.settings.heartbeat_interval / 2
+    }
+
+    /// The member's monotonic clock, used for leases and deadlines.
+    pub(crate) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// A cheaper [`now`](Self::now), accurate to a few milliseconds.
+    pub(crate) fn coarse_now(&self) -> Duration {
+        super::coarse_clock::since_boot().saturating_sub(self.started_since_boot)
+    }
+
+    /// Converts a time on the node's clock.
+    pub(super) fn instant(&self, time: Duration) -> Instant {
+        self.started + time
+    }
+
+    /// The time left until `time` on the node's clock; zero if it has passed.
+    pub(super) fn until(&self, time: Duration) -> Duration {
+        time.saturating_sub(self.now())
+    }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,178 @@
+//! [`Status`]: the leader, the term and this member's role.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use retcd_api::error::RpcError;
+use retcd_backup::Logged;
+use retcd_replica::Replica;
+use retcd_state_machine::cluster::MemberKind;
+use tokio::sync::Notify;
+
+use super::local_member::{LocalMember, millis};
+use super::mailbox::ReplyTo;
+use super::membership::Membership;
+
+/// How often a waiting call checks for a leader. This polls only local state.
+const LEADER_POLL: Duration = Duration::from_millis(5);
+
+/// Raft's part of a member's status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RaftStatus {
+    pub(crate) leader: Option<u64>,
+    pub(crate) term: u64,
+    pub(crate) committed: u64,
+    pub(crate) is_learner: bool,
+}
+
+pub(crate) struct Status {
+    pub(super) local: Arc<LocalMember>,
+    pub(super) membership: Arc<Membership>,
+    pub(super) replica: Arc<Replica<ReplyTo>>,
+    /// When the current leader was elected, in milliseconds of the node's clock; 0: never.
+    pub(super) leader_since: AtomicU64,
+    /// When the last leader was lost, in milliseconds of the node's clock.
+    pub(super) leaderless_since: AtomicU64,
+    /// The first entry of a term was applied.
+    pub(super) term_began: Notify,
+    /// A database of another member has replaced the state.
+    pub(super) database_installed: Notify,
+}
+
+impl Status {
+    pub(crate) fn summary(&self) -> RaftStatus {
+        RaftStatus {
+            leader: self.serving_leader(),
+            term: self.term(),
+            committed: self.replica.committed(),
+            is_learner: self.is_learner(),
+        }
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.replica.term()
+    }
+
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.replica.leader()
+    }
+
+    pub(crate) fn is_leader(&self) -> bool {
+        self.replica.is_leader()
+    }
+
+    pub(crate) fn leading_term(&self) -> Option<u64> {
+        self.replica.leading_term()
+    }
+
+    /// See [`Replica::serving_leader`](retcd_replica::Replica::serving_leader).
+    pub(crate) fn serving_leader(&self) -> Option<u64> {
+        self.replica.serving_leader().filter(|_| !self.is_learner_without_leader())
+    }
+
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.replica.is_sole_voter()
+    }
+
+    pub(crate) fn is_learner(&self) -> bool {
+        self.replica.is_learner()
+    }
+
+    /// Whether this member is a learner other than an observer.
+    pub(crate) fn is_promotable(&self) -> bool {
+        self.is_learner() && self.kind() != MemberKind::Observer
+    }
+
+    pub(crate) fn kind(&self) -> MemberKind {
+        self.replica.kind()
+    }
+
+    pub(crate) fn is_learner_without_leader(&self) -> bool {
+        // An observer forgets a silent leader by itself.
+        let is_silent =
+            || self.kind() != MemberKind::Observer && self.replica.raft().is_leader_silent();
+        self.is_learner() && (self.leader().is_none() || is_silent())
+    }
+
+    /// Whether this follower lags far behind, or is receiving a snapshot: an etcd leader does not reveal the lag while it sends one.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let Some(leader) = self.leader().filter(|id| *id != self.local.member_id()) else {
+            return false;
+        };
+        let receiving = &self.local.metrics.network_snapshot_receive_inflights_total;
+        self.replica.raft().lag().is_some()
+            || receiving.get([&format!("{leader:x}")]).is_some_and(|count| count.get() > 0.0)
+    }
+
+    /// The term at `index` in Raft's log, with the entry if it is still in memory.
+    pub(crate) fn logged(&self, index: u64) -> Option<Logged> {
+        let raft = self.replica.raft();
+        Some((raft.term_of(index)?, raft.entry(index).cloned()))
+    }
+
+    /// Waits until this member has applied the first entry of a new leader, which may be itself.
+    pub(crate) async fn term_began(&self) {
+        self.term_began.notified().await;
+    }
+
+    /// Completes when a database from another member is next installed, counted from this call rather than from the first poll.
+    pub(crate) fn database_installed(&self) -> impl Future<Output = ()> {
+        self.database_installed.notified()
+    }
+
+    /// Records the time of a leader change. `leader` is 0 if the leader was lost.
+    pub(super) fn note_leader(&self, leader: u64) {
+        let now = millis(self.local.now()).max(1);
+        if leader == 0 {
+            self.leaderless_since.store(now, Ordering::Relaxed);
+            return;
+        }
+        self.leader_since.store(now, Ordering::Relaxed);
+        self.local.metrics.server_leader_changes_seen_total.increment();
+    }
+
+    /// Whether there has been no leader for three election timeouts. Streams that require a leader are then closed.
+    pub(crate) fn has_lost_leader(&self) -> bool {
+        if self.serving_leader().is_some() {
+            return false;
+        }
+        let since = Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed));
+        self.local.now().saturating_sub(since) >= 3 * self.local.settings.election_timeout
+    }
+
+    /// Waits for a leader, as long as an election may be in progress.
+    ///
+    /// # Errors
+    /// [`RpcError::NoLeader`] when too few members are connected, or after an election timeout without a leader.
+    pub(crate) async fn next_leader(&self) -> Result<(), RpcError> {
+        while self.leader().is_none() {
+            let since = Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed));
+            let is_over =
+                self.local.now().saturating_sub(since) >= self.local.settings.election_timeout;
+            if is_over || !self.membership.has_quorum() {
+                return Err(RpcError::NoLeader);
+            }
+            tokio::time::sleep(LEADER_POLL).await;
+        }
+        Ok(())
+    }
+
+    /// The error of a request that was proposed `waited` ago and is not applied yet.
+    pub(super) fn timeout_error(&self, waited: Duration) -> RpcError {
+        let started = self.local.now().saturating_sub(waited);
+        let elected = self.leader_since.load(Ordering::Relaxed);
+        let lost = Duration::from_millis(elected).saturating_sub(2 * self.local.election_timeout());
+        if elected != 0 && started > lost && started < Duration::from_millis(elected) {
+            return RpcError::TimeoutDueToLeaderFail;
+        }
+        let is_connected = match self.leader() {
+            None => true,
+            Some(leader) if leader == self.local.ids.member => {
+                self.membership.has_quorum_since(waited)
+            }
+            Some(leader) => self.membership.is_connected_since(leader, waited),
+        };
+        if is_connected { RpcError::Timeout } else { RpcError::TimeoutDueToConnectionLost }
+    }
+}
