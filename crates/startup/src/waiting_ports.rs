@@ -32,7 +32,7 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections per listener. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
 
-/// Serves the ports from the first [`set_reason`](Self::set_reason) until it is dropped.
+/// Serves the ports from the first `set_reason` until it is dropped.
 pub struct WaitingPorts<'a> {
     config: &'a Config,
     listeners: &'a [ClientListener],

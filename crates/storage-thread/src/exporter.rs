@@ -85,7 +85,7 @@ impl Exporter {
     /// A client that reads slowly keeps the pages of its state in use for as long as it takes: see [`Pinned`].
     ///
     /// # Errors
-    /// As [`for_member`](Self::for_member), and when there are too many exports to clients, or too little memory.
+    /// As `for_member`, and when there are too many exports to clients, or too little memory.
     pub async fn for_client(&self, destination: Destination) -> Result<Export, RpcError> {
         let permits = self.storage.exports().to_clients.clone();
         let permit = permits.try_acquire_owned().map_err(|_| {

@@ -44,6 +44,7 @@ impl Default for Exports {
 impl Exports {
     /// The lowest index of a state that is being sent to a member, or was sent recently. The log must keep the entries
     /// after it. The commit loop calls this in every turn.
+    #[inline]
     pub fn lowest_index(&self) -> Option<u64> {
         let mut holds = self.holds.lock();
         if holds.is_empty() { None } else { lowest(&mut holds, Instant::now()) }
@@ -72,7 +73,7 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Marks the database as sent. The hold then lasts for another [`LINGER`].
+    /// Marks the database as sent. The hold then lasts for another `LINGER`.
     pub fn complete(self) {
         self.complete_at(Instant::now());
     }

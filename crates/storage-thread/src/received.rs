@@ -41,7 +41,7 @@ const TEMPORARY_PREFIX: &str = "tmp.";
 /// Then all other received databases are removed. `initial`: the member's log.
 ///
 /// # Errors
-/// The database is older than the snapshot and none was received for it ([`Error::Missing`]); a file of unknown format;
+/// The database is older than the snapshot and none was received for it; a file of unknown format;
 /// I/O.
 pub fn recover(
     layout: &Layout,
