@@ -13,11 +13,11 @@ use retcd_state_machine::backend::Failure;
 use retcd_storage::wal::WRITES_MAX;
 use retcd_telemetry::metrics::Counter;
 
-use super::background_commit::ParkedRuntime;
 use super::environment::ServerEnvironment;
 use super::handle::Node;
 use super::inline_commit;
 use super::mailbox::ReplyTo;
+use super::parked_runtime::ParkedRuntime;
 use super::short_timer::ShortTimer;
 
 pub(crate) struct Committer {

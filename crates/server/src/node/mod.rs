@@ -43,6 +43,7 @@ mod leadership;
 mod local_member;
 pub(crate) mod mailbox;
 mod membership;
+mod parked_runtime;
 pub(crate) mod peers;
 pub(crate) mod proposals;
 mod proposer;

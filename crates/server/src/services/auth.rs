@@ -13,8 +13,8 @@ use retcd_http_server::grpc::Metadata;
 use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::{Tokens, random_letters};
 
+use super::Services;
 use super::kv::encoded;
-use super::{Services, required_auth};
 use crate::calls::{Answer, decode, guard};
 use crate::node::Request;
 
@@ -33,7 +33,7 @@ pub(super) async fn unary(
         Rpc::UserChangePassword => call.user_change_password(decode(message)?).await,
         Rpc::AuthEnable => call.propose::<pb::AuthEnableRequest>(To::AuthEnable, message).await,
         Rpc::AuthDisable => {
-            required_auth::check_disable(services)?;
+            check_disable(services)?;
             call.propose::<pb::AuthDisableRequest>(To::AuthDisable, message).await
         }
         Rpc::AuthStatus => call.propose::<pb::AuthStatusRequest>(To::AuthStatus, message).await,
@@ -160,4 +160,13 @@ async fn authenticate(
         let answer = pb::AuthenticateResponse { header: None, token };
         return Ok(Answer::at(response.revision, answer.encode_to_vec()));
     }
+}
+
+/// Refuses `auth disable`, which a member with `--auth-file` would undo.
+fn check_disable(services: &Services) -> Result<(), RpcError> {
+    if services.config.auth_file.is_none() {
+        return Ok(());
+    }
+    let text = "etcdserver: authentication is required; to disable it, first restart all members without --auth-file";
+    Err(RpcError::other(Code::FailedPrecondition, text))
 }

@@ -8,7 +8,7 @@
 
 use prost::Message;
 use retcd_api::authpb::{Permission, UserAddOptions};
-use retcd_api::error::{Code, RpcError};
+use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_startup::auth_file;
 use retcd_state_machine::auth::{Identity, ROOT};
@@ -18,15 +18,6 @@ use retcd_tokens::auth_file::{AuthFile, Role, User};
 use super::{Services, auth};
 use crate::calls::decode;
 use crate::node::Request;
-
-/// Refuses `auth disable`, which this member would undo.
-pub(super) fn check_disable(services: &Services) -> Result<(), RpcError> {
-    if services.config.auth_file.is_none() {
-        return Ok(());
-    }
-    let text = "etcdserver: authentication is required; to disable it, first restart all members without --auth-file";
-    Err(RpcError::other(Code::FailedPrecondition, text))
-}
 
 /// Enables authentication again if it was disabled through a member without the flag. Runs until it is dropped.
 pub(crate) async fn keep_enabled(services: &Services) {
