@@ -1,6 +1,7 @@
 //! The global flags, from the command line and the environment, and the client that they describe.
 
 use std::cell::Cell;
+use std::pin::Pin;
 use std::time::Duration;
 
 use retcd_client::{Client, Config, Error};
@@ -134,7 +135,11 @@ impl Session {
     }
 
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        self.runtime.block_on(work)
+        let mut output = None;
+        // With a trait object, tokio's scheduler is compiled once instead of once per command.
+        let work: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async { output = Some(work.await) });
+        self.runtime.block_on(work);
+        output.expect("the future has completed")
     }
 
     pub(crate) fn print(&self, reply: &Reply<'_>) -> Result<(), Failure> {

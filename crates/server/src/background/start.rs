@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, FutureExt};
 use retcd_config::{AutoCompaction, Config, Gate};
 use retcd_state_machine::Reader;
 use retcd_storage::encryption::Keys;
@@ -122,6 +123,8 @@ pub(crate) fn start(
 }
 
 /// Spawns tasks so that a panic in any of them fails the member.
+///
+/// They are boxed, so that tokio's task code is compiled once instead of once per task.
 struct Tasks<'a> {
     failures: &'a Arc<Failures>,
     tracker: &'a TaskTracker,
@@ -130,10 +133,14 @@ struct Tasks<'a> {
 
 impl Tasks<'_> {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tracker.spawn(self.failures.critical(task));
+        self.tracker.spawn(self.failures.critical(task.boxed()));
     }
 
     fn until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.boxed_until_stop(task.boxed());
+    }
+
+    fn boxed_until_stop(&self, task: BoxFuture<'static, ()>) {
         let stop = self.stop.clone();
         self.spawn(async move { stop.run_until_cancelled(task).await.unwrap_or_default() });
     }
