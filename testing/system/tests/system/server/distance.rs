@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::fixture::{client_of, enable_auth, etcdctl_of, in_time, is_ours, put, revision, until};
-use crate::{slow_transactions, tls_members};
+use crate::server::{slow_transactions, tls_members};
 
 /// Long enough that a busy test machine causes no election.
 const PATIENT: [&str; 4] = ["--heartbeat-interval", "200", "--election-timeout", "2000"];

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Splits `line` at spaces. Returns once all injectors have exited too, since they share standard error.
 fn bench(line: &str, more: &[&str]) -> Output {
     let dir = tempfile::tempdir().unwrap();
-    let mut command = Command::new(retcd_testkit::binary("etcd-bench"));
+    let mut command = Command::new(binary("etcd-bench"));
     let output = command.args(line.split(' ')).args(more).current_dir(&dir).output().unwrap();
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "files were left behind");
     output

@@ -17,7 +17,7 @@ fn compare(server: &str, arguments: &[&str]) -> Output {
 
 fn compare_for(duration: &str, server: &str, arguments: &[&str]) -> Output {
     let data = tempfile::tempdir().unwrap();
-    Command::new(retcd_testkit::binary("etcd-bench"))
+    Command::new(binary("etcd-bench"))
         .args(["compare", "--a", server, "--b", server, "-o", "json", "--rounds", "1"])
         .args(["--duration", duration, "--warm-up", "50ms", "--dir"])
         .arg(data.path())
@@ -173,7 +173,7 @@ fn refusals_of_a_neighbour_are_no_errors() {
         ])
         .output();
     assert!(set.unwrap().status.success());
-    let output = Command::new(retcd_testkit::binary("etcd-bench"))
+    let output = Command::new(binary("etcd-bench"))
         .args(["neighbour", "-o", "json", "--endpoints", &free.endpoint(), "--rate=100"])
         .args(["--limited-endpoints", &limited.endpoint(), "--limit=5", "--factor=100"])
         .args(["--turns=1", "--duration=300ms", "--warm-up=50ms"])
@@ -188,10 +188,8 @@ fn refusals_of_a_neighbour_are_no_errors() {
 
 #[test]
 fn a_rate_for_kubernetes_is_an_error() {
-    let output = Command::new(retcd_testkit::binary("etcd-bench"))
-        .args(["kubernetes", "--rate", "100"])
-        .output()
-        .unwrap();
+    let output =
+        Command::new(binary("etcd-bench")).args(["kubernetes", "--rate", "100"]).output().unwrap();
     assert!(!output.status.success());
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.contains("the rate follows from --nodes and --rate-factor"), "{text}");
@@ -212,7 +210,7 @@ fn reads_of_missing_keys_are_errors() {
 fn a_refused_connection_is_an_error() {
     let port = Port::reserve();
     let endpoint = port.address();
-    let output = Command::new(retcd_testkit::binary("etcd-bench"))
+    let output = Command::new(binary("etcd-bench"))
         .args(["put", "--endpoints", &endpoint, "--duration", "100ms"])
         .output()
         .unwrap();
@@ -224,7 +222,7 @@ fn a_refused_connection_is_an_error() {
 #[test]
 fn the_floor_needs_no_server() {
     let data = tempfile::tempdir().unwrap();
-    let output = Command::new(retcd_testkit::binary("etcd-bench"))
+    let output = Command::new(binary("etcd-bench"))
         .args(["floor", "-o", "json", "--conns", "1", "--clients", "1"])
         .args(["--duration", "100ms", "--warm-up", "20ms", "--dir"])
         .arg(data.path())

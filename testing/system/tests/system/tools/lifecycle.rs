@@ -12,7 +12,7 @@ const SEEDS: &[u64] = &[382, 826, 920];
 
 /// Runs the tester on the programs in a directory. Returns its exit code and its output.
 fn tester(programs: &Path, output: &Path, args: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(retcd_testkit::binary("etcd-lifecycle"));
+    let mut command = Command::new(binary("etcd-lifecycle"));
     command.env("ETCD_PROGRAMS", programs).args(args).arg("--output").arg(output);
     let ended = command.output().expect("the tester can be started");
     let text = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
@@ -105,7 +105,7 @@ fn a_server_that_loses_its_data_is_found_and_its_story_is_shrunk() {
 
 #[test]
 fn a_directory_with_other_programs_is_refused() {
-    let mut command = Command::new(retcd_testkit::binary("etcd-lifecycle"));
+    let mut command = Command::new(binary("etcd-lifecycle"));
     command.env("ETCD_REAL", own_programs()).args(["run", "--stories=1"]);
     let ended = command.output().unwrap();
     assert_eq!(ended.status.code(), Some(2));
