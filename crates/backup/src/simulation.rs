@@ -16,6 +16,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
+use retcd_testkit::fixture::Numbers;
 use tokio::task::JoinHandle;
 use tokio_stream::{Stream, StreamExt};
 
@@ -793,17 +794,6 @@ fn an_empty_directory_is_filled_while_the_member_runs_but_not_after_its_start() 
         assert_eq!(cluster.problem(1), None);
         cluster.expect_whole(None).await;
     });
-}
-
-/// A small generator of numbers, so that each run is the same.
-struct Numbers(u64);
-
-impl Numbers {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
 }
 
 #[test]

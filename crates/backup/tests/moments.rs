@@ -20,6 +20,7 @@ use retcd_conversion::Recipient;
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::{Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
+use retcd_testkit::fixture::Numbers;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -174,17 +175,6 @@ fn settings(keys: Option<Keys>) -> Settings {
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
-}
-
-/// A small generator of numbers, so that each run is the same.
-struct Numbers(u64);
-
-impl Numbers {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
 }
 
 #[test]

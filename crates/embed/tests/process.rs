@@ -3,10 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd::client::{Put, Suffrage, Watch};
 use retcd::{Cluster, Config, Error, Member};
+use retcd_testkit::wait::{equal, until};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
@@ -128,11 +129,7 @@ async fn nothing_stays_of_members_that_were_dropped() {
 
     // The tasks of the last client, which owns its member, end by themselves.
     drop((watches, clients));
-    let begun = Instant::now();
-    while Process::now() != before && begun.elapsed() < retcd_testkit::TIMEOUT {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    assert_eq!(Process::now(), before);
+    until(retcd_testkit::TIMEOUT, async || equal(&Process::now(), &before)).await;
 
     a_panic_ends_only_its_member().await;
 }

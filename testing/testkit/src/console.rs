@@ -1,11 +1,12 @@
 //! A running `etcdctl console`, and a client of it in the place of a browser.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::process::Command;
 
 use serde_json::Value;
 
+use crate::http::Request;
+use crate::wait::Deadline;
 use crate::{Process, TIMEOUT};
 
 pub struct Console {
@@ -23,13 +24,12 @@ impl Console {
     /// # Errors
     /// The last lines of a command that prints no URL, or the reason why there is no session.
     pub fn start(command: &mut Command) -> Result<Self, String> {
-        let (mut process, deadline) =
-            (Process::spawn(command), std::time::Instant::now() + TIMEOUT);
+        let (mut process, deadline) = (Process::spawn(command), Deadline::after(TIMEOUT));
         while !process.stdout().ends_with(b"\n") {
-            if process.ended().is_some() || std::time::Instant::now() > deadline {
+            if process.ended().is_some() || deadline.has_passed() {
                 return Err(process.last_lines(3));
             }
-            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::thread::sleep(deadline.pause());
         }
         let url = String::from_utf8_lossy(&process.stdout()).trim().replace("http://", "");
         let (address, token) = url.split_once("/console/#token=").ok_or_else(|| url.clone())?;
@@ -71,19 +71,7 @@ impl Console {
         headers: &str,
         body: &str,
     ) -> io::Result<(u16, String)> {
-        let mut stream = TcpStream::connect(&self.address)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(
-            stream,
-            "{method} {path} HTTP/1.0\r\n{headers}Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        )?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-        Ok((
-            head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0),
-            body.to_owned(),
-        ))
+        let request = Request { method, path, headers, body, timeout: TIMEOUT };
+        request.send(&self.address).map(|response| (response.status, response.body))
     }
 }

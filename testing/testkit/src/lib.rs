@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   Process     a program whose output can be waited for
+//!   Server      the flags, ports and directory of a server, on which Member and Cluster build
 //!   Tool        etcdctl, run to its end              Member    a cluster of one member
 //!   Cluster     servers that form a cluster: stopped, killed, paused, restarted, added, replaced
 //!   Links       the network between members: partitions, delays, loss, in each direction
@@ -11,6 +12,9 @@
 //!   Workload    clients that record their operations ─► history ─► checkers
 //!   Holders     clients that take locks and win elections ─► checkers
 //! ```
+//!
+//! [`wait`] has deadlines, [`http`] requests and metrics, [`Authority`] certificates, and
+//! [`fixture`] clients, users and assertions.
 //!
 //! Beside them stand documents that are generated from the code ([`generated_page`], [`Manual`]).
 //!
@@ -39,7 +43,9 @@ mod console;
 mod disks;
 mod dns;
 mod documents;
+pub mod fixture;
 mod go;
+pub mod http;
 mod lease_keeper;
 mod links;
 mod manual;
@@ -49,8 +55,10 @@ mod process;
 mod proxy;
 mod relay;
 mod secrets;
+mod server;
 mod skip;
 mod tool;
+pub mod wait;
 mod workload;
 
 pub use authority::Authority;
@@ -71,6 +79,7 @@ pub use process::Process;
 pub use proxy::GrpcProxy;
 pub use relay::{Mode as RelayMode, Relay};
 pub use secrets::files_with;
+pub use server::{Server, ServerFlags, clean_command, start_server};
 pub use skip::{skip, skip_without};
 pub use tool::{Outcome, Tool};
 pub use workload::{HolderReport, Holders, Load, Report, Workload};

@@ -3,23 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tempfile::TempDir;
-
-use crate::{Port, Process, TIMEOUT};
-
-/// etcd's log message when it accepts clients.
-const READY: &str = "ready to serve client requests";
+use crate::{Process, Server, TIMEOUT, start_server};
 
 /// A single-member cluster.
 #[derive(Debug)]
 pub struct Member {
-    binary: PathBuf,
-    args: Vec<String>,
-    client_port: Port,
-    /// Reserved also while the member is down.
-    _peer_port: Port,
+    command: Command,
     process: Process,
-    dir: TempDir,
+    server: Server,
 }
 
 impl Member {
@@ -28,11 +19,7 @@ impl Member {
     /// # Panics
     /// It does not start in time.
     pub fn start(binary: &Path, extra_args: &[&str]) -> Self {
-        Self::start_in(
-            TempDir::new().expect("a temporary directory can be made"),
-            binary,
-            extra_args,
-        )
+        Self::start_as(Server::new("m1"), binary, extra_args)
     }
 
     /// Starts a server on data that is there already: `fill` puts it into the directory `data` of the given one.
@@ -40,38 +27,28 @@ impl Member {
     /// # Panics
     /// It does not start in time.
     pub fn start_on(binary: &Path, extra_args: &[&str], fill: impl FnOnce(&Path)) -> Self {
-        let dir = TempDir::new().expect("a temporary directory can be made");
-        fill(dir.path());
-        Self::start_in(dir, binary, extra_args)
+        let server = Server::new("m1");
+        fill(server.dir());
+        Self::start_as(server, binary, extra_args)
     }
 
-    fn start_in(dir: TempDir, binary: &Path, extra_args: &[&str]) -> Self {
-        let (client_port, peer_port) = (Port::reserve(), Port::reserve());
-        let (client_url, peer_url) = (client_port.url(), peer_port.url());
-        let data_dir = dir.path().join("data").display().to_string();
-        let initial_cluster = format!("m1={peer_url}");
-        let own_args = [
-            ["--name", "m1"],
-            ["--data-dir", &data_dir],
-            ["--listen-client-urls", &client_url],
-            ["--advertise-client-urls", &client_url],
-            ["--listen-peer-urls", &peer_url],
-            ["--initial-advertise-peer-urls", &peer_url],
-            ["--initial-cluster", &initial_cluster],
-        ];
-        let args: Vec<String> =
-            own_args.as_flattened().iter().chain(extra_args).map(ToString::to_string).collect();
-        let process = start_server(binary, &args);
-        Member { binary: binary.to_owned(), args, client_port, _peer_port: peer_port, process, dir }
+    /// Starts a server whose name, URLs or data directory the test has chosen.
+    ///
+    /// # Panics
+    /// It does not start in time.
+    pub fn start_as(server: Server, binary: &Path, extra_args: &[&str]) -> Self {
+        let mut command = server.single_member(binary);
+        let process = start_server(command.args(extra_args));
+        Member { command, process, server }
     }
 
     /// `host:port` for clients.
     pub fn endpoint(&self) -> String {
-        self.client_port.address()
+        self.server.client.address()
     }
 
     pub fn data_dir(&self) -> PathBuf {
-        self.dir.path().join("data")
+        self.server.flags.data_dir.clone()
     }
 
     /// The running server.
@@ -93,12 +70,6 @@ impl Member {
 
     fn start_again(&mut self) {
         self.process.wait(TIMEOUT);
-        self.process = start_server(&self.binary, &self.args);
+        self.process = start_server(&mut self.command);
     }
-}
-
-fn start_server(binary: &Path, args: &[String]) -> Process {
-    let mut process = Process::spawn(Command::new(binary).args(args));
-    process.expect(READY, TIMEOUT);
-    process
 }

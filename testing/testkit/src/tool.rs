@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::{Process, TIMEOUT};
+use crate::{Process, TIMEOUT, clean_command};
 
 /// `etcdctl`, or a program with the same command line.
 #[derive(Debug, Clone)]
@@ -38,12 +38,7 @@ impl Tool {
     /// The command line with the endpoint and `args`. Of the variables that etcdctl reads, only those of
     /// [`Self::with_env`] are set.
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ETCDCTL_") {
-                command.env_remove(name);
-            }
-        }
+        let mut command = clean_command(&self.binary);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.args(["--endpoints", &self.endpoint]).args(args);
         command

@@ -1,13 +1,7 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use retcd_testkit::{Authority, BucketFaults, BucketServer, Relay};
 use tempfile::TempDir;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::*;
 
@@ -321,17 +315,9 @@ async fn proxies_are_used_by_the_usual_variables() {
 async fn a_private_authority_is_trusted_if_it_is_named() {
     let authority = Authority::new();
     authority.sign("store", &["127.0.0.1"]);
-    let certificate = CertificateDer::from_pem_file(authority.path("store.crt")).unwrap();
-    let key = PrivateKeyDer::from_pem_file(authority.path("store.key")).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate], key)
-        .unwrap();
     let server = BucketServer::start();
     let address = server.url().trim_start_matches("http://").to_owned();
-    let relay = Relay::start_with(&address, Some(TlsAcceptor::from(Arc::new(config)))).await;
+    let relay = Relay::start_with(&address, Some(authority.acceptor("store", &[], false))).await;
     let url = format!("https://{}", relay.endpoint());
     let file = authority.file("ca.crt");
     let trusting = with(&server, &[("AWS_ENDPOINT_URL", &url), ("AWS_CA_BUNDLE", &file)]);

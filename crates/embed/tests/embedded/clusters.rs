@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use retcd::client::{Consistency, Get, Put};
 use retcd::{Cluster, Config, Error, Member};
+use retcd_testkit::TIMEOUT;
+use retcd_testkit::wait::{ensure, equal, in_time, until};
 
-use crate::{hangs, in_time, until, value};
+use crate::{hangs, value};
 
 async fn start(size: usize) -> Cluster {
     in_time(Cluster::start(size)).await.unwrap()
@@ -51,7 +53,10 @@ async fn a_leader_that_is_paused_or_whose_disk_hangs_is_replaced() {
     // Whether it is answered depends on how soon the next term begins, which has to be written.
     let client = slow.client();
     tokio::spawn(async move { client.put(Put::new("a", "2")).await });
-    until(async || cluster.leader().await.unwrap().name() != slow.name()).await;
+    until(TIMEOUT, async || {
+        ensure(cluster.leader().await.unwrap().name() != slow.name(), "the leader stays")
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -62,9 +67,9 @@ async fn the_clock_ends_a_lease_on_all_members() {
     client.put(Put::new("a", "1").lease(lease)).await.unwrap();
     cluster.leader().await.unwrap().kill().await;
     // A busy machine may cause another election, which gives the lease its time again.
-    until(async || {
+    until(TIMEOUT, async || {
         cluster.advance_clock(Duration::from_secs(601)).await.unwrap();
-        value(&client, "a").await.is_none()
+        equal(&value(&client, "a").await, &None)
     })
     .await;
 }
@@ -122,10 +127,8 @@ async fn a_damaged_member_replaces_itself_within_the_process() {
     std::os::unix::fs::FileExt::write_all_at(&file, b"XXXX", middle as u64).unwrap();
 
     let (client, old) = (member.client(), || Get::key("a").at(first));
-    until(async || {
-        client.range(old()).await.inspect(|reply| assert_eq!(reply.kvs[0].value, large)).is_ok()
-    })
-    .await;
+    let reply = until(TIMEOUT, async || client.range(old()).await).await;
+    assert_eq!(reply.kvs[0].value, large);
     assert_ne!(member.id().unwrap(), old_id);
 }
 
@@ -163,7 +166,10 @@ async fn nothing_acknowledged_is_lost_to_any_fault() {
             3 => leader.fail_disk(),
             _ => in_time(leader.stop()).await.unwrap(),
         }
-        until(async || cluster.leader().await.unwrap().name() != leader.name()).await;
+        until(TIMEOUT, async || {
+            ensure(cluster.leader().await.unwrap().name() != leader.name(), "the leader stays")
+        })
+        .await;
         cluster.heal();
         in_time(leader.restart()).await.unwrap();
         value(&leader.client(), "caught up").await;

@@ -11,9 +11,10 @@ use retcd::client::api::etcdserverpb::{
 };
 use retcd::client::{Client, Get, LeaseId, Put, Tls, Watch};
 use retcd::{Config, Error, Member};
-use retcd_testkit::{Tool, binary};
+use retcd_testkit::wait::{equal, in_time, until};
+use retcd_testkit::{TIMEOUT, Tool, binary};
 
-use crate::{hangs, in_time, until, value};
+use crate::{hangs, value};
 
 async fn start(config: Config) -> Member {
     in_time(Member::start(config)).await.unwrap()
@@ -226,8 +227,10 @@ async fn a_member_joins_by_sockets_and_learns_of_its_removal() {
     let first = start(reachable("first", &one).strict_reconfig_check(false)).await;
     first.client().put(Put::new("a", "1")).await.unwrap();
     let second = start(reachable("second", &other).join([&one])).await;
-    until(async || second.client().range(Get::key("a")).await.is_ok_and(|reply| reply.count == 1))
-        .await;
+    until(TIMEOUT, async || {
+        equal(&second.client().range(Get::key("a")).await.map(|reply| reply.count), &Ok(1))
+    })
+    .await;
     first.client().member_remove(second.id().unwrap()).await.unwrap();
     assert_eq!(in_time(second.wait()).await, Err(Error::Removed));
 }

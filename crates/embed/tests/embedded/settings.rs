@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use retcd::client::{Error as ClientError, Get, Put, RpcError};
 use retcd::{AutoCompaction, ClusterState, Config, Console, Error, Member, Metrics, TlsVersion};
-
-use crate::until;
+use retcd_testkit::TIMEOUT;
+use retcd_testkit::wait::{equal, until};
 
 #[tokio::test]
 async fn every_kind_of_setting_is_understood() {
@@ -45,11 +45,9 @@ async fn every_kind_of_setting_is_understood() {
     for _ in 0..2 {
         client.put(Put::new("a", "1")).await.unwrap();
     }
-    until(async || {
-        matches!(
-            client.range(Get::key("a").at(2)).await,
-            Err(ClientError::Rpc(RpcError::Compacted))
-        )
+    until(TIMEOUT, async || {
+        let error = client.range(Get::key("a").at(2)).await.err();
+        equal(&error, &Some(ClientError::Rpc(RpcError::Compacted)))
     })
     .await;
 }

@@ -4,11 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SerialNumber, date_time_ymd,
-};
+use retcd_testkit::Authority;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::ProtocolVersion;
@@ -16,69 +12,13 @@ use tokio_rustls::rustls::ProtocolVersion;
 use super::*;
 use crate::Stream;
 
-/// An authority and the files that it has made.
-struct Authority {
-    dir: tempfile::TempDir,
-    issuer: Issuer<'static, KeyPair>,
-}
-
-impl Authority {
-    fn new() -> Self {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().unwrap();
-        let name = format!("authority {:02x?}", &key.public_key_raw()[1..9]);
-        params.distinguished_name.push(DnType::CommonName, name);
-        let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
-        Authority { dir, issuer: Issuer::new(params, key) }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    /// Makes `NAME.pem` and `NAME.key`, for these hosts. The common name is the name.
-    fn sign(&self, name: &str, serial: u64, hosts: &[&str]) {
-        let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
-        let mut params = CertificateParams::new(hosts).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.serial_number = Some(SerialNumber::from(serial));
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().unwrap();
-        let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        fs::write(self.path(&format!("{name}.pem")), certificate.pem()).unwrap();
-        fs::write(self.path(&format!("{name}.key")), key.serialize_pem()).unwrap();
-    }
-
-    fn revoke(&self, serial: u64) -> rcgen::CertificateRevocationList {
-        let entry = RevokedCertParams {
-            serial_number: SerialNumber::from(serial),
-            revocation_time: date_time_ymd(2020, 1, 1),
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(2021, 1, 1),
-            crl_number: SerialNumber::from(1),
-            issuing_distribution_point: None,
-            revoked_certs: vec![entry],
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        list.signed_by(&self.issuer).unwrap()
-    }
-
-    /// Settings that show this certificate and trust this authority.
-    fn settings(&self, name: &str) -> Settings {
-        Settings {
-            cert_file: self.path(&format!("{name}.pem")),
-            key_file: self.path(&format!("{name}.key")),
-            trusted_ca_file: self.path("ca.pem"),
-            ..Settings::default()
-        }
+/// Settings that show a certificate of this CA and trust the CA.
+fn settings_of(authority: &Authority, name: &str) -> Settings {
+    Settings {
+        cert_file: authority.path(&format!("{name}.crt")),
+        key_file: authority.path(&format!("{name}.key")),
+        trusted_ca_file: authority.path("ca.crt"),
+        ..Settings::default()
     }
 }
 
@@ -127,22 +67,26 @@ fn reason(result: Result<Stream, Rejected>) -> String {
 #[tokio::test]
 async fn both_sides_are_authenticated() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1", "localhost"]);
-    authority.sign("client", 2, &[]);
-    let acceptor = Acceptor::new(&authority.settings("server"), &["h2", "http/1.1"], true).unwrap();
-    let connector = Connector::new(&authority.settings("client"), &["h2"], false).unwrap();
+    authority.sign("server", &["127.0.0.1", "localhost"]);
+    authority.sign("client", &[]);
+    let acceptor =
+        Acceptor::new(&settings_of(&authority, "server"), &["h2", "http/1.1"], true).unwrap();
+    let connector = Connector::new(&settings_of(&authority, "client"), &["h2"], false).unwrap();
     let (accepted, dialled) = connect(&acceptor, &connector).await;
     let (accepted, dialled) = (accepted.unwrap(), dialled.unwrap());
     assert_eq!(accepted.peer_names().unwrap().common_name, "client");
     assert_eq!(dialled.peer_names().unwrap().dns_names, ["localhost"]);
     assert_eq!(version(&accepted), ProtocolVersion::TLSv1_3);
 
-    let nameless =
-        Settings { cert_file: PathBuf::new(), key_file: PathBuf::new(), ..authority.settings("") };
+    let nameless = Settings {
+        cert_file: PathBuf::new(),
+        key_file: PathBuf::new(),
+        ..settings_of(&authority, "")
+    };
     let (accepted, _) = connect(&acceptor, &Connector::new(&nameless, &[], false).unwrap()).await;
     assert_eq!(reason(accepted), "tls: client didn't provide a certificate");
     // Without authorities no certificate is required.
-    let open = Settings { trusted_ca_file: PathBuf::new(), ..authority.settings("server") };
+    let open = Settings { trusted_ca_file: PathBuf::new(), ..settings_of(&authority, "server") };
     let open = Acceptor::new(&open, &[], true).unwrap();
     let (accepted, dialled) = connect(&open, &connector).await;
     assert_eq!(accepted.unwrap().peer_names(), None);
@@ -152,13 +96,13 @@ async fn both_sides_are_authenticated() {
 #[tokio::test]
 async fn a_missing_certificate_has_the_alert_of_its_version() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    let acceptor = Acceptor::new(&authority.settings("server"), &["h2"], false).unwrap();
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = Acceptor::new(&settings_of(&authority, "server"), &["h2"], false).unwrap();
     for (version, alert) in
         [(Version::Tls12, "handshake failure"), (Version::Tls13, "certificate required")]
     {
         let client = Settings {
-            trusted_ca_file: authority.path("ca.pem"),
+            trusted_ca_file: authority.path("ca.crt"),
             version_min: version,
             version_max: Some(version),
             ..Settings::default()
@@ -173,8 +117,8 @@ async fn a_missing_certificate_has_the_alert_of_its_version() {
 #[tokio::test]
 async fn a_client_of_tls_1_1_learns_that_its_version_is_the_cause() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    let acceptor = Acceptor::new(&authority.settings("server"), &["h2"], false).unwrap();
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = Acceptor::new(&settings_of(&authority, "server"), &["h2"], false).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     // Version and random bytes, no session, one suite, no compression.
@@ -193,10 +137,11 @@ async fn a_client_of_tls_1_1_learns_that_its_version_is_the_cause() {
 #[tokio::test]
 async fn unknown_authorities_are_refused() {
     let (ours, theirs) = (Authority::new(), Authority::new());
-    ours.sign("server", 1, &["127.0.0.1"]);
-    theirs.sign("client", 1, &[]);
-    let acceptor = Acceptor::new(&ours.settings("server"), &[], false).unwrap();
-    let settings = Settings { trusted_ca_file: ours.path("ca.pem"), ..theirs.settings("client") };
+    ours.sign("server", &["127.0.0.1"]);
+    theirs.sign("client", &[]);
+    let acceptor = Acceptor::new(&settings_of(&ours, "server"), &[], false).unwrap();
+    let settings =
+        Settings { trusted_ca_file: ours.path("ca.crt"), ..settings_of(&theirs, "client") };
     let (accepted, dialled) =
         connect(&acceptor, &Connector::new(&settings, &[], false).unwrap()).await;
     let unknown =
@@ -204,22 +149,23 @@ async fn unknown_authorities_are_refused() {
     assert_eq!(reason(accepted), unknown);
     assert_eq!(dialled.unwrap_err(), "remote error: tls: unknown certificate authority");
 
-    let connector = Connector::new(&theirs.settings("client"), &[], false).unwrap();
+    let connector = Connector::new(&settings_of(&theirs, "client"), &[], false).unwrap();
     let (accepted, dialled) = connect(&acceptor, &connector).await;
     assert_eq!(dialled.unwrap_err(), unknown);
     assert_eq!(reason(accepted), "remote error: tls: unknown certificate authority");
 
     // The name must match as well, unless verification is skipped.
-    ours.sign("server", 1, &["10.0.0.1"]);
-    ours.sign("client", 2, &[]);
-    let connector = Connector::new(&ours.settings("client"), &[], false).unwrap();
+    ours.sign("server", &["10.0.0.1"]);
+    ours.sign("client", &[]);
+    let connector = Connector::new(&settings_of(&ours, "client"), &[], false).unwrap();
     let (_, dialled) = connect(&acceptor, &connector).await;
     let other_host =
         "tls: failed to verify certificate: x509: certificate is valid for 10.0.0.1, not 127.0.0.1";
     assert_eq!(dialled.unwrap_err(), other_host);
-    let unverified = Connector::new(&ours.settings("client"), &[], true).unwrap();
+    let unverified = Connector::new(&settings_of(&ours, "client"), &[], true).unwrap();
     connect(&acceptor, &unverified).await.1.unwrap();
-    let named = Settings { server_name: Some("10.0.0.1".to_owned()), ..ours.settings("client") };
+    let named =
+        Settings { server_name: Some("10.0.0.1".to_owned()), ..settings_of(&ours, "client") };
     connect(&acceptor, &Connector::new(&named, &[], false).unwrap()).await.1.unwrap();
 }
 
@@ -264,8 +210,8 @@ async fn certificates_of_all_kinds_that_go_takes() {
         }
         // Another authority has not signed it, and a server cannot have it: it names no host.
         let other = Authority::new();
-        other.sign("other", 1, &["127.0.0.1"]);
-        let acceptor = Acceptor::new(&other.settings("other"), &[], false).unwrap();
+        other.sign("other", &["127.0.0.1"]);
+        let acceptor = Acceptor::new(&settings_of(&other, "other"), &[], false).unwrap();
         let connector = Connector::new(&settings("version1", version), &[], true).unwrap();
         assert!(connect(&acceptor, &connector).await.0.is_err());
         let open = Settings { trusted_ca_file: PathBuf::new(), ..settings("version1", version) };
@@ -280,8 +226,8 @@ async fn certificates_of_all_kinds_that_go_takes() {
 #[tokio::test]
 async fn versions_and_suites_are_agreed_on() {
     let authority = Authority::new();
-    authority.sign("node", 1, &["127.0.0.1"]);
-    let settings = authority.settings("node");
+    authority.sign("node", &["127.0.0.1"]);
+    let settings = settings_of(&authority, "node");
     let old = Settings { version_max: Some(Version::Tls12), ..settings.clone() };
     let new = Settings { version_min: Version::Tls13, ..settings.clone() };
     let acceptor = |settings: &Settings| Acceptor::new(settings, &[], false).unwrap();
@@ -305,15 +251,15 @@ async fn versions_and_suites_are_agreed_on() {
 #[tokio::test]
 async fn renewed_files_are_taken_up_and_broken_ones_refuse() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1", "old"]);
-    authority.sign("client", 2, &[]);
-    let acceptor = Acceptor::new(&authority.settings("server"), &[], false).unwrap();
-    let connector = Connector::new(&authority.settings("client"), &[], false).unwrap();
+    authority.sign("server", &["127.0.0.1", "old"]);
+    authority.sign("client", &[]);
+    let acceptor = Acceptor::new(&settings_of(&authority, "server"), &[], false).unwrap();
+    let connector = Connector::new(&settings_of(&authority, "client"), &[], false).unwrap();
     let names = |stream: Stream| stream.peer_names().unwrap();
     let before = names(connect(&acceptor, &connector).await.1.unwrap());
     assert_eq!(before.dns_names, ["old"]);
-    authority.sign("server", 3, &["127.0.0.1", "new"]);
-    authority.sign("client", 4, &["client-too"]);
+    authority.sign("server", &["127.0.0.1", "new"]);
+    authority.sign("client", &["client-too"]);
     let (accepted, dialled) = connect(&acceptor, &connector).await;
     assert_eq!(names(dialled.unwrap()).dns_names, ["new"]);
     assert_eq!(names(accepted.unwrap()).dns_names, ["client-too"]);
@@ -322,26 +268,26 @@ async fn renewed_files_are_taken_up_and_broken_ones_refuse() {
     let rejected = connect(&acceptor, &connector).await.0.unwrap_err();
     assert!(matches!(&rejected.reason, Reason::Identity(error) if !error.is_not_found()));
     assert_eq!(rejected.to_string(), "tls: failed to find any PEM data in key input");
-    fs::remove_file(authority.path("server.pem")).unwrap();
+    fs::remove_file(authority.path("server.crt")).unwrap();
     let rejected = connect(&acceptor, &connector).await.0.unwrap_err();
     assert!(matches!(&rejected.reason, Reason::Identity(error) if error.is_not_found()));
-    let path = authority.path("server.pem");
+    let path = authority.path("server.crt");
     assert_eq!(rejected.to_string(), format!("open {}: no such file or directory", path.display()));
-    authority.sign("server", 5, &["127.0.0.1"]);
+    authority.sign("server", &["127.0.0.1"]);
     connect(&acceptor, &connector).await.1.unwrap();
 }
 
 #[tokio::test]
 async fn changed_authorities_count_for_the_next_connection() {
     let (old, new) = (Authority::new(), Authority::new());
-    old.sign("node", 1, &["127.0.0.1"]);
-    new.sign("node", 2, &["127.0.0.1"]);
+    old.sign("node", &["127.0.0.1"]);
+    new.sign("node", &["127.0.0.1"]);
     let ca_file = old.path("trusted.pem");
     let trusting = |settings: Settings| Settings { trusted_ca_file: ca_file.clone(), ..settings };
-    let authority = |of: &Authority| fs::read_to_string(of.path("ca.pem")).unwrap();
+    let authority = |of: &Authority| fs::read_to_string(of.path("ca.crt")).unwrap();
     fs::write(&ca_file, authority(&old)).unwrap();
-    let acceptor = Acceptor::new(&trusting(old.settings("node")), &[], false).unwrap();
-    let connector = Connector::new(&trusting(new.settings("node")), &[], false).unwrap();
+    let acceptor = Acceptor::new(&trusting(settings_of(&old, "node")), &[], false).unwrap();
+    let connector = Connector::new(&trusting(settings_of(&new, "node")), &[], false).unwrap();
     assert!(connect(&acceptor, &connector).await.0.is_err(), "nobody knows the new one");
     fs::write(&ca_file, authority(&old) + &authority(&new)).unwrap();
     connect(&acceptor, &connector).await.0.unwrap();
@@ -351,8 +297,8 @@ async fn changed_authorities_count_for_the_next_connection() {
         connect(&acceptor, &connector).await.0.unwrap();
     }
     fs::write(&ca_file, authority(&old)).unwrap();
-    let renewed = Acceptor::new(&trusting(new.settings("node")), &[], false).unwrap();
-    let connector = Connector::new(&trusting(old.settings("node")), &[], false).unwrap();
+    let renewed = Acceptor::new(&trusting(settings_of(&new, "node")), &[], false).unwrap();
+    let connector = Connector::new(&trusting(settings_of(&old, "node")), &[], false).unwrap();
     assert!(connect(&acceptor, &connector).await.0.is_ok());
     assert!(connect(&renewed, &connector).await.1.is_err(), "the new one is trusted no more");
 }
@@ -360,17 +306,18 @@ async fn changed_authorities_count_for_the_next_connection() {
 #[tokio::test]
 async fn revoked_certificates_are_refused() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    authority.sign("client", 0x1234, &["a.example.com"]);
+    let server = authority.sign("server", &["127.0.0.1"]);
+    authority.sign_with("client", &["a.example.com"], &|it| it.serial_number = Some(0x1234.into()));
     let crl_file = authority.path("crl");
-    let settings = Settings { crl_file: crl_file.clone(), ..authority.settings("server") };
+    let settings = Settings { crl_file: crl_file.clone(), ..settings_of(&authority, "server") };
     let acceptor = Acceptor::new(&settings, &[], false).unwrap();
-    let connector = Connector::new(&authority.settings("client"), &[], false).unwrap();
+    let connector = Connector::new(&settings_of(&authority, "client"), &[], false).unwrap();
     let missing = format!("open {}: no such file or directory", crl_file.display());
     assert_eq!(reason(connect(&acceptor, &connector).await.0), missing);
-    fs::write(&crl_file, authority.revoke(1).der()).unwrap();
+    authority.revoke(&[server]);
     connect(&acceptor, &connector).await.1.unwrap();
-    let list = authority.revoke(0x1234);
+    // An expired list still counts.
+    let list = authority.revocation_list(&[0x1234], 2021);
     for text in [list.der().to_vec(), list.pem().unwrap().into_bytes()] {
         fs::write(&crl_file, text).unwrap();
         let rejected = connect(&acceptor, &connector).await.0.unwrap_err();
@@ -387,16 +334,16 @@ async fn revoked_certificates_are_refused() {
 #[tokio::test]
 async fn only_allowed_names_are_accepted() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    authority.sign("good", 2, &["good.example.com"]);
-    authority.sign("bad", 3, &["bad.example.com"]);
+    authority.sign("server", &["127.0.0.1"]);
+    authority.sign("good", &["good.example.com"]);
+    authority.sign("bad", &["bad.example.com"]);
     let list = |name: &str| vec!["other".to_owned(), name.to_owned()];
-    let own = authority.settings("server");
+    let own = settings_of(&authority, "server");
     let by_name = Settings { allowed_cns: list("good"), ..own.clone() };
     let by_host = Settings { allowed_hostnames: list("good.example.com"), ..own.clone() };
     for settings in [by_name, by_host] {
         let acceptor = Acceptor::new(&settings, &[], false).unwrap();
-        let connector = |name| Connector::new(&authority.settings(name), &[], false).unwrap();
+        let connector = |name| Connector::new(&settings_of(&authority, name), &[], false).unwrap();
         connect(&acceptor, &connector("good")).await.1.unwrap();
         let (accepted, dialled) = connect(&acceptor, &connector("bad")).await;
         assert_eq!(reason(accepted), "client certificate authentication failed");
@@ -405,7 +352,7 @@ async fn only_allowed_names_are_accepted() {
     // They hold for servers that are dialled, too.
     let acceptor = Acceptor::new(&own, &[], false).unwrap();
     for (name, is_allowed) in [("server", true), ("good", false)] {
-        let settings = Settings { allowed_cns: list(name), ..authority.settings("good") };
+        let settings = Settings { allowed_cns: list(name), ..settings_of(&authority, "good") };
         let connector = Connector::new(&settings, &[], false).unwrap();
         assert_eq!(connect(&acceptor, &connector).await.1.is_ok(), is_allowed, "{name}");
     }
@@ -419,10 +366,10 @@ async fn only_allowed_names_are_accepted() {
 #[tokio::test]
 async fn certificates_must_name_the_address_of_a_peer() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    authority.sign("elsewhere", 2, &["10.0.0.1"]);
-    let connector = Connector::new(&authority.settings("elsewhere"), &[], false).unwrap();
-    let own = authority.settings("server");
+    authority.sign("server", &["127.0.0.1"]);
+    authority.sign("elsewhere", &["10.0.0.1"]);
+    let connector = Connector::new(&settings_of(&authority, "elsewhere"), &[], false).unwrap();
+    let own = settings_of(&authority, "server");
     let skipping = Settings { skips_client_san_verification: true, ..own.clone() };
     for (settings, checks_address) in [(&own, false), (&skipping, true)] {
         let acceptor = Acceptor::new(settings, &[], checks_address).unwrap();
@@ -435,8 +382,8 @@ async fn certificates_must_name_the_address_of_a_peer() {
 #[tokio::test]
 async fn plain_text_is_reported_as_such() {
     let authority = Authority::new();
-    authority.sign("server", 1, &["127.0.0.1"]);
-    let acceptor = Acceptor::new(&authority.settings("server"), &[], false).unwrap();
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = Acceptor::new(&settings_of(&authority, "server"), &[], false).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let rejected = async |bytes: &[u8]| {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -453,8 +400,8 @@ async fn plain_text_is_reported_as_such() {
 #[test]
 fn half_settings_are_refused() {
     let authority = Authority::new();
-    authority.sign("node", 1, &[]);
-    let whole = authority.settings("node");
+    authority.sign("node", &[]);
+    let whole = settings_of(&authority, "node");
     let refused =
         |settings: &Settings| Acceptor::new(settings, &[], false).unwrap_err().to_string();
     let pem = whole.cert_file.display();
@@ -468,7 +415,7 @@ fn half_settings_are_refused() {
     assert_eq!(refused(&half), expected);
     let missing = Settings { trusted_ca_file: PathBuf::from("/nowhere"), ..whole.clone() };
     assert_eq!(refused(&missing), "open /nowhere: no such file or directory");
-    authority.sign("other", 2, &[]);
+    authority.sign("other", &[]);
     let mixed = Settings { key_file: authority.path("other.key"), ..whole.clone() };
     assert_eq!(refused(&mixed), "tls: private key does not match public key");
     let empty = Settings { trusted_ca_file: Path::new("/dev/null").to_owned(), ..whole };

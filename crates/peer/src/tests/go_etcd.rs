@@ -5,7 +5,6 @@
 //! are right in both directions.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -18,7 +17,7 @@ use retcd_api::raftpb::{Entry, Message, MessageType};
 use retcd_net::Dialer;
 use retcd_net::http_connection::{Connection, full_body};
 use retcd_net::url::Url;
-use retcd_testkit::{Port, real_etcd};
+use retcd_testkit::{Port, Process, Server, Tool, real_etcd};
 use sha1::{Digest, Sha1};
 
 use super::member::{AT_ONCE, Member, poll_until, run};
@@ -27,16 +26,8 @@ use crate::client::Client;
 
 /// A running etcd. Killed when dropped.
 struct Etcd {
-    process: Child,
-    client_port: Port,
-    peer_url: String,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+    _process: Process,
+    server: Server,
 }
 
 fn digest(parts: &[&[u8]]) -> u64 {
@@ -80,22 +71,17 @@ impl Plan {
         ours
     }
 
-    fn start_etcd(&self, release: &Path, dir: &Path, at: usize) -> Etcd {
+    fn start_etcd(&self, release: &Path, at: usize) -> Etcd {
         let (name, peer_url) = &self.members[at];
-        let client_port = Port::reserve();
-        let client_url = client_port.url();
+        let mut server = Server::new(name);
+        server.flags.set_peer_url(peer_url);
         let all: Vec<_> = self.members.iter().map(|(name, url)| format!("{name}={url}")).collect();
-        let mut command = Command::new(release.join("etcd"));
+        let mut command = server.flags.command(&release.join("etcd"));
         command
-            .args(["--name", name, "--initial-cluster", &all.join(",")])
+            .args(["--initial-cluster", &all.join(",")])
             .args(["--initial-cluster-token", TOKEN, "--initial-cluster-state", "new"])
-            .args(["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url])
-            .args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url])
-            .args(["--snapshot-count", "100", "--log-level", "error"])
-            .arg("--data-dir")
-            .arg(dir.join(name));
-        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        Etcd { process, client_port, peer_url: peer_url.clone() }
+            .args(["--snapshot-count", "100", "--log-level", "error"]);
+        Etcd { _process: Process::spawn(&mut command), server }
     }
 }
 
@@ -175,24 +161,22 @@ impl Follower {
 
 /// Runs etcdctl to its end without holding up the runtime.
 async fn etcdctl(release: &Path, etcd: &Etcd, args: &[&str]) -> String {
-    let mut command = Command::new(release.join("etcdctl"));
-    command.args(["--endpoints", &etcd.client_port.url(), "--command-timeout", "20s"]).args(args);
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{args:?}: {text}{}", String::from_utf8_lossy(&output.stderr));
-    text
+    let tool = Tool::new(&release.join("etcdctl"), &etcd.server.client.url())
+        .with_env("ETCDCTL_COMMAND_TIMEOUT", "20s");
+    let args: Vec<_> = args.iter().map(ToString::to_string).collect();
+    let run = move || tool.expect(&args.iter().map(String::as_str).collect::<Vec<_>>());
+    tokio::task::spawn_blocking(run).await.unwrap()
 }
 
 #[test]
 fn etcd_commits_with_this_transport_as_half_of_its_quorum() {
     let Some(release) = real_etcd() else { return };
     run(async {
-        let dir = tempfile::tempdir().unwrap();
         let plan = Plan::new(1);
         let go = plan.ids[1];
         let follower = Follower::new(2);
         let ours = plan.start_ours(follower.reply());
-        let etcd = plan.start_etcd(&release, dir.path(), 1);
+        let etcd = plan.start_etcd(&release, 1);
 
         let kinds = [MessageType::MsgPreVote, MessageType::MsgVote, MessageType::MsgApp];
         for kind in kinds {
@@ -220,7 +204,7 @@ fn etcd_commits_with_this_transport_as_half_of_its_quorum() {
         assert_eq!(indexes, (3..3 + entries.len() as u64).collect::<Vec<_>>());
 
         // Requests that are not Raft's.
-        let url = Url::parse(&etcd.peer_url).unwrap();
+        let url = Url::parse(&etcd.server.flags.advertised_peer_url).unwrap();
         let client =
             Client { dialer: &Dialer::default(), url: &url, limit: Duration::from_secs(5) };
         let membership = client.members().await.unwrap();
@@ -326,14 +310,13 @@ impl Leader {
 fn etcd_follows_a_leader_behind_this_transport() {
     let Some(release) = real_etcd() else { return };
     run(async {
-        let dir = tempfile::tempdir().unwrap();
         let plan = Plan::new(1);
         let (local, go) = (plan.ids[0], plan.ids[1]);
         let leader = Leader::new(5);
         let answering = leader.clone();
         let reply = move |message: &Message| answering.answer(message).into_iter().collect();
         let ours = plan.start_ours(Box::new(reply));
-        let etcd = plan.start_etcd(&release, dir.path(), 1);
+        let etcd = plan.start_etcd(&release, 1);
         ours.streams_to(go).await;
         ours.network.send(vec![leader.append(FIRST_INDEX, local, go)]);
         let heartbeats = tokio::spawn({
@@ -380,7 +363,7 @@ async fn put_many(etcd: &Etcd) {
     let body = Bytes::from_static(br#"{"key":"a2V5","value":"dmFsdWU="}"#);
     let writers: Vec<_> = (0..WRITERS)
         .map(|_| {
-            let (url, body) = (Url::parse(&etcd.client_port.url()).unwrap(), body.clone());
+            let (url, body) = (Url::parse(&etcd.server.client.url()).unwrap(), body.clone());
             tokio::spawn(async move {
                 let mut connection =
                     Connection::open(&Dialer::default(), &url, Duration::from_secs(5))
@@ -405,7 +388,6 @@ async fn put_many(etcd: &Etcd) {
 fn etcd_sends_its_database_to_a_member_that_lags() {
     let Some(release) = real_etcd() else { return };
     run(async {
-        let dir = tempfile::tempdir().unwrap();
         let plan = Plan::new(2);
         // Two etcds are a quorum; ours takes votes and heartbeats and has lost every append.
         let follower = Follower::new(3);
@@ -414,7 +396,7 @@ fn etcd_sends_its_database_to_a_member_that_lags() {
             follower.answer(message).into_iter().filter(|_| !is_append).collect()
         });
         let ours = plan.start_ours(reply);
-        let etcds = [1, 2].map(|at| plan.start_etcd(&release, dir.path(), at));
+        let etcds = [1, 2].map(|at| plan.start_etcd(&release, at));
         etcdctl(&release, &etcds[0], &["put", "first", "1"]).await;
         put_many(&etcds[0]).await;
         // The leader's log does not go back to where ours ends any more.

@@ -13,6 +13,7 @@ use retcd_net::url::Url;
 use retcd_ports::connection_limit::ConnectionLimit;
 use retcd_ports::listeners::TlsMode;
 use retcd_telemetry::metrics::{Metrics, Sources};
+use retcd_testkit::wait::{ensure, until};
 use tokio::task::JoinHandle;
 
 use super::recorder::{Recorder, Reply};
@@ -141,12 +142,7 @@ impl Member {
 
 /// Polls a condition that has no notification.
 pub(super) async fn poll_until(what: &str, condition: impl Fn() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    assert!(tokio::time::timeout(DEADLINE, wait).await.is_ok(), "waited in vain: {what}");
+    until(DEADLINE, async || ensure(condition(), what)).await;
 }
 
 /// Runs a test on a runtime like the member's own.

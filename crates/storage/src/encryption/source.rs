@@ -208,6 +208,8 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn the_children_of_a_failed_command_are_killed() {
+        use retcd_testkit::wait::{ensure, until_blocking};
+
         if io::stdin().is_terminal() {
             return;
         }
@@ -215,11 +217,9 @@ mod tests {
         run(&format!("sleep 60 >/dev/null & echo $! >{}; exit 1", file.path().display()))
             .unwrap_err();
         let path = format!("/proc/{}/cmdline", std::fs::read_to_string(&file).unwrap().trim());
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
-        while !std::fs::read(&path).unwrap_or_default().is_empty() {
-            assert!(Instant::now() < deadline);
-            std::thread::yield_now();
-        }
+        until_blocking(COMMAND_TIMEOUT, || {
+            ensure(std::fs::read(&path).unwrap_or_default().is_empty(), "the child still runs")
+        });
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use retcd_client::{Client, Get};
+use retcd_testkit::http;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -202,6 +203,5 @@ pub(super) async fn http_get(port: u16, path: &str) -> Option<String> {
 #[expect(clippy::cast_possible_truncation, reason = "large numbers are printed with an exponent")]
 pub(super) async fn metric(port: u16, series: &str) -> Option<i64> {
     let page = http_get(port, "/metrics").await.unwrap_or_default();
-    let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok());
-    value.map(|value| value as i64)
+    http::find_metric(&page, series).map(|value| value as i64)
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use retcd_client::{Client, Tls};
-use retcd_testkit::Authority;
+use retcd_testkit::{Authority, ServerFlags, clean_command};
 
 use super::host::{Bootstrap, Host};
 use crate::programs;
@@ -80,10 +80,13 @@ impl Settings {
     /// The flags that name the directories of a host, for `etcd` and `etcdutl`.
     pub(super) fn directory_flags(&self, host: &Host) -> Vec<String> {
         let mut flags = vec![format!("--data-dir={}", host.data_dir().display())];
-        if self.has_separate_wal_dir(host) {
-            flags.push(format!("--wal-dir={}", host.separate_wal_dir().display()));
-        }
+        flags.extend(self.wal_dir_flag(host));
         flags
+    }
+
+    fn wal_dir_flag(&self, host: &Host) -> Option<String> {
+        self.has_separate_wal_dir(host)
+            .then(|| format!("--wal-dir={}", host.separate_wal_dir().display()))
     }
 
     /// The flag with which `etcd` and `etcdutl` get the keys in a file.
@@ -101,16 +104,16 @@ impl Settings {
     /// The command that starts a host. `seeds` are the peer URLs for `--join`.
     pub(super) fn member_command(&self, host: &Host, seeds: &str) -> Command {
         let addresses = &host.addresses;
-        let mut command = program_command(host.program, "etcd");
-        command.args(self.directory_flags(host)).args([
-            format!("--name={}", host.name),
-            format!("--listen-client-urls={}", addresses.client_url()),
-            format!("--advertise-client-urls={}", addresses.client_url()),
-            format!("--listen-peer-urls={}", addresses.url(&addresses.peer)),
-            format!("--initial-advertise-peer-urls={}", addresses.peer_url()),
-            format!("--listen-metrics-urls={}", addresses.metrics.url()),
-            "--bcrypt-cost=4".to_owned(),
-        ]);
+        let flags = ServerFlags {
+            name: host.name.clone(),
+            data_dir: host.data_dir(),
+            client_url: addresses.client_url(),
+            listen_peer_url: addresses.url(&addresses.peer),
+            advertised_peer_url: addresses.peer_url(),
+        };
+        let mut command = flags.command(&program_path(host.program, "etcd"));
+        command.args(self.wal_dir_flag(host));
+        command.arg(format!("--listen-metrics-urls={}", addresses.metrics.url()));
         command.args(bootstrap_flags(host, seeds)).args(self.common_flags(host));
         command.args(host.extra_flag);
         if host.is_retcd() {
@@ -249,12 +252,9 @@ fn bootstrap_flags(host: &Host, seeds: &str) -> Vec<String> {
 
 /// A command for one executable of a program. The tester's own variables are removed, since they would be read as flags.
 pub(super) fn program_command(program: Program, name: &str) -> Command {
-    let dir = programs::directory(program).expect("the step has required the program");
-    let mut command = Command::new(dir.join(name));
-    for (variable, _) in std::env::vars_os() {
-        if variable.to_string_lossy().starts_with("ETCD") && variable != "ETCD_UNSUPPORTED_ARCH" {
-            command.env_remove(variable);
-        }
-    }
-    command
+    clean_command(&program_path(program, name))
+}
+
+fn program_path(program: Program, name: &str) -> PathBuf {
+    programs::directory(program).expect("the step has required the program").join(name)
 }

@@ -1,12 +1,12 @@
 //! Members that join a cluster by themselves, with `--join`.
 
-use std::time::Instant;
-
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::{Member, MemberListRequest};
 
+use crate::wait::Deadline;
+
 use super::node::{Node, State};
-use super::{CLUSTER_TIMEOUT, Cluster, MemberPlan, POLL_INTERVAL, with_timeout};
+use super::{CLUSTER_TIMEOUT, Cluster, MemberPlan, with_timeout};
 
 impl Cluster {
     /// Starts a machine that joins by itself. Returns its slot at once: see [`Self::joined`].
@@ -21,10 +21,10 @@ impl Cluster {
 
     /// Waits until a member has done all that belongs to joining, and has applied all that was committed before.
     pub async fn joined(&mut self, slot: usize) {
-        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         while !self.has_joined(slot).await {
-            self.check(deadline, &[slot], || format!("member {slot} does not join"));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.check(&deadline, &[slot], || format!("member {slot} does not join"));
+            tokio::time::sleep(deadline.pause()).await;
         }
     }
 
@@ -36,7 +36,7 @@ impl Cluster {
         let is_done = |member: &Member| {
             member.peer_ur_ls == [node.advertised_peer_url()]
                 && member.is_learner == node.plan.has_flag("--observer")
-                && member.name == node.name
+                && member.name == node.name()
         };
         members.iter().any(|member| member.id == node.id && is_done(member))
             && !node.data_dir().join("replacement.json").exists()

@@ -26,7 +26,7 @@ mod plan;
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -39,7 +39,8 @@ use tonic::{Code, Response, Status};
 
 pub use plan::{MemberPlan, Plan};
 
-use crate::{Links, Process, TIMEOUT};
+use crate::wait::Deadline;
+use crate::{Links, Process, ServerFlags, TIMEOUT};
 use node::{Node, State};
 
 /// How long tests wait for what a cluster does within seconds, such as an election. Long, because test machines are
@@ -47,8 +48,6 @@ use node::{Node, State};
 pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time limit of one call to one member.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time between two polls of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How many lines of each member's output a failure shows.
 const LINES_SHOWN: usize = 60;
 
@@ -102,7 +101,7 @@ impl Cluster {
     }
 
     pub fn name(&self, slot: usize) -> &str {
-        &self.nodes[slot].name
+        self.nodes[slot].name()
     }
 
     /// The id of a member that has served before.
@@ -122,6 +121,11 @@ impl Cluster {
 
     pub fn data_dir(&self, slot: usize) -> PathBuf {
         self.nodes[slot].data_dir()
+    }
+
+    /// The flags of a member, for a test that starts another process in its place.
+    pub fn flags(&self, slot: usize) -> ServerFlags {
+        self.nodes[slot].flags()
     }
 
     /// The proxies between the members.
@@ -149,13 +153,13 @@ impl Cluster {
 
     /// Waits until these members agree that one of them is the leader, and returns it.
     pub async fn leader_among(&mut self, slots: &[usize]) -> usize {
-        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         loop {
             if let Some(leader) = self.common_leader(slots).await {
                 return leader;
             }
-            self.check(deadline, slots, || format!("{slots:?} agree on no leader"));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.check(&deadline, slots, || format!("{slots:?} agree on no leader"));
+            tokio::time::sleep(deadline.pause()).await;
         }
     }
 
@@ -192,10 +196,22 @@ impl Cluster {
 
     /// Waits until a member answers calls.
     pub async fn serving(&mut self, slot: usize) {
-        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         while let Err(error) = self.status(slot).await {
-            self.check(deadline, &[slot], || format!("member {slot} does not serve: {error}"));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.check(&deadline, &[slot], || format!("member {slot} does not serve: {error}"));
+            tokio::time::sleep(deadline.pause()).await;
+        }
+    }
+
+    /// Waits until a condition holds.
+    ///
+    /// # Panics
+    /// [`CLUSTER_TIMEOUT`] passes. The message has `what` and the last output of every member.
+    pub async fn until(&mut self, what: &str, holds: impl AsyncFn(&mut Cluster) -> bool) {
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
+        while !holds(self).await {
+            self.check(&deadline, &[], || format!("not in time: {what}"));
+            tokio::time::sleep(deadline.pause()).await;
         }
     }
 
@@ -327,7 +343,7 @@ impl Cluster {
         what: &str,
         change: impl AsyncFn(ClusterClient<Channel>) -> Result<(), Status>,
     ) {
-        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         for attempt in 0.. {
             let running = self.running();
             let slot = running[attempt % running.len()];
@@ -336,10 +352,10 @@ impl Cluster {
                 Err(status) => {
                     let problem = || format!("member {slot} cannot {what}: {status}");
                     assert!(is_transient(&status), "{}\n{}", problem(), self.last_lines());
-                    self.check(deadline, &[], problem);
+                    self.check(&deadline, &[], problem);
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(deadline.pause()).await;
         }
     }
 
@@ -351,8 +367,7 @@ impl Cluster {
     /// `--initial-cluster` with all current members, and `--initial-cluster-state`.
     fn bootstrap_flags(&self, state: &str) -> Vec<String> {
         let members = self.nodes.iter().filter(|node| !node.is_removed());
-        let members: Vec<String> =
-            members.map(|node| format!("{}={}", node.name, node.advertised_peer_url())).collect();
+        let members: Vec<String> = members.map(|node| node.flags().cluster_entry()).collect();
         ["--initial-cluster", &members.join(","), "--initial-cluster-state", state]
             .map(str::to_owned)
             .to_vec()
@@ -360,15 +375,15 @@ impl Cluster {
 
     /// Waits until a process has ended.
     async fn wait_for_exit(&mut self, slot: usize) {
-        let deadline = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         while self.process(slot).ended().is_none() {
-            self.check(deadline, &[], || format!("member {slot} does not end"));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            self.check(&deadline, &[], || format!("member {slot} does not end"));
+            tokio::time::sleep(deadline.pause()).await;
         }
     }
 
     /// Panics if the deadline has passed, or if one of these members has exited.
-    fn check(&mut self, deadline: Instant, slots: &[usize], problem: impl Fn() -> String) {
+    fn check(&mut self, deadline: &Deadline, slots: &[usize], problem: impl Fn() -> String) {
         for &slot in slots {
             if let State::Running(process) | State::Paused(process) = &mut self.nodes[slot].state
                 && let Some(status) = process.ended()
@@ -377,7 +392,7 @@ impl Cluster {
                 panic!("{}, and member {slot} has ended ({status})\n{lines}", problem());
             }
         }
-        assert!(Instant::now() < deadline, "{}\n{}", problem(), self.last_lines());
+        assert!(!deadline.has_passed(), "{}\n{}", problem(), self.last_lines());
     }
 
     /// The last output of every member that has a process.
@@ -385,7 +400,7 @@ impl Cluster {
         let mut all = String::new();
         for node in &self.nodes {
             if let State::Running(process) | State::Paused(process) = &node.state {
-                writeln!(all, "--- {} ---\n{}", node.name, process.last_lines(LINES_SHOWN))
+                writeln!(all, "--- {} ---\n{}", node.name(), process.last_lines(LINES_SHOWN))
                     .expect("a string takes everything");
             }
         }

@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{current_revision, watchers};
+use crate::wait::Deadline;
 use crate::{CLUSTER_TIMEOUT, Cluster};
 
 /// The number of names that are contended at the same time.
@@ -114,14 +115,10 @@ impl Holders {
     /// # Panics
     /// They are not in time.
     pub async fn wait_for_holds(&self, holds: usize) {
-        let (before, deadline) = (self.shared.holds().len(), Instant::now() + CLUSTER_TIMEOUT);
+        let (before, deadline) = (self.shared.holds().len(), Deadline::after(CLUSTER_TIMEOUT));
         while self.shared.holds().len() < before + holds {
             let count = self.shared.holds().len() - before;
-            assert!(
-                Instant::now() < deadline,
-                "names were taken only {count} of {holds} times within {CLUSTER_TIMEOUT:?}"
-            );
-            sleep(Duration::from_millis(10)).await;
+            deadline.retry(&format!("names were taken only {count} of {holds} times")).await;
         }
     }
 

@@ -31,6 +31,7 @@ use retcd_api::etcdserverpb::kv_client::KvClient;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::wait::Deadline;
 use crate::{CLUSTER_TIMEOUT, Cluster};
 pub use holders::{HolderReport, Holders};
 use retcd_checkers::history::{Answer, Outcome, Record};
@@ -211,14 +212,10 @@ impl Workload {
     /// # Panics
     /// They are not in time.
     pub async fn wait_for_writes(&self, writes: usize) {
-        let (before, deadline) = (self.acknowledged(), Instant::now() + CLUSTER_TIMEOUT);
+        let (before, deadline) = (self.acknowledged(), Deadline::after(CLUSTER_TIMEOUT));
         while self.acknowledged() < before + writes {
             let count = self.acknowledged() - before;
-            assert!(
-                Instant::now() < deadline,
-                "only {count} of {writes} writes were acknowledged within {CLUSTER_TIMEOUT:?}"
-            );
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            deadline.retry(&format!("only {count} of {writes} writes were acknowledged")).await;
         }
     }
 
@@ -289,14 +286,12 @@ fn forgive(record: &mut Record, loss: &Range<u64>) -> bool {
 /// # Panics
 /// It does not return its history in time.
 async fn history(cluster: &Cluster, slot: usize, last: i64) -> Vec<Event> {
-    let deadline = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        match watchers::history(cluster.channel(slot), 2, last, left).await {
+        match watchers::history(cluster.channel(slot), 2, last, deadline.remaining()).await {
             Ok(events) => return events,
-            Err(problem) => assert!(Instant::now() < deadline, "member {slot}: {problem}"),
+            Err(problem) => deadline.retry(&format!("member {slot}: {problem}")).await,
         }
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
@@ -305,7 +300,7 @@ async fn history(cluster: &Cluster, slot: usize, last: i64) -> Vec<Event> {
 /// # Panics
 /// No member responds in time.
 async fn current_revision(cluster: &Cluster) -> i64 {
-    let deadline = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     for slot in cluster.slots_with_keys().into_iter().cycle() {
         let mut kv = KvClient::new(cluster.channel(slot));
         let request = RangeRequest { key: "any".into(), ..Default::default() };
@@ -314,11 +309,7 @@ async fn current_revision(cluster: &Cluster) -> i64 {
             let header = response.get_ref().header.as_ref();
             return header.expect("every response has a header").revision;
         }
-        assert!(
-            Instant::now() < deadline,
-            "no member responds to a read, the last one: {outcome:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        deadline.retry(&format!("no member responds to a read, the last one: {outcome:?}")).await;
     }
     unreachable!("a cluster has members")
 }

@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use retcd_api::raftpb::{ConfState, Entry, EntryType, HardState};
 use retcd_api::walpb;
 use retcd_storage::encryption::Keys;
+use retcd_testkit::wait::{ensure, until_blocking};
 
 use retcd_simulated_disk::{Faults, SimFs, Tear};
 use retcd_storage::fs::{Access, Fs, RealFs};
@@ -298,12 +299,11 @@ fn old_data_of_applied_entries_is_not_kept() {
     }
 }
 
+#[track_caller]
 fn wait_until(is_so: impl Fn() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while !is_so() {
-        assert!(std::time::Instant::now() < deadline, "waited for too long");
-        std::thread::yield_now();
-    }
+    until_blocking(std::time::Duration::from_secs(60), || {
+        ensure(is_so(), "the condition is false")
+    });
 }
 
 #[test]

@@ -3,10 +3,9 @@
 //! TLS is that of a proxy in front of a server, so it does not depend on the server. Logins are tested against releases
 //! of etcd, if this machine has any.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, IsCa};
 use retcd_api::authpb::Permission;
 use retcd_api::authpb::permission::Type as PermissionType;
 use retcd_api::error::RpcError;
@@ -16,88 +15,19 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_api::retcdpb::{DecodeRequest, SearchRequest};
 use retcd_client::{Client, Error, Get, Put, Tls, Watch};
-use retcd_testkit::{Member, Relay};
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
+use retcd_testkit::wait::until;
+use retcd_testkit::{Authority, Member, Relay};
 
 use crate::client::fixture::{TIMEOUT, client, in_time, member, servers_of_etcd};
 
-/// An authority that signs certificates.
-struct Authority {
-    issuer: CertifiedIssuer<'static, KeyPair>,
-}
-
-/// A certificate and its key, as PEM.
-struct Identity {
-    cert: String,
-    key: String,
-}
-
-impl Authority {
-    fn new() -> Self {
-        Self::named(&[])
-    }
-
-    /// An authority whose own certificate could be that of a server.
-    fn named(names: &[&str]) -> Self {
-        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let mut params = CertificateParams::new(names).unwrap();
+/// A CA whose own certificate is valid for these hosts. All have the same name, so only the
+/// signature distinguishes them.
+fn authority_for(hosts: &[&str]) -> Authority {
+    Authority::with(&|params| {
+        let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+        *params = CertificateParams::new(hosts).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
-        Authority { issuer: CertifiedIssuer::self_signed(params, key).unwrap() }
-    }
-
-    fn pem(&self) -> String {
-        self.issuer.pem()
-    }
-
-    fn sign(&self, name: &str) -> Identity {
-        let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-        let cert = params.signed_by(&key, &self.issuer).unwrap();
-        Identity { cert: cert.pem(), key: key.serialize_pem() }
-    }
-
-    /// TLS of a server with a certificate for `name`, which wants one from its clients if `wants_identity`.
-    fn acceptor(&self, name: &str, wants_identity: bool) -> TlsAcceptor {
-        let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(vec![name.to_owned()]).unwrap();
-        let cert = params.signed_by(&key, &self.issuer).unwrap();
-        self.acceptor_with(cert.der(), &key, wants_identity)
-    }
-
-    /// TLS of a server that uses the certificate of the authority itself.
-    fn own_acceptor(&self) -> TlsAcceptor {
-        self.acceptor_with(self.issuer.der(), self.issuer.key(), false)
-    }
-
-    fn acceptor_with(
-        &self,
-        cert: &CertificateDer<'static>,
-        key: &KeyPair,
-        wants_identity: bool,
-    ) -> TlsAcceptor {
-        let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let builder = ServerConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .unwrap();
-        let builder = if wants_identity {
-            let mut roots = RootCertStore::empty();
-            roots.add(self.issuer.der().clone()).unwrap();
-            let verifier =
-                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-            builder.with_client_cert_verifier(verifier.unwrap())
-        } else {
-            builder.with_no_client_auth()
-        };
-        let mut config = builder.with_single_cert(vec![cert.clone()], key).unwrap();
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        TlsAcceptor::from(Arc::new(config))
-    }
+    })
 }
 
 /// Writes through `proxy`, and returns the error if that fails.
@@ -128,15 +58,16 @@ async fn attempt(proxy: &Relay, scheme: &str, tls: Option<Tls>) -> Result<(), St
 #[tokio::test]
 async fn servers_need_a_certificate_of_a_trusted_authority() {
     let member = member();
-    let authority = Authority::new();
-    let acceptor = authority.acceptor("127.0.0.1", false);
+    let authority = authority_for(&[]);
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = authority.acceptor("server", &["h2"], false);
     let proxy = Relay::start_with(&member.endpoint(), Some(acceptor)).await;
-    let trusting = || Tls::new().ca_pem(authority.pem());
+    let trusting = || Tls::new().ca_pem(authority.pem("ca.crt"));
     attempt(&proxy, "https://", Some(trusting())).await.unwrap();
     attempt(&proxy, "", Some(trusting())).await.expect("without a scheme TLS is used, too");
     attempt(&proxy, "https://", Some(Tls::new().insecure_skip_verify())).await.unwrap();
 
-    let other = Tls::new().ca_pem(Authority::new().pem());
+    let other = Tls::new().ca_pem(authority_for(&[]).pem("ca.crt"));
     let unknown = attempt(&proxy, "https://", Some(other)).await.unwrap_err();
     assert!(unknown.contains("certificate signed by unknown authority"), "{unknown}");
     let unconfigured = attempt(&proxy, "https://", None).await.unwrap_err();
@@ -148,13 +79,14 @@ async fn servers_need_a_certificate_of_a_trusted_authority() {
 #[tokio::test]
 async fn a_trusted_authority_may_be_the_server_itself() {
     let member = member();
-    let authority = Authority::named(&["127.0.0.1"]);
-    let proxy = Relay::start_with(&member.endpoint(), Some(authority.own_acceptor())).await;
-    let trusting = || Tls::new().ca_pem(authority.pem());
+    let authority = authority_for(&["127.0.0.1"]);
+    let proxy =
+        Relay::start_with(&member.endpoint(), Some(authority.acceptor("ca", &["h2"], false))).await;
+    let trusting = || Tls::new().ca_pem(authority.pem("ca.crt"));
     attempt(&proxy, "https://", Some(trusting())).await.unwrap();
     let misnamed = attempt(&proxy, "https://", Some(trusting().server_name("etcd.test"))).await;
     assert!(misnamed.as_ref().unwrap_err().contains("x509: certificate is "), "{misnamed:?}");
-    let other = Tls::new().ca_pem(Authority::named(&["127.0.0.1"]).pem());
+    let other = Tls::new().ca_pem(authority_for(&["127.0.0.1"]).pem("ca.crt"));
     let unknown = attempt(&proxy, "https://", Some(other)).await.unwrap_err();
     assert!(unknown.contains("tls: failed to verify certificate"), "{unknown}");
 }
@@ -162,41 +94,39 @@ async fn a_trusted_authority_may_be_the_server_itself() {
 #[tokio::test]
 async fn names_may_differ_from_addresses() {
     let member = member();
-    let authority = Authority::new();
-    let acceptor = authority.acceptor("etcd.test", false);
+    let authority = authority_for(&[]);
+    authority.sign("server", &["etcd.test"]);
+    let acceptor = authority.acceptor("server", &["h2"], false);
     let proxy = Relay::start_with(&member.endpoint(), Some(acceptor)).await;
-    let tls = Tls::new().ca_pem(authority.pem()).server_name("etcd.test");
+    let tls = Tls::new().ca_pem(authority.pem("ca.crt")).server_name("etcd.test");
     attempt(&proxy, "https://", Some(tls)).await.unwrap();
 }
 
 #[tokio::test]
 async fn client_certificates_are_sent_and_can_be_replaced() {
     let member = member();
-    let authority = Authority::new();
-    let acceptor = authority.acceptor("127.0.0.1", true);
+    let authority = authority_for(&[]);
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = authority.acceptor("server", &["h2"], true);
     let proxy = Relay::start_with(&member.endpoint(), Some(acceptor)).await;
-    let trusting = || Tls::new().ca_pem(authority.pem());
+    let trusting = || Tls::new().ca_pem(authority.pem("ca.crt"));
     attempt(&proxy, "https://", Some(trusting())).await.expect_err("a certificate is needed");
-    let me = authority.sign("me");
-    attempt(&proxy, "https://", Some(trusting().identity_pem(me.cert, me.key))).await.unwrap();
+    authority.sign("me", &["me"]);
+    let me = trusting().identity_pem(authority.pem("me.crt"), authority.pem("me.key"));
+    attempt(&proxy, "https://", Some(me)).await.unwrap();
 
     // Files are read for each connection, so a certificate can be replaced.
     let dir = tempfile::TempDir::new().unwrap();
-    let paths = ["ca", "cert", "key"].map(|name| dir.path().join(name));
-    let write = |identity: &Identity| {
-        std::fs::write(&paths[0], authority.pem()).unwrap();
-        std::fs::write(&paths[1], &identity.cert).unwrap();
-        std::fs::write(&paths[2], &identity.key).unwrap();
-    };
-    write(&Authority::new().sign("me"));
-    let tls = Tls::new().ca_file(&paths[0]).identity_files(&paths[1], &paths[2]);
+    authority_for(&[]).sign_into(dir.path(), "me", &["me"]);
+    let tls = Tls::new()
+        .ca_file(authority.path("ca.crt"))
+        .identity_files(dir.path().join("me.crt"), dir.path().join("me.key"));
     let client = Client::builder([format!("https://{}", proxy.endpoint())]).tls(tls);
     let client = client.timeout(TIMEOUT).build().unwrap();
     let impatient = client.with_timeout(Duration::from_secs(2));
     impatient.put(Put::new("k", "v")).await.expect_err("signed by another authority");
-    write(&authority.sign("me"));
-    let patient = async { while client.put(Put::new("k", "v")).await.is_err() {} };
-    in_time("the new certificate", patient).await;
+    authority.sign_into(dir.path(), "me", &["me"]);
+    until(TIMEOUT, async || client.put(Put::new("k", "v")).await).await;
 }
 
 #[test]

@@ -7,6 +7,7 @@ use retcd_api::error::RpcError;
 use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm, transact};
 use retcd_client::naming::{Endpoint, Endpoints};
 use retcd_client::{Client, Get, Leasing, Put, Subscription, Txn, Watch};
+use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{Cluster, Fault, Plan, Relay, RelayMode};
 
 use crate::client::fixture::{
@@ -266,11 +267,7 @@ fn writes_of_an_owner_that_was_paused_past_its_lease_are_refused() {
             let client = client_of(&[endpoint]);
             let session = Session::with_ttl(&client, 1).await.unwrap();
             let locked = Mutex::new(&session, "m").lock().await.unwrap();
-            let until = Instant::now() + TIMEOUT;
-            while !session.is_certain() {
-                assert!(Instant::now() < until, "renewals must come through");
-                tokio::task::yield_now().await;
-            }
+            until(TIMEOUT, async || ensure(session.is_certain(), "no renewal comes through")).await;
             highest.raise(locked.fencing_token());
             highest.pause_until_above(locked.fencing_token());
             assert!(!session.is_certain(), "the clock shows it before any request does");
@@ -325,8 +322,8 @@ fn tokens_fence_off_paused_owners_every_time() {
                 let written = client.txn(write).await.unwrap().succeeded;
                 if number % 2 == 0 {
                     // Blocks until the lease has ended and the next one owns the lock, if there is a next one.
-                    let until = Instant::now() + Duration::from_secs(5);
-                    while *highest.number.lock().unwrap() <= before && Instant::now() < until {
+                    let end = Instant::now() + Duration::from_secs(5);
+                    while *highest.number.lock().unwrap() <= before && Instant::now() < end {
                         std::thread::yield_now();
                     }
                 }

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use retcd_client::{Client, Get};
+use retcd_testkit::wait::{equal, until, within};
 use retcd_testkit::{Member, Process, real_etcd, server_binary, skip_without};
 
 /// How long tests wait for what usually takes less than a second. Long, because test machines are busy.
@@ -23,19 +24,17 @@ pub(crate) fn client_of(endpoints: &[String]) -> Client {
 }
 
 /// Waits for `work`, which must not take forever.
-pub(crate) async fn in_time<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let waited = tokio::time::timeout(TIMEOUT, work).await;
-    waited.unwrap_or_else(|_| panic!("{what}: not within {TIMEOUT:?}"))
+#[track_caller]
+pub(crate) fn in_time<T>(what: &str, work: impl Future<Output = T>) -> impl Future<Output = T> {
+    within(TIMEOUT, what, work)
 }
 
-/// Waits until there are `count` keys with a prefix. Each read is a round trip, so this does not spin.
+/// Waits until there are `count` keys with a prefix.
 pub(crate) async fn until_count(client: &Client, prefix: &str, count: i64) {
-    let counting = async {
-        while client.range(Get::prefix(prefix.to_owned())).await.unwrap().count != count {
-            tokio::task::yield_now().await;
-        }
-    };
-    in_time("the keys must come or go", counting).await;
+    until(TIMEOUT, async || {
+        equal(&client.range(Get::prefix(prefix.to_owned())).await.unwrap().count, &count)
+    })
+    .await;
 }
 
 /// The value of a key; empty for one that does not exist.

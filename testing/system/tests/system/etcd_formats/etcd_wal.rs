@@ -3,9 +3,7 @@
 //! Needs etcd 3.7.4.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use prost::Message;
 use retcd_api::etcdserverpb::{InternalRaftRequest, Metadata};
@@ -15,9 +13,7 @@ use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, EntryRef, Options, Reader, RecordType, SegmentName, Wal};
-use retcd_testkit::{Port, older_etcd, real_etcd};
-
-const DEADLINE: Duration = Duration::from_secs(30);
+use retcd_testkit::{Member, Server, Tool, older_etcd, real_etcd};
 
 #[test]
 fn a_log_of_etcd_is_read_record_for_record() {
@@ -221,61 +217,24 @@ impl Etcd {
         Etcd { etcd: dir.join("etcd"), etcdctl: dir.join("etcdctl") }
     }
 
-    fn start(&self, data: &Path, flags: &[&str]) -> Server {
-        let ports = [Port::reserve(), Port::reserve()];
-        let [client, peer] = ports.each_ref().map(Port::url);
-        let child = Command::new(&self.etcd)
-            .arg("--data-dir")
-            .arg(data)
-            .args(["--name", "m", "--listen-client-urls", &client])
-            .args(["--advertise-client-urls", &client, "--listen-peer-urls", &peer])
-            .args(["--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("m={peer}")])
-            .args(flags)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let server = Server { child, etcdctl: self.etcdctl.clone(), client, _ports: ports };
-        let start = Instant::now();
-        while !server.etcdctl(&["endpoint", "health"]).1 {
-            assert!(start.elapsed() < DEADLINE, "etcd does not start");
-        }
-        server
+    fn start(&self, data: &Path, flags: &[&str]) -> Running {
+        let member = Member::start_as(Server::new("m").with_data_dir(data), &self.etcd, flags);
+        Running { etcdctl: Tool::new(&self.etcdctl, &member.endpoint()), _member: member }
     }
 }
 
 /// Killed on drop.
-struct Server {
-    child: Child,
-    etcdctl: PathBuf,
-    client: String,
-    _ports: [Port; 2],
+struct Running {
+    etcdctl: Tool,
+    _member: Member,
 }
 
-impl Server {
+impl Running {
     fn put(&self, key: &str, value: &str) {
-        assert_eq!(self.etcdctl(&["put", key, value]), ("OK\n".to_owned(), true));
+        assert_eq!(self.etcdctl.expect(&["put", key, value]), "OK\n");
     }
 
     fn get(&self, key: &str) -> String {
-        self.etcdctl(&["get", key]).0
-    }
-
-    fn etcdctl(&self, args: &[&str]) -> (String, bool) {
-        let output = Command::new(&self.etcdctl)
-            .args(["--endpoints", &self.client])
-            .args(args)
-            .stderr(Stdio::null())
-            .output()
-            .unwrap();
-        (String::from_utf8(output.stdout).unwrap(), output.status.success())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.etcdctl.expect(&["get", key])
     }
 }

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-use retcd_testkit::{Authority, Member, Port, TIMEOUT, Tool, binary, real_etcd, server_binary};
+use retcd_testkit::{
+    Authority, Member, Port, Server, TIMEOUT, Tool, binary, real_etcd, server_binary,
+};
 
 use crate::etcdctl::printed::Printed;
 
@@ -147,15 +149,9 @@ fn a_member_that_does_not_listen_yet_is_waited_for() {
 
 #[test]
 fn a_peer_port_among_the_endpoints_is_named() {
-    let peer = Port::reserve();
-    let (url, cluster) = (peer.url(), format!("m1={}", peer.url()));
-    let flags = [
-        ["--listen-peer-urls", &url],
-        ["--initial-advertise-peer-urls", &url],
-        ["--initial-cluster", &cluster],
-    ];
-    let _member = Member::start(&server_binary(), flags.as_flattened());
-    let tool = Tool::new(&binary("etcdctl"), &peer.address());
+    let server = Server::new("m1");
+    let tool = Tool::new(&binary("etcdctl"), &server.peer.address());
+    let _member = Member::start_as(server, &server_binary(), &[]);
     Printed::until(&tool, "--command-timeout=500ms get k", |printed| {
         printed.last_line().contains("this may be a peer port")
     });

@@ -1,30 +1,25 @@
 //! `console`: who gets in, which members it reaches, and what it shows of etcd and retcd.
 
-use std::time::{Duration, Instant};
+use std::fmt::Debug;
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use retcd_api::RETCD_VERSION;
 use retcd_api::retcdpb::OverviewRequest;
-use retcd_client::{Client, Put, Txn};
+use retcd_client::{Put, Txn};
+use retcd_testkit::fixture::{client, enable_auth_with, etcdctl};
+use retcd_testkit::wait::{Deadline, until_blocking};
 use retcd_testkit::{
-    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, Tool, binary, real_etcd, server_binary,
+    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, binary, real_etcd, server_binary,
 };
 use serde_json::{Value, json};
 
 use crate::etcdctl::printed::Printed;
 
-fn etcdctl(endpoint: &str) -> Tool {
-    Tool::new(&binary("etcdctl"), endpoint)
-}
-
 fn start(endpoint: &str, flags: &[&str]) -> Console {
-    let console =
-        || Console::start(&mut etcdctl(endpoint).command(&[&["console"], flags].concat()));
-    until(console, |_| true)
-}
-
-fn client(endpoint: &str) -> Client {
-    Client::builder([endpoint]).timeout(TIMEOUT).build().unwrap()
+    until_blocking(TIMEOUT, || {
+        Console::start(&mut etcdctl(endpoint).command(&[&["console"], flags].concat()))
+    })
 }
 
 fn base64(bytes: impl AsRef<[u8]>) -> String {
@@ -32,15 +27,14 @@ fn base64(bytes: impl AsRef<[u8]>) -> String {
 }
 
 #[track_caller]
-fn until<T>(mut attempt: impl FnMut() -> Result<T, String>, is_expected: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Ok(result) if is_expected(&result) => return result,
-            result => assert!(Instant::now() < deadline, "{:?}", result.map(|_| "unexpected")),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn until<T: Debug>(
+    mut attempt: impl FnMut() -> Result<T, String>,
+    is_expected: impl Fn(&T) -> bool,
+) -> T {
+    until_blocking(TIMEOUT, || {
+        let result = attempt()?;
+        if is_expected(&result) { Ok(result) } else { Err(format!("{result:?}")) }
+    })
 }
 
 fn overview(console: &Console) -> Result<Value, String> {
@@ -66,13 +60,8 @@ fn latest(owner: &Value, name: &str) -> f64 {
     curve.and_then(|curve| curve["latest"].as_f64()).unwrap_or(0.0)
 }
 
-fn enable_auth(tool: &Tool) {
-    for line in
-        ["user add root:secret", "user grant-role root root", "user add app:secret", "auth enable"]
-    {
-        assert_eq!(Printed::by(tool, &format!("--command-timeout=1h {line}")).code, 0, "{line}");
-    }
-}
+const USERS: &[&str] =
+    &["user add root:secret", "user grant-role root root", "user add app:secret"];
 
 #[test]
 fn only_the_browser_with_the_token_gets_in() {
@@ -140,7 +129,7 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
 
     // Each member gets writes only as transactions, as from Kubernetes.
     let clients = [0, 2].map(|slot| client(&cluster.endpoint(slot)));
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Deadline::after(TIMEOUT);
     loop {
         for client in &clients {
             let _ = client.txn(Txn::new().put(Put::new("a/b", "c"))).await;
@@ -159,7 +148,7 @@ async fn one_endpoint_reaches_all_members_and_may_hang_or_die() {
             );
             break;
         }
-        assert!(Instant::now() < deadline, "{overview}");
+        deadline.check(&overview.to_string());
     }
     until(|| overview(&console), |it| releases(it) == [third, &retcd, &retcd]);
     Printed::until(&tool, "endpoint status --cluster -w fields", |it| {
@@ -325,9 +314,9 @@ fn every_user_gets_an_overview_and_a_missing_login_is_named() {
     }
     let others = [real_etcd(), previous].into_iter().flatten().map(|dir| dir.join("etcd"));
     for server in std::iter::once(server_binary()).chain(others) {
-        let member = Member::start(&server, &["--bcrypt-cost=4"]);
+        let member = Member::start(&server, &[]);
         let tool = etcdctl(&member.endpoint());
-        enable_auth(&tool);
+        enable_auth_with(&tool, USERS);
         Printed::until(&tool, "console", |it| {
             it.code == 2
                 && it.stdout.is_empty()
@@ -402,9 +391,9 @@ fn an_endpoint_of_another_cluster_is_named_when_no_member_answers() {
 
 #[test]
 fn a_changed_password_ends_the_console() {
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     let tool = etcdctl(&member.endpoint());
-    enable_auth(&tool);
+    enable_auth_with(&tool, USERS);
     let mut console = start(&member.endpoint(), &["--user=app:secret"]);
     let change = [
         "--user=root:secret",
@@ -422,9 +411,9 @@ fn a_changed_password_ends_the_console() {
 
 #[tokio::test]
 async fn only_root_sees_the_busiest_clients_and_the_slow_requests() {
-    let mut cluster = Cluster::start(Plan::new(2).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(Plan::new(2)).await;
     let (first, second) = (cluster.endpoint(0), cluster.endpoint(1));
-    enable_auth(&etcdctl(&first));
+    enable_auth_with(&etcdctl(&first), USERS);
     let request = json!({"clients": true, "curves": ["keys"]});
     let console = start(&first, &["--user=app:secret"]);
     until(

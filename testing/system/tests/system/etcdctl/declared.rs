@@ -9,7 +9,7 @@ struct Setting {
 
 impl Setting {
     fn new() -> Self {
-        let flags = ["--bcrypt-cost=4", "--max-learners=2"];
+        let flags = ["--max-learners=2"];
         Setting {
             member: Member::start(&server_binary(), &flags),
             dir: tempfile::tempdir().unwrap(),

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, PutRequest};
 use retcd_client::Client;
+use retcd_testkit::fixture::etcdctl;
 use retcd_testkit::{
-    Authority, Cluster, Fault, Member, MemberPlan, Plan, Port, Process, TIMEOUT, Tool, binary,
-    older_etcd, real_etcd, server_binary,
+    Authority, Cluster, Fault, Member, MemberPlan, Plan, Port, Process, ServerFlags, TIMEOUT, Tool,
+    binary, older_etcd, real_etcd, server_binary, start_server,
 };
 use serde_json::Value;
 
@@ -98,10 +98,6 @@ fn healthy(tool: &Tool, flags: &str) -> Report {
     let checks =
         "access quorum members member-lists hashes alarms errors space compaction clocks versions";
     Report::until(tool, flags, |report| report.has_exactly("") && report.passes(checks))
-}
-
-fn etcdctl(endpoint: &str) -> Tool {
-    Tool::new(&binary("etcdctl"), endpoint)
 }
 
 #[track_caller]
@@ -297,19 +293,9 @@ async fn a_member_that_was_forced_into_its_own_cluster_has_another_member_list()
     let tool = etcdctl(&cluster.endpoint(0));
     healthy(&tool, "");
     cluster.stop(2).await;
-    let (url, peer_port) = (format!("http://{}", cluster.endpoint(2)), Port::reserve());
-    let mut command = Command::new(server_binary());
-    command.args(["--name=m2", "--force-new-cluster", "--data-dir"]).arg(cluster.data_dir(2));
-    command.args([
-        "--listen-client-urls",
-        &url,
-        "--advertise-client-urls",
-        &url,
-        "--listen-peer-urls",
-        &peer_port.url(),
-    ]);
-    let mut forced = Process::spawn(&mut command);
-    forced.expect("ready to serve client requests", TIMEOUT);
+    let (mut flags, peer_port) = (cluster.flags(2), Port::reserve());
+    flags.set_peer_url(&peer_port.url());
+    let _forced = start_server(flags.command(&server_binary()).arg("--force-new-cluster"));
     Report::until(&tool, "", |report| report.blames("member-list-mismatch", cluster.id(2)));
 }
 
@@ -375,8 +361,7 @@ fn unfinished_operations_and_foreign_endpoints_are_found() {
 #[tokio::test]
 async fn mixed_versions_are_found() {
     let Some(dir) = older_etcd() else { return };
-    let mut cluster =
-        Cluster::start(three(&dir.join("etcd")).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(three(&dir.join("etcd"))).await;
     let tool = etcdctl(&cluster.endpoint(0));
     healthy(&tool, "");
     cluster.stop(2).await;
@@ -424,17 +409,16 @@ fn start_with_tls(servers: &[PathBuf], dir: &Path) -> Vec<(Process, [Port; 2])> 
     let peers = peers.join(",");
     let start = |(slot, ports): (usize, [Port; 2])| {
         let [client, peer] = ports.each_ref().map(Port::https_url);
+        let data_dir = PathBuf::from(format!("SECRET-{slot}"));
+        let mut command = ServerFlags::new(&format!("m{slot}"), &data_dir, &client, &peer)
+            .command(&servers[slot]);
         let flags = format!(
-            "--name=m{slot} --initial-cluster={peers} --initial-cluster-token=SECRET-token --data-dir=SECRET-{slot} --bcrypt-cost=4 \
-             --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
-             --initial-advertise-peer-urls={peer} --client-cert-auth --trusted-ca-file=ca.crt --cert-file=server.crt \
-             --key-file=server.key --peer-client-cert-auth --peer-trusted-ca-file=ca.crt --peer-cert-file=peer.crt \
+            "--initial-cluster={peers} --initial-cluster-token=SECRET-token --client-cert-auth \
+             --trusted-ca-file=ca.crt --cert-file=server.crt --key-file=server.key \
+             --peer-client-cert-auth --peer-trusted-ca-file=ca.crt --peer-cert-file=peer.crt \
              --peer-key-file=peer.key"
         );
-        (
-            Process::spawn(Command::new(&servers[slot]).current_dir(dir).args(flags.split(' '))),
-            ports,
-        )
+        (Process::spawn(command.current_dir(dir).args(flags.split(' '))), ports)
     };
     ports.into_iter().enumerate().map(start).collect()
 }
@@ -493,7 +477,7 @@ fn a_cluster_with_mutual_tls_and_users_is_healthy_and_its_bundle_has_no_secrets(
 
 #[tokio::test]
 async fn a_missing_or_failed_login_is_reported_as_such() {
-    let mut cluster = Cluster::start(Plan::new(2).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(Plan::new(2)).await;
     let tool = etcdctl(&cluster.endpoint(0));
     for line in ["user add root:p", "user grant-role root root", "auth enable"] {
         run(&tool, line);
@@ -507,26 +491,14 @@ async fn a_missing_or_failed_login_is_reported_as_such() {
 #[test]
 fn expiring_and_expired_certificates_are_found() {
     const DAY: Duration = Duration::from_secs(86_400);
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, now) = (dir.path(), SystemTime::now());
-    let write = |file: &str, pem: String| std::fs::write(dir.join(file), pem).unwrap();
-    let params = |name: &str, end: SystemTime| {
-        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.not_after = end.into();
-        params
-    };
-    let authority = |name, end| {
-        let (mut params, key) = (params(name, end), KeyPair::generate().unwrap());
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
-    };
-    let (pem, issuer) = authority("current", now + 20 * DAY);
-    write("ca.crt", authority("retired", now - DAY).0 + &pem);
-    let sign = |name, end| {
-        let key = KeyPair::generate().unwrap();
-        write(&format!("{name}.crt"), params(name, end).signed_by(&key, &issuer).unwrap().pem());
-        write(&format!("{name}.key"), key.serialize_pem());
+    let now = SystemTime::now();
+    let [current, retired] =
+        [now + 20 * DAY, now - DAY].map(|end| Authority::with(&|it| it.not_after = end.into()));
+    let trusted = current.path("ca.crt");
+    std::fs::write(&trusted, retired.pem("ca.crt") + &current.pem("ca.crt")).unwrap();
+    let dir = trusted.parent().unwrap();
+    let sign = |name, end: SystemTime| {
+        current.sign_with(name, &["127.0.0.1"], &|it| it.not_after = end.into());
     };
     for name in ["server", "peer", "client"] {
         sign(name, now + 5 * DAY);

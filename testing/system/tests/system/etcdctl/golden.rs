@@ -75,7 +75,7 @@ fn replay(etcdctl: &Path, script: &Path) -> Result<(), String> {
 fn start(server: &Path, etcdctl: &Path, flags: &[&str]) -> Member {
     let members = (0..64).map(|token: u32| {
         let token = token.to_string();
-        let own_flags = ["--initial-cluster-token", token.as_str(), "--bcrypt-cost=4"];
+        let own_flags = ["--initial-cluster-token", token.as_str()];
         Member::start(server, &[&own_flags, flags].concat())
     });
     let has_long_ids = |member: &Member| {

@@ -3,9 +3,9 @@
 
 mod pty;
 
-use std::time::Instant;
-
 use pty::{TIMEOUT, Terminal};
+use retcd_testkit::fixture::until_keys;
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{Cluster, Member, Plan, Port, Tool, binary, server_binary};
 
 const INTERRUPT: &str = "\x03";
@@ -31,17 +31,6 @@ fn enter(terminal: &mut Terminal, line: &str) {
     terminal.until_echo_is(false);
     terminal.keys(line);
     terminal.keys(ENTER);
-}
-
-fn until_keys(tool: &Tool, prefix: &str, count: usize) {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        let keys = tool.expect(&["get", "--prefix", prefix, "--keys-only"]);
-        if keys.lines().filter(|key| !key.is_empty()).count() == count {
-            return;
-        }
-        assert!(Instant::now() < until, "{count} keys below {prefix}, not\n{keys}");
-    }
 }
 
 #[test]
@@ -199,10 +188,10 @@ fn top_uses_the_alternate_screen() {
     terminal.expect("leader m1");
     terminal.expect("/fruit/");
     // Changes are counted as they happen; one of the next frames has them.
-    let until = Instant::now() + TIMEOUT;
+    let deadline = Deadline::after(TIMEOUT);
     while !terminal.screen().contains("/vegetables/") {
         tool.expect(&["put", "/vegetables/leek", "green"]);
-        assert!(Instant::now() < until, "{:?}", terminal.screen());
+        deadline.check(&format!("{:?}", terminal.screen()));
     }
     terminal.keys("q");
     terminal.expect("\x1b[?1049l");

@@ -1,12 +1,11 @@
 //! Commands that last longer than a member, as a user with a password: their tokens end with the member.
 
-use std::time::Instant;
-
+use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{Member, TIMEOUT, Tool, binary, server_binary};
 
 fn start() -> (Member, Tool) {
     // Logins are quick.
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
     for args in [
         &["user", "add", "root:secret"][..],
@@ -26,16 +25,11 @@ fn remaining(tool: &Tool, lease: &str) -> i64 {
 
 /// Waits until a lease is renewed.
 fn until_renewed(tool: &Tool, lease: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut lowest = remaining(tool, lease);
-    loop {
-        let now = remaining(tool, lease);
-        if now > lowest {
-            return;
-        }
-        lowest = now;
-        assert!(Instant::now() < deadline, "nobody renews {lease}");
-    }
+    let mut last = remaining(tool, lease);
+    until_blocking(TIMEOUT, || {
+        let before = std::mem::replace(&mut last, remaining(tool, lease));
+        ensure(last > before, &format!("{lease} is not renewed, and has {last} seconds left"))
+    });
 }
 
 #[test]

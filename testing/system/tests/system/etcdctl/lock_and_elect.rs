@@ -1,5 +1,6 @@
 //! `lock` and `elect`, with several processes.
 
+use retcd_testkit::fixture::until_keys;
 use retcd_testkit::{Member, Process, TIMEOUT, Tool, binary, server_binary};
 
 fn start() -> (Member, Tool) {
@@ -13,25 +14,13 @@ fn interrupt(process: &mut Process) -> Option<i32> {
     process.wait(TIMEOUT).code()
 }
 
-/// Waits until `count` keys are in the queue.
-fn until_queued(tool: &Tool, prefix: &str, count: usize) {
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    loop {
-        let keys = tool.expect(&["get", "--prefix", prefix, "--keys-only"]);
-        if keys.lines().filter(|key| !key.is_empty()).count() == count {
-            return;
-        }
-        assert!(std::time::Instant::now() < deadline, "{count} keys below {prefix}, not\n{keys}");
-    }
-}
-
 #[test]
 fn a_lock_has_one_holder_and_goes_to_the_next() {
     let (_member, tool) = start();
     let mut first = tool.spawn(&["lock", "door"]);
     first.expect("door/", TIMEOUT);
     let mut second = tool.spawn(&["lock", "door", "--ttl", "5"]);
-    until_queued(&tool, "door/", 2);
+    until_keys(&tool, "door/", 2);
     assert!(second.stdout().is_empty(), "two holders at once");
     assert_eq!(interrupt(&mut first), Some(0));
     second.expect("door/", TIMEOUT);
@@ -57,10 +46,10 @@ fn an_interrupted_waiter_leaves_the_queue() {
     let mut first = tool.spawn(&["lock", "door"]);
     first.expect("door/", TIMEOUT);
     let mut second = tool.spawn(&["lock", "door"]);
-    until_queued(&tool, "door/", 2);
+    until_keys(&tool, "door/", 2);
     assert_eq!(interrupt(&mut second), Some(1));
     assert_eq!(second.stderr(), b"Error: context canceled\n");
-    until_queued(&tool, "door/", 1);
+    until_keys(&tool, "door/", 1);
 }
 
 #[test]
@@ -70,7 +59,7 @@ fn a_lost_lease_ends_the_holder_and_the_waiter() {
     let mut first = tool.spawn(&["lock", "door", "--ttl", "3"]);
     let first_lease = lease_of(&first.expect("door/", TIMEOUT));
     let mut second = tool.spawn(&["lock", "door", "--ttl", "3"]);
-    until_queued(&tool, "door/", 2);
+    until_keys(&tool, "door/", 2);
     let keys = tool.expect(&["get", "--prefix", "door/", "--keys-only"]);
     let second_lease = keys.lines().filter(|key| !key.is_empty()).map(lease_of);
     let second_lease = second_lease.into_iter().find(|lease| *lease != first_lease).unwrap();
@@ -108,7 +97,7 @@ fn elect_shows_each_leader() {
     first.expect("anna", TIMEOUT);
     listener.expect("anna", TIMEOUT);
     let mut second = tool.spawn(&["elect", "crown", "bert"]);
-    until_queued(&tool, "crown/", 2);
+    until_keys(&tool, "crown/", 2);
     assert_eq!(interrupt(&mut first), Some(0));
     second.expect("bert", TIMEOUT);
     listener.expect("bert", TIMEOUT);

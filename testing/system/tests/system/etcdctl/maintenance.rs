@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::FileTypeExt;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use retcd_testkit::wait::{equal, until_blocking};
 use retcd_testkit::{Member, Port, Tool, binary, server_binary};
 
 /// Machines for tests are busy.
@@ -18,14 +19,7 @@ fn start() -> (Member, Tool) {
 /// Waits until the keys are these.
 #[track_caller]
 fn until_keys_are(tool: &Tool, expected: &str) {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        let keys = tool.expect(&["get", "", "--prefix"]);
-        if keys == expected {
-            return;
-        }
-        assert!(Instant::now() < until, "{keys}");
-    }
+    until_blocking(TIMEOUT, || equal(tool.expect(&["get", "", "--prefix"]).as_str(), expected));
 }
 
 #[test]

@@ -84,7 +84,7 @@ async fn without_a_majority_the_commands_name_the_missing_members_of_etcd() {
 
 #[tokio::test]
 async fn a_login_without_a_majority_says_so() {
-    let mut cluster = Cluster::start(Plan::new(2).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(Plan::new(2)).await;
     let tool = etcdctl(&cluster, &[0, 1]);
     for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
         assert_eq!(Printed::by(&tool, &format!("--command-timeout=1h {line}")).code, 0);

@@ -1,7 +1,6 @@
 //! What a command has printed, for tests of its errors and notes.
 
-use std::time::Instant;
-
+use retcd_testkit::wait::until_blocking;
 use retcd_testkit::{TIMEOUT, Tool};
 
 #[derive(Debug)]
@@ -21,14 +20,10 @@ impl Printed {
     /// Repeats a command until it prints what is expected: on a busy machine a member may be too late for a survey.
     #[track_caller]
     pub(crate) fn until(tool: &Tool, line: &str, is_expected: impl Fn(&Self) -> bool) -> Self {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        until_blocking(TIMEOUT, || {
             let printed = Self::by(tool, line);
-            if is_expected(&printed) {
-                return printed;
-            }
-            assert!(Instant::now() < deadline, "{line}: {printed:#?}");
-        }
+            if is_expected(&printed) { Ok(printed) } else { Err(format!("{line}: {printed:#?}")) }
+        })
     }
 
     /// The last line of stderr.

@@ -1,53 +1,6 @@
 //! The flags for certificates, against a release of etcd.
 
-use std::path::PathBuf;
-
-use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-};
-use retcd_testkit::{Member, Outcome, Port, Tool, binary, real_etcd};
-use tempfile::TempDir;
-
-/// Files with certificates and keys.
-struct Files {
-    dir: TempDir,
-}
-
-impl Files {
-    /// An authority, and a certificate of it for 127.0.0.1 on both sides of a connection.
-    fn make() -> Self {
-        let files = Files { dir: TempDir::new().unwrap() };
-        for name in ["ca", "other-ca"] {
-            let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
-            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-            let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap());
-            let authority = authority.unwrap();
-            std::fs::write(files.path(&format!("{name}.crt")), authority.pem()).unwrap();
-            if name == "ca" {
-                files.issue(&authority);
-            }
-        }
-        files
-    }
-
-    fn issue(&self, authority: &CertifiedIssuer<'_, KeyPair>) {
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().unwrap();
-        let certificate = params.signed_by(&key, authority).unwrap();
-        std::fs::write(self.path("member.crt"), certificate.pem()).unwrap();
-        std::fs::write(self.path("member.key"), key.serialize_pem()).unwrap();
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    fn text(&self, name: &str) -> String {
-        self.path(name).display().to_string()
-    }
-}
+use retcd_testkit::{Authority, Member, Outcome, Port, Tool, binary, real_etcd};
 
 fn stderr(outcome: &Outcome) -> String {
     String::from_utf8(outcome.stderr.clone()).unwrap()
@@ -56,8 +9,9 @@ fn stderr(outcome: &Outcome) -> String {
 #[test]
 fn certificate_files_turn_tls_on() {
     let Some(dir) = real_etcd() else { return };
-    let files = Files::make();
-    let [ca, cert, key] = ["ca.crt", "member.crt", "member.key"].map(|name| files.text(name));
+    let (authority, other) = (Authority::new(), Authority::new());
+    authority.sign("member", &["127.0.0.1"]);
+    let [ca, cert, key] = ["ca.crt", "member.crt", "member.key"].map(|name| authority.file(name));
     let port = Port::reserve();
     let endpoint = port.address();
     let url = format!("https://{endpoint}");
@@ -91,7 +45,7 @@ fn certificate_files_turn_tls_on() {
     }
 
     let tool = Tool::new(etcdctl, &endpoint);
-    let other = files.text("other-ca.crt");
+    let other = other.file("ca.crt");
     let short = ["--command-timeout", "1s"];
     for wrong in [
         // The wrong authority, no client certificate, no TLS.

@@ -7,10 +7,11 @@ use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
     AlarmRequest, AlarmType, AuthenticateRequest, alarm_request::AlarmAction,
 };
-use retcd_client::{Client, Put, Txn};
+use retcd_client::{Put, Txn};
+use retcd_testkit::fixture::{client, enable_auth_with, etcdctl};
 use retcd_testkit::{
-    Authority, Cluster, Member, MemberPlan, Plan, Port, TIMEOUT, Tool, binary, older_etcd,
-    real_etcd, server_binary,
+    Authority, Cluster, Member, MemberPlan, Plan, Port, TIMEOUT, Tool, older_etcd, real_etcd,
+    server_binary,
 };
 
 use crate::etcdctl::printed::Printed;
@@ -20,30 +21,16 @@ fn servers() -> Vec<PathBuf> {
     std::iter::once(server_binary()).chain(others).collect()
 }
 
-fn etcdctl(endpoint: &str) -> Tool {
-    Tool::new(&binary("etcdctl"), endpoint)
-}
-
-fn client(endpoint: &str) -> Client {
-    Client::builder([endpoint]).timeout(TIMEOUT).build().unwrap()
-}
-
 /// `root` may do everything, and `app` may read `app/`.
-fn enable_auth(tool: &Tool) {
-    for line in [
-        "put app/a/b c",
-        "user add root:secret",
-        "user grant-role root root",
-        "user add app:secret",
-        "role add app",
-        "role grant-permission app read app/ --prefix",
-        "user grant-role app app",
-        "auth enable",
-    ] {
-        let printed = Printed::by(tool, &format!("--command-timeout=1h {line}"));
-        assert_eq!(printed.code, 0, "{line}: {printed:#?}");
-    }
-}
+const USERS: &[&str] = &[
+    "put app/a/b c",
+    "user add root:secret",
+    "user grant-role root root",
+    "user add app:secret",
+    "role add app",
+    "role grant-permission app read app/ --prefix",
+    "user grant-role app app",
+];
 
 /// Waits for frames that have `text`, and do not call the member down. Returns them with the notes on stderr.
 #[track_caller]
@@ -92,9 +79,9 @@ async fn a_missing_or_refused_login_is_no_member_that_is_down() {
     std::fs::write(files.path("jwt.key"), key.serialize_pem()).unwrap();
     let jwt = format!("--auth-token=jwt,priv-key={},sign-method=ES256", files.file("jwt.key"));
     for server in servers() {
-        let member = Member::start(&server, &["--bcrypt-cost=4", &jwt]);
+        let member = Member::start(&server, &[&jwt]);
         let tool = etcdctl(&member.endpoint());
-        enable_auth(&tool);
+        enable_auth_with(&tool, USERS);
         let frames = shows(&tool, "", "login required: pass --user");
         assert!(!frames.contains("PREFIXES"), "{frames}");
         shows(&tool, "--auth-jwt-token=expired", "login refused: the token is invalid");
@@ -127,16 +114,16 @@ fn a_client_certificate_is_a_login() {
             ["--cert-file", &file("stranger.crt")],
             ["--key-file", &file("stranger.key")],
             ["--trusted-ca-file", &file("ca.crt")],
-            ["--client-cert-auth", "--bcrypt-cost=4"],
         ];
-        let _member = Member::start(&server, flags.as_flattened());
+        let _member =
+            Member::start(&server, &[flags.as_flattened(), &["--client-cert-auth"]].concat());
         let as_user = |name: &str| {
             etcdctl(&port.https_url())
                 .with_env("ETCDCTL_CACERT", &file("ca.crt"))
                 .with_env("ETCDCTL_CERT", &file(&format!("{name}.crt")))
                 .with_env("ETCDCTL_KEY", &file(&format!("{name}.key")))
         };
-        enable_auth(&as_user("root"));
+        enable_auth_with(&as_user("root"), USERS);
         for (name, flags) in [("root", ""), ("stranger", "--user=root:secret")] {
             let frames = shows(&as_user(name), flags, " app/a/ ");
             assert!(!frames.contains("/metrics") && !frames.contains("denied"), "{frames}");

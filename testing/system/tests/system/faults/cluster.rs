@@ -341,7 +341,7 @@ async fn members_of_all_kinds_that_lose_their_disks() {
     for slot in cluster.slots() {
         cluster.kill(slot);
         // Also the hash of the password, and the author of every put.
-        let secrets = ["secret-", "ballast/", "$2a$10$", "$2b$10$", "127.0.0.1"];
+        let secrets = ["secret-", "ballast/", "$2a$04$", "$2b$04$", "127.0.0.1"];
         assert_eq!(files_with(&cluster.data_dir(slot), &secrets), [""; 0]);
     }
 }
@@ -392,11 +392,10 @@ async fn learner_added_and_promoted() {
         assert!(status.is_learner, "{status:?}");
         workload.wait_for_writes(WRITES).await;
         cluster.promote(learner).await;
-        let until = Instant::now() + CLUSTER_TIMEOUT;
-        while cluster.status(learner).await.is_ok_and(|status| status.is_learner) {
-            assert!(Instant::now() < until, "the learner applies its promotion");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let is_promoted = async |it: &mut Cluster| {
+            !it.status(learner).await.is_ok_and(|status| status.is_learner)
+        };
+        cluster.until("the learner applies its promotion", is_promoted).await;
         workload.update_members(cluster);
         workload.wait_for_writes(WRITES).await;
     })

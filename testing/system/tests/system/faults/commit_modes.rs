@@ -1,10 +1,9 @@
 //! Faults in each commit mode. Other tests leave the mode to the speed of the disk; these force it.
 
-use retcd_testkit::{Cluster, Fault, skip};
+use retcd_testkit::{Cluster, Fault, http, skip};
 
 use crate::faults::cluster::{WRITES, plan, test_fault};
 use crate::fixture::is_ours;
-use crate::server::limits::metric;
 use crate::server::slow_disks::answers_while_its_disk_hangs;
 
 #[tokio::test]
@@ -71,9 +70,9 @@ async fn survives_faults(size: usize, thread: &str, unused: &[&str]) {
     if !is_ours() || !cfg!(debug_assertions) {
         return skip("only a debug build of retcd can force a commit mode");
     }
-    let turns = |cluster: &Cluster, thread: &str| -> f64 {
+    let turns = |cluster: &Cluster, thread: &str| -> i64 {
         let name = format!("retcd_commit_turns_total{{thread=\"{thread}\"}}");
-        cluster.slots().into_iter().map(|slot| metric(&cluster.endpoint(slot), &name)).sum()
+        cluster.slots().into_iter().map(|slot| http::metric(&cluster.endpoint(slot), &name)).sum()
     };
     let plan = plan(size).with_environment(&forcing(thread));
     test_fault(thread, plan, async |cluster, workload| {
@@ -86,9 +85,9 @@ async fn survives_faults(size: usize, thread: &str, unused: &[&str]) {
             cluster.links().heal();
         }
         workload.wait_for_writes(3 * WRITES).await;
-        assert!(turns(cluster, thread) > 0.0, "the {thread} thread has taken no turn");
+        assert!(turns(cluster, thread) > 0, "the {thread} thread has taken no turn");
         for thread in unused {
-            assert!(turns(cluster, thread) < 1.0, "the {thread} thread has taken turns");
+            assert_eq!(turns(cluster, thread), 0, "the {thread} thread has taken turns");
         }
         cluster.slots().into_iter().for_each(|slot| cluster.kill(slot));
         cluster.slots().into_iter().for_each(|slot| cluster.start_again(slot));

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use retcd_client::{Client, Config, Txn, prefix_range};
-use retcd_testkit::{Member, server_binary};
+use retcd_testkit::wait::Deadline;
+use retcd_testkit::{CLUSTER_TIMEOUT, Member, server_binary};
 use tokio::task::JoinSet;
 
 const WRITERS: usize = 16;
@@ -116,7 +117,9 @@ async fn kills_lose_no_acknowledged_write() {
         // Each round kills the member after another number of writes.
         let target =
             newest.load(Ordering::Relaxed) + 20 + i64::try_from(kill * 7919 % 1500).expect("small");
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         while newest.load(Ordering::Relaxed) < target {
+            deadline.check("the writers make no progress");
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         member.process().kill();

@@ -23,9 +23,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regex::bytes::Regex;
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{Process, TIMEOUT};
 
 use super::difference::{Line, Observation, regex};
@@ -164,12 +165,12 @@ impl Run<'_> {
     fn step(&self, line: &str, paragraph: &mut Paragraph) {
         let (must_succeed, step) = line.strip_prefix("! ").map_or((true, line), |it| (false, it));
         let (stdin, awaited) = (std::mem::take(&mut paragraph.stdin), paragraph.awaited.take());
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Deadline::after(TIMEOUT);
         loop {
             let Answer { lines, is_success, stderr } = self.perform(&self.expand(step), &stdin);
             let is_expected = is_success == must_succeed
                 && awaited.as_ref().is_none_or(|it| it.is_match(joined(&lines).as_bytes()));
-            if is_expected || awaited.is_none() || Instant::now() > deadline {
+            if is_expected || awaited.is_none() || deadline.has_passed() {
                 // With the current release it becomes a difference.
                 assert!(
                     is_expected || matches!(self.release, Release::Current),

@@ -5,10 +5,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, Read};
 use std::path::PathBuf;
 
+use retcd_testkit::http::Request;
 use retcd_testkit::{Port, TIMEOUT};
 use tempfile::TempDir;
 
@@ -56,22 +56,15 @@ impl Stage {
 /// Sends a request to `host:port/path`. Of the response to a POST only the first line is read, since a stream does not end.
 pub(super) fn request(method: &str, url: &str, body: &str) -> Response {
     let (address, path) = url.split_at(url.find('/').unwrap());
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let head =
-        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}", body.len());
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
-
-    let mut stream = BufReader::new(stream);
-    let lines = stream.by_ref().lines().map(|line| line.unwrap().to_lowercase());
-    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-    let status = head[0].split(' ').nth(1).unwrap().parse().unwrap();
-    let content_type = head.iter().find_map(|line| line.strip_prefix("content-type: "));
+    let headers = &format!("Host: {address}\r\n");
+    let request = Request { method, path, headers, body, timeout: TIMEOUT };
+    let (head, mut stream) = request.open(address).unwrap();
+    let content_type = head.header("content-type").unwrap_or("none").to_lowercase();
     let mut body = Vec::new();
     let read = match method {
         "POST" => stream.read_until(b'\n', &mut body),
         _ => stream.read_to_end(&mut body),
     };
     read.unwrap_or_else(|error| panic!("{method} {url}: {error}"));
-    Response { status, content_type: content_type.unwrap_or("none").to_owned(), body }
+    Response { status: head.status, content_type, body }
 }

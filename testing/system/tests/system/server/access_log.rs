@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use retcd_client::{Delete, Get, Put, Txn};
-use retcd_testkit::{Cluster, Plan, skip};
+use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
+use retcd_testkit::{Cluster, Plan, http, skip};
 use serde_json::{Value, json};
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, get, is_ours, until};
+use crate::fixture::is_ours;
 
 async fn start(log: &Path, flags: &[&str]) -> Cluster {
-    let plan =
-        Plan::new(1).with_args(&["--bcrypt-cost=4", &format!("--access-log={}", log.display())]);
+    let plan = Plan::new(1).with_args(&[&format!("--access-log={}", log.display())]);
     Cluster::start(plan.with_args(flags)).await
 }
 
@@ -75,7 +75,7 @@ async fn reads_are_logged_by_prefix() {
     etcdctl.expect(&["get", "a", "c"]);
     let _watch = etcdctl.spawn(&["watch", "b/1"]);
     let expected = [json!(["", "Range", ["a"], 2, "OK"]), json!(["", "Watch", ["b/1"], 0, "OK"])];
-    until(&mut cluster, "both lines", async |_| calls(&log) == expected).await;
+    cluster.until("both lines", async |_| calls(&log) == expected).await;
 }
 
 #[tokio::test]
@@ -86,9 +86,9 @@ async fn calls_go_on_when_nothing_can_be_written() {
     let mut cluster = start(Path::new("/dev/full"), &[]).await;
     (0..2).for_each(|_| drop(etcdctl_of(&cluster, 0).expect(&["put", "key", "value"])));
     let is_counted = async |it: &mut Cluster| {
-        get(&it.endpoint(0), "/metrics").1.contains("retcd_access_log_dropped_total 2\n")
+        http::get(&it.endpoint(0), "/metrics").body.contains("retcd_access_log_dropped_total 2\n")
     };
-    until(&mut cluster, "dropped lines are counted", is_counted).await;
+    cluster.until("dropped lines are counted", is_counted).await;
 }
 
 #[tokio::test]
@@ -122,10 +122,11 @@ async fn a_file_that_is_renamed_or_deleted_is_opened_again() {
     std::fs::rename(&log, log.with_extension("1")).unwrap();
     for key in ["after-rename", "after-delete"] {
         etcdctl_of(&cluster, 0).expect(&["put", key, ""]);
-        until(&mut cluster, key, async |_| {
-            std::fs::read_to_string(&log).is_ok_and(|text| text.contains(key))
-        })
-        .await;
+        cluster
+            .until(key, async |_| {
+                std::fs::read_to_string(&log).is_ok_and(|text| text.contains(key))
+            })
+            .await;
         std::fs::remove_dir_all(dir.path().join("logs")).unwrap();
     }
 }

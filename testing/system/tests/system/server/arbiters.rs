@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, TIMEOUT, binary, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, binary, http,
+    server_binary,
 };
-
-use crate::fixture::{client_of, etcdctl_of, get, until};
 
 const ARBITER: usize = 2;
 const VALUE: &[u8] = &[b'v'; 500_000];
@@ -48,12 +48,12 @@ fn size(path: &Path) -> u64 {
 async fn beyond_the_reach_of_its_log_the_cluster_waits_and_loses_nothing() {
     let mut cluster = start().await;
     lose_the_member_that_is_ahead(&mut cluster, 110).await;
-    until(&mut cluster, "a small disk", async |it| size(&it.data_dir(ARBITER)) < 100_000_000).await;
+    cluster.until("a small disk", async |it| size(&it.data_dir(ARBITER)) < 100_000_000).await;
     cluster.process(ARBITER).expect("lags by more than the arbiter's log reaches", CLUSTER_TIMEOUT);
     for slot in [1, ARBITER] {
         let has_none =
             async |it: &mut Cluster| it.status(slot).await.is_ok_and(|it| it.leader == 0);
-        until(&mut cluster, "a status without a leader", has_none).await;
+        cluster.until("a status without a leader", has_none).await;
     }
     cluster.start_again(0);
     cluster.leader().await;
@@ -68,7 +68,7 @@ async fn the_last_copy_is_reported_and_cannot_be_removed() {
     cluster.stop(1).await;
     cluster.process(0).expect("only one copy of the data is left", CLUSTER_TIMEOUT);
     assert!(cluster.status(0).await.unwrap().errors.concat().contains("only one copy"));
-    let metrics = get(&cluster.endpoint(0), "/metrics").1;
+    let metrics = http::get(&cluster.endpoint(0), "/metrics").body;
     let id = format!("{:x}", cluster.id(0));
     for line in
         ["retcd_data_copies 1".to_owned(), format!("retcd_member_needed{{member_id=\"{id}\"}} 1")]
@@ -85,7 +85,7 @@ async fn the_last_copy_is_reported_and_cannot_be_removed() {
     let copies = async |it: &mut Cluster| {
         client_of(it, ARBITER).inspection().redundancy().await.unwrap().copies == 2
     };
-    until(&mut cluster, "a second copy", copies).await;
+    cluster.until("a second copy", copies).await;
     assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0]);
     etcdctl_of(&cluster, 1).expect(&["member", "remove", &id]);
 }
@@ -128,7 +128,7 @@ async fn an_arbiter_has_no_keys_and_says_so() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("holds no keys"), "{refused:?}");
     assert!(arbiter.expect(&["endpoint", "status"]).ends_with(", arbiter\n"));
     assert!(etcdctl.expect(&["member", "list"]).contains(", , false, arbiter\n"));
-    assert_eq!(get(&cluster.endpoint(ARBITER), "/readyz").1, "ok\n");
+    assert_eq!(http::get(&cluster.endpoint(ARBITER), "/readyz").body, "ok\n");
     // It has no client URLs.
     assert_eq!(etcdctl.expect(&["endpoint", "status", "--cluster"]).lines().count(), 2);
     assert_ne!(etcdctl.run(&["move-leader", &format!("{:x}", cluster.id(ARBITER))]).code, 0);
@@ -143,15 +143,7 @@ async fn an_arbiter_has_no_keys_and_says_so() {
     let health = etcdctl.run(&["endpoint", "health", "--cluster"]);
     assert_eq!(health.code, 1);
     assert!(String::from_utf8_lossy(&health.stderr).contains("have no leader: m2"), "{health:?}");
-    let mut as_member = std::process::Command::new(server_binary());
-    let ports = [retcd_testkit::Port::reserve(), retcd_testkit::Port::reserve()];
-    as_member.arg("--data-dir").arg(cluster.data_dir(ARBITER));
-    as_member.args([
-        "--listen-peer-urls",
-        &ports[0].url(),
-        "--listen-client-urls",
-        &ports[1].url(),
-    ]);
-    as_member.args(["--advertise-client-urls", &ports[1].url()]);
+    let server = Server::new("default").with_data_dir(&cluster.data_dir(ARBITER));
+    let mut as_member = server.single_member(&server_binary());
     Process::spawn(&mut as_member).expect("start it with --arbiter", TIMEOUT);
 }

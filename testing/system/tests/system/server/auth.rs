@@ -2,8 +2,6 @@
 //! of `ETCD_REAL`), and curl.
 
 use std::path::PathBuf;
-use std::process::Command;
-use std::time::{Duration, Instant};
 
 use retcd_api::authpb::Permission;
 use retcd_api::authpb::permission::Type;
@@ -14,14 +12,13 @@ use retcd_api::etcdserverpb::{
     AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
     CompactionRequest, PutRequest, RangeRequest, WatchCreateRequest,
 };
-use retcd_client::{Client, Error};
+use retcd_client::Client;
+use retcd_testkit::fixture::assert_refused;
+use retcd_testkit::wait::until;
 use retcd_testkit::{
-    Authority, CLUSTER_TIMEOUT, Cluster, Member, Plan, Port, Tool, binary, etcdctl_34, real_etcd,
-    server_binary,
+    Authority, CLUSTER_TIMEOUT, Cluster, Member, Plan, Port, Tool, binary, etcdctl_34, http,
+    real_etcd, server_binary,
 };
-
-/// The time between two polls of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn client(endpoint: &str) -> Client {
     Client::builder([endpoint]).build().expect("the endpoint is an address")
@@ -33,12 +30,6 @@ fn put(key: &str) -> PutRequest {
 
 fn range(key: &str) -> RangeRequest {
     RangeRequest { key: key.to_owned().into(), ..Default::default() }
-}
-
-#[track_caller]
-fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, expected: &RpcError) {
-    let error = outcome.expect_err("the call is refused");
-    assert_eq!(error.rpc(), Some(expected), "{error}");
 }
 
 async fn add_user(client: &Client, name: &str, role: &str) {
@@ -76,7 +67,7 @@ async fn token_of(client: &Client, name: &str) -> String {
 
 #[tokio::test]
 async fn calls_need_an_authenticated_user_with_permission() {
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     let open = client(&member.endpoint());
     let login = AuthenticateRequest { name: "root".into(), password: "x".into() };
     assert_refused(open.authenticate(login).await, &RpcError::AuthNotEnabled);
@@ -122,7 +113,7 @@ async fn calls_need_an_authenticated_user_with_permission() {
 
 #[tokio::test]
 async fn a_watch_needs_permission_only_when_it_is_created() {
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     let (root, alice) = enable_auth(&client(&member.endpoint())).await;
     let mut watch = alice.watcher();
     let create = |key: &str, end: &str| WatchCreateRequest {
@@ -186,11 +177,7 @@ async fn all_members_check_tokens_and_permissions() {
     cluster.stop(1).await;
     cluster.start_again(1);
     let alice = opens[1].with_credentials("alice", "new");
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while let Err(error) = alice.put(put("a")).await {
-        assert!(Instant::now() < until, "{error}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || alice.put(put("a")).await).await;
     assert_refused(alice.put(put("b")).await, &RpcError::PermissionDenied);
     assert_refused(opens[1].put(put("a")).await, &RpcError::UserEmpty);
     let mut revisions = Vec::new();
@@ -210,7 +197,7 @@ fn etcdctls() -> Vec<PathBuf> {
 #[test]
 fn every_etcdctl_manages_users_and_roles() {
     for binary in etcdctls() {
-        let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+        let member = Member::start(&server_binary(), &[]);
         let open = Tool::new(&binary, &member.endpoint()).with_env("ETCDCTL_API", "3");
         for args in [
             &["user", "add", "root:secret"][..],
@@ -241,19 +228,17 @@ fn every_etcdctl_manages_users_and_roles() {
 }
 
 fn curl(url: &str, token: &str, body: &str) -> String {
-    let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--max-time", "30", "--data-binary", body]);
+    let header = format!("Authorization: {token}");
+    let mut args = vec!["--data-binary", body];
     if !token.is_empty() {
-        command.args(["--header", &format!("Authorization: {token}")]);
+        args.extend(["--header", &header]);
     }
-    let output = command.arg(url).output().expect("curl can be run");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("responses are text")
+    http::curl(url, &args).unwrap().body
 }
 
 #[tokio::test]
 async fn the_gateway_accepts_tokens() {
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     enable_auth(&client(&member.endpoint())).await;
     let url = |path: &str| format!("http://{}{path}", member.endpoint());
     let login = r#"{"name":"alice","password":"alice's"}"#;
@@ -289,11 +274,7 @@ async fn a_jwt_is_refused_after_a_change_of_permissions() {
     let with_token = open.with_token(&token).expect("a token is text");
     with_token.put(put("a")).await.expect("her own range");
     member.restart();
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while let Err(error) = with_token.put(put("a")).await {
-        assert!(Instant::now() < until, "{error}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || with_token.put(put("a")).await).await;
     root.role_grant_permission(granting("x", "y")).await.expect("a range");
     assert_refused(with_token.put(put("a")).await, &RpcError::AuthOldRevision);
     assert_refused(with_token.range(range("a")).await, &RpcError::AuthOldRevision);
@@ -315,7 +296,6 @@ async fn the_common_name_of_a_certificate_is_the_user() {
     let member = Member::start(
         &server_binary(),
         &[
-            "--bcrypt-cost=4",
             "--client-cert-auth",
             "--listen-client-urls",
             &url,
@@ -355,8 +335,7 @@ async fn the_common_name_of_a_certificate_is_the_user() {
     // A token takes precedence over the certificate.
     alice.with_env("ETCDCTL_USER", "root:secret").expect(&["put", "b", "2"]);
 
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--show-error", "--max-time", "30", "--data", "{}"]);
+    let mut curl = http::curl_command(&["--data", "{}"]);
     for (flag, file) in [("--cacert", "ca.crt"), ("--cert", "root.crt"), ("--key", "root.key")] {
         curl.arg(flag).arg(authority.path(file));
     }

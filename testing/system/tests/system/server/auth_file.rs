@@ -1,13 +1,12 @@
 //! `--auth-file`: members that create their users, and never serve without authentication.
 
-use std::process::Command;
-
+use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::{
-    Cluster, Member, MemberPlan, Plan, Port, Process, TIMEOUT, Tool, binary, files_with,
+    Cluster, Member, MemberPlan, Plan, Process, Server, TIMEOUT, Tool, binary, files_with, http,
 };
 use tempfile::TempDir;
 
-use crate::fixture::{etcdctl_of, get, is_ours};
+use crate::fixture::is_ours;
 
 const USERS: &str = r#"{"roles": [{"name": "app", "permissions": [{"type": "readwrite", "key": "app/", "prefix": true}]}],
     "users": [{"name": "root", "passwordFile": "root"}, {"name": "web", "passwordFile": "web", "roles": ["app"]}]}"#;
@@ -39,8 +38,7 @@ fn expect_users_of_the_file(anonymous: &Tool) {
 #[test]
 fn a_member_has_its_users_from_the_first_call_on_and_keeps_later_changes() {
     let (_dir, flag) = auth_file(USERS);
-    let mut member =
-        Member::start(&binary("etcd"), &[&flag, "--bcrypt-cost=4", "--log-level=debug"]);
+    let mut member = Member::start(&binary("etcd"), &[&flag, "--log-level=debug"]);
     let anonymous = Tool::new(&binary("etcdctl"), &member.endpoint());
     expect_users_of_the_file(&anonymous);
     let root = anonymous.with_env("ETCDCTL_USER", "root:root-secret");
@@ -59,7 +57,7 @@ async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_clu
         return;
     }
     let (dir, flag) = auth_file(USERS);
-    let mut cluster = Cluster::start(Plan::new(3).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(Plan::new(3)).await;
     let open = etcdctl_of(&cluster, 0);
     for line in [
         "user add root:old",
@@ -71,7 +69,7 @@ async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_clu
         open.expect(&line.split(' ').collect::<Vec<_>>());
     }
     cluster.stop(2).await;
-    cluster.start_again_with(2, MemberPlan::new().with_args(&[&flag, "--bcrypt-cost=4"]));
+    cluster.start_again_with(2, MemberPlan::new().with_args(&[&flag]));
     cluster.process(2).expect("enabled authentication", TIMEOUT);
     expect_users_of_the_file(&open);
 
@@ -89,13 +87,12 @@ async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_clu
         ("auth/user/add", r#"{"name": "me"}"#),
     ] {
         let url = format!("http://{}/v3/{path}", cluster.endpoint(2));
-        let curl = ["--silent", "--noproxy", "*", "--max-time", "30", "--data", body, &url];
-        let said = Command::new("curl").args(curl).output().unwrap().stdout;
+        let said = http::curl_command(&["--data", body, &url]).output().unwrap().stdout;
         let said = String::from_utf8_lossy(&said);
         assert!(said.contains("only when authentication is enabled"), "{path}: {said}");
     }
-    assert!(get(&cluster.endpoint(2), "/readyz").0.contains("503"));
-    assert!(get(&cluster.endpoint(2), "/livez").0.contains("200"));
+    assert_eq!(http::get(&cluster.endpoint(2), "/readyz").status, 503);
+    assert_eq!(http::get(&cluster.endpoint(2), "/livez").status, 200);
 
     std::fs::write(dir.path().join("root"), "root-secret").unwrap();
     cluster.process(2).expect("enabled authentication", TIMEOUT);
@@ -112,15 +109,11 @@ fn a_file_that_cannot_enable_authentication_fails_the_start() {
         (r#"{"users": [{"name": "root", "passwordFile": "lost"}]}"#, "No such file"),
     ] {
         let (dir, flag) = auth_file(users);
-        let (client, peer) = (Port::reserve(), Port::reserve());
-        let mut etcd = Process::spawn(Command::new(binary("etcd")).current_dir(&dir).args([
-            flag,
-            format!("--listen-client-urls={}", client.url()),
-            format!("--advertise-client-urls={}", client.url()),
-            format!("--listen-peer-urls={}", peer.url()),
-        ]));
+        let server = Server::new("default");
+        let mut etcd =
+            Process::spawn(server.single_member(&binary("etcd")).current_dir(&dir).arg(flag));
         etcd.expect(reason, TIMEOUT);
         assert_eq!(etcd.wait(TIMEOUT).code(), Some(1));
-        assert!(!dir.path().join("default.etcd").exists());
+        assert!(!server.flags.data_dir.exists());
     }
 }

@@ -5,11 +5,15 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use retcd_testkit::{Member, Port, Process, TIMEOUT, Tool, binary, server_binary};
+use retcd_testkit::{Member, Process, Server, TIMEOUT, Tool, binary, server_binary};
+
+fn start(args: &[&str]) -> (i32, String) {
+    failure_of(Command::new(server_binary()).args(args))
+}
 
 /// Starts a server that is expected to fail. Returns its exit code and output.
-fn start(args: &[&str]) -> (i32, String) {
-    let mut process = Process::spawn(Command::new(server_binary()).args(args));
+fn failure_of(command: &mut Command) -> (i32, String) {
+    let mut process = Process::spawn(command);
     let status = process.wait(TIMEOUT);
     let output = [process.stdout(), process.stderr()].concat();
     (
@@ -18,27 +22,9 @@ fn start(args: &[&str]) -> (i32, String) {
     )
 }
 
-/// The flags of a cluster of one member on these ports.
-fn flags(data_dir: &Path, client_port: u16, peer_port: u16) -> Vec<String> {
-    let client_url = format!("http://127.0.0.1:{client_port}");
-    let peer_url = format!("http://127.0.0.1:{peer_port}");
-    [
-        ("--data-dir", data_dir.display().to_string()),
-        ("--listen-client-urls", client_url.clone()),
-        ("--advertise-client-urls", client_url),
-        ("--listen-peer-urls", peer_url.clone()),
-        ("--initial-advertise-peer-urls", peer_url.clone()),
-        ("--initial-cluster", format!("default={peer_url}")),
-    ]
-    .into_iter()
-    .flat_map(|(name, value)| [name.to_owned(), value])
-    .collect()
-}
-
 fn start_on(data_dir: &Path) -> (i32, String) {
-    let (client, peer) = (Port::reserve(), Port::reserve());
-    let flags = flags(data_dir, client.number(), peer.number());
-    start(&flags.iter().map(String::as_str).collect::<Vec<_>>())
+    let server = Server::new("default").with_data_dir(data_dir);
+    failure_of(&mut server.single_member(&server_binary()))
 }
 
 /// The files of the write-ahead log, oldest first.
@@ -86,32 +72,30 @@ fn a_missing_jwt_key_file_is_named() {
 
 #[test]
 fn a_port_in_use_is_named() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("an address").port();
-    let peer = Port::reserve();
-    let flags = flags(&dir.path().join("data"), port, peer.number());
-    let (code, output) = start(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut server = Server::new("default");
+    server.flags.client_url = format!("http://127.0.0.1:{port}");
+    let (code, output) = failure_of(&mut server.single_member(&server_binary()));
     assert_ne!(code, 0, "{output}");
     assert!(
         output.contains(&format!("127.0.0.1:{port}")) && output.contains("Address already in use"),
         "{output}"
     );
-    assert!(!dir.path().join("data/member").exists(), "nothing was written");
+    assert!(!server.flags.data_dir.join("member").exists(), "nothing was written");
 }
 
 #[test]
 fn a_data_dir_in_use_is_waited_for_without_harm_to_its_member() {
     let mut member = Member::start(&server_binary(), &[]);
-    let (client, peer) = (Port::reserve(), Port::reserve());
-    let flags = flags(&member.data_dir(), client.number(), peer.number());
-    let mut successor = Process::spawn(Command::new(server_binary()).args(flags));
+    let server = Server::new("default").with_data_dir(&member.data_dir());
+    let mut successor = Process::spawn(&mut server.single_member(&server_binary()));
     successor.expect("locked by another process", TIMEOUT);
     let etcdctl = Tool::new(&binary("etcdctl"), &member.endpoint());
     assert_eq!(etcdctl.expect(&["put", "still", "here"]), "OK\n");
     member.process().terminate();
     successor.expect("ready to serve client requests", TIMEOUT);
-    let etcdctl = Tool::new(&binary("etcdctl"), &format!("http://127.0.0.1:{}", client.number()));
+    let etcdctl = Tool::new(&binary("etcdctl"), &server.client.url());
     assert_eq!(etcdctl.expect(&["get", "still"]), "still\nhere\n");
 }
 

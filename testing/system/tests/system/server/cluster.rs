@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
+use retcd_testkit::fixture::etcdctl_of;
+use retcd_testkit::wait::{Deadline, ensure, until_blocking};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, MemberPlan, Outcome, Plan, Port, Process, Tool, binary, real_etcd,
     server_binary,
@@ -123,10 +124,9 @@ impl Tour {
         member.terminate();
         member.wait(CLUSTER_TIMEOUT);
         // If that was the leader, the others need another one before they can go on.
-        let until = Instant::now() + CLUSTER_TIMEOUT;
-        while self.etcdctl(&["get", "any"]).code != 0 {
-            assert!(Instant::now() < until, "two of three members do not serve");
-        }
+        until_blocking(CLUSTER_TIMEOUT, || {
+            ensure(self.etcdctl(&["get", "any"]).code == 0, "two members do not serve")
+        });
     }
 
     fn run(&mut self, step: &Step) {
@@ -142,11 +142,11 @@ impl Tour {
                 // refuses until its members have been connected for five seconds.
                 let is_repeated =
                     args.contains(&"--consistency=s") || args.starts_with(&["member", "add"]);
-                let until = Instant::now() + CLUSTER_TIMEOUT;
+                let deadline = Deadline::after(CLUSTER_TIMEOUT);
                 loop {
                     let outcome = self.etcdctl(args);
                     let agrees = self.agrees(&outcome, &step.output);
-                    if agrees || !is_repeated || Instant::now() > until {
+                    if agrees || !is_repeated || deadline.has_passed() {
                         let (stdout, stderr) = (text(&outcome.stdout), text(&outcome.stderr));
                         assert!(agrees, "{step:#?} gave {}\n{stdout}\n{stderr}", outcome.code);
                         return;
@@ -225,14 +225,10 @@ fn cells(text: &str) -> Vec<Vec<&str>> {
     rows
 }
 
-fn etcdctl(cluster: &Cluster, slot: usize) -> Tool {
-    Tool::new(&binary("etcdctl"), &cluster.endpoint(slot))
-}
-
 /// Puts through one member and gets through another.
 fn expect_service(cluster: &Cluster, value: &str, put_at: usize, get_at: usize) {
-    assert_eq!(etcdctl(cluster, put_at).expect(&["put", "key", value]), "OK\n");
-    let found = etcdctl(cluster, get_at).expect(&["get", "key", "--print-value-only"]);
+    assert_eq!(etcdctl_of(cluster, put_at).expect(&["put", "key", value]), "OK\n");
+    let found = etcdctl_of(cluster, get_at).expect(&["get", "key", "--print-value-only"]);
     assert_eq!(found, format!("{value}\n"));
 }
 
@@ -250,7 +246,7 @@ async fn five_members_tolerate_two_failures_but_not_three() {
     expect_service(&cluster, "three", follower, next);
 
     cluster.stop(next).await;
-    let isolated = etcdctl(&cluster, follower);
+    let isolated = etcdctl_of(&cluster, follower);
     for args in [&["put", "key", "two"][..], &["get", "key"]] {
         let outcome = isolated.run(args);
         let stderr = text(&outcome.stderr);
@@ -286,7 +282,7 @@ async fn a_cluster_survives_a_restart_of_all_members() {
     }
     cluster.leader().await;
     for slot in cluster.slots() {
-        let found = etcdctl(&cluster, slot).expect(&["get", "key", "--print-value-only"]);
+        let found = etcdctl_of(&cluster, slot).expect(&["get", "key", "--print-value-only"]);
         assert_eq!(found, "before\n", "at member {slot}");
     }
     expect_service(&cluster, "after", 2, 0);
@@ -311,24 +307,24 @@ async fn a_learner_is_promoted_and_the_leader_removed() {
     let mut cluster = Cluster::start(Plan::new(3)).await;
     expect_service(&cluster, "early", 0, 1);
     let learner = cluster.add(MemberPlan::new(), true).await;
-    let refused = etcdctl(&cluster, learner).run(&["put", "key", "value"]);
+    let refused = etcdctl_of(&cluster, learner).run(&["put", "key", "value"]);
     let stderr = text(&refused.stderr);
     assert!(stderr.contains("rpc not supported for learner"), "{refused:?}");
     cluster.promote(learner).await;
     cluster.leader().await;
     // It may not have applied its promotion yet.
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while etcdctl(&cluster, learner).run(&["get", "key"]).code != 0 {
-        assert!(Instant::now() < until, "a promoted learner serves");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    cluster
+        .until("a promoted learner serves", async |it| {
+            etcdctl_of(it, learner).run(&["get", "key"]).code == 0
+        })
+        .await;
     expect_service(&cluster, "late", learner, 0);
 
     let leader = cluster.leader().await;
     cluster.remove(leader).await;
     cluster.leader().await;
     let rest = cluster.slots();
-    let list = etcdctl(&cluster, rest[0]).expect(&["member", "list"]);
+    let list = etcdctl_of(&cluster, rest[0]).expect(&["member", "list"]);
     assert_eq!(list.lines().count(), 3, "{list}");
     expect_service(&cluster, "without", rest[1], rest[2]);
 }
@@ -348,7 +344,7 @@ async fn etcd_and_our_server_form_a_cluster_with_equal_data() {
         let leader = cluster.leader().await;
         cluster.restart(leader).await;
         expect_service(&cluster, "after the restart", leader, (leader + 1) % 3);
-        let hash = |slot| hash_kv(&etcdctl(&cluster, slot));
+        let hash = |slot| hash_kv(&etcdctl_of(&cluster, slot));
         assert_eq!([hash(0), hash(1)], [hash(1), hash(2)]);
     }
 }

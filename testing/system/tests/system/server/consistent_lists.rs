@@ -1,12 +1,13 @@
 //! Kubernetes' consistent lists: a watch reaches the revision of a read without a request for progress.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
 use retcd_client::Client;
+use retcd_testkit::wait::{Deadline, in_time};
 use retcd_testkit::{Cluster, Plan, TIMEOUT, skip};
 
-use crate::fixture::{in_time, is_ours, revision};
+use crate::fixture::{is_ours, revision};
 
 #[tokio::test]
 async fn a_read_of_its_prefix_at_any_member_brings_a_watch_progress() {
@@ -27,10 +28,10 @@ async fn a_read_of_its_prefix_at_any_member_brings_a_watch_progress() {
     for client in &clients {
         let put = PutRequest { key: "/registry/leases/a".into(), ..PutRequest::default() };
         let written = revision(client.put(put).await.unwrap().header);
-        let until = Instant::now() + TIMEOUT;
+        let deadline = Deadline::after(TIMEOUT);
         // A busy machine may lose a notice between members. Periodic progress comes after ten minutes.
         let progress = loop {
-            assert!(Instant::now() < until, "no progress comes");
+            deadline.check("no progress comes");
             client
                 .range(RangeRequest { key: "/registry/pods".into(), ..Default::default() })
                 .await

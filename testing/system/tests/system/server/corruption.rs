@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::Duration;
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -14,10 +13,8 @@ use retcd_state_machine::mvcc::RecordKey;
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, real_etcd, server_binary};
-use tokio::time::Instant;
 
 pub(crate) const VALUE: &[u8] = b"a value that is found in a file";
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[tokio::test]
 async fn initial_corrupt_check_prevents_the_start() {
@@ -64,11 +61,7 @@ async fn a_member_with_other_data_than_the_majority_replaces_itself() {
         let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&check)).await;
         cluster.process(corrupt).expect("this member has caught up", 2 * CLUSTER_TIMEOUT);
         let leader = cluster.leader().await;
-        let until = Instant::now() + CLUSTER_TIMEOUT;
-        while !alarms(&cluster, leader).await.is_empty() {
-            assert!(Instant::now() < until, "the alarm stays\n{}", cluster.last_lines());
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        cluster.until("the alarm ends", async |it| alarms(it, leader).await.is_empty()).await;
         let mut kv = KvClient::new(cluster.channel(corrupt));
         let read = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
         assert_eq!(kv.range(read).await.unwrap().into_inner().kvs[0].value, VALUE);
@@ -160,11 +153,7 @@ pub(crate) fn change_value(database: &Path) {
 async fn expect_alarm(cluster: &mut Cluster, corrupt: usize) {
     let leader = cluster.leader().await;
     let expected = AlarmMember { member_id: cluster.id(corrupt), alarm: AlarmType::Corrupt as i32 };
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while alarms(cluster, leader).await != [expected] {
-        assert!(Instant::now() < until, "no alarm\n{}", cluster.last_lines());
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    cluster.until("an alarm", async |it| alarms(it, leader).await == [expected]).await;
     let mut kv = KvClient::new(cluster.channel(leader));
     let put = PutRequest { key: "k".into(), ..Default::default() };
     assert_eq!(kv.put(put).await.unwrap_err().message(), "etcdserver: corrupt cluster");

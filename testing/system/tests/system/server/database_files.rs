@@ -2,12 +2,14 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{HashRequest, PutRequest, RangeRequest};
 use retcd_checkers::Rng;
 use retcd_client::Client;
+use retcd_testkit::fixture::etcdctl_of;
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Fault, MemberPlan, Plan, skip};
 
 use crate::fixture::is_ours;
@@ -79,9 +81,9 @@ impl Setup {
         self.cluster.links().between(&[self.lagging], &[self.follower], slow);
         self.cluster.start_again(self.lagging);
         assert_eq!(self.fetches(), (self.follower, 0));
-        let until = Instant::now() + CLUSTER_TIMEOUT;
+        let deadline = Deadline::after(CLUSTER_TIMEOUT);
         while self.part().unwrap_or(0) == 0 {
-            assert!(Instant::now() < until, "nothing arrives\n{}", self.cluster.last_lines());
+            assert!(!deadline.has_passed(), "nothing arrives\n{}", self.cluster.last_lines());
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -141,7 +143,7 @@ async fn a_member_that_does_not_compress_expands_a_received_database_only_when_i
     expect_equal(&mut cluster).await;
     let file = cluster.data_dir(2).join("member/snap/db");
     assert!(file.metadata().unwrap().len() < (PUTS * text(0).len() / 2) as u64);
-    crate::fixture::etcdctl_of(&cluster, 2).expect(&["defrag", "--command-timeout=60s"]);
+    etcdctl_of(&cluster, 2).expect(&["defrag", "--command-timeout=60s"]);
     assert!(file.metadata().unwrap().len() > (PUTS * text(0).len()) as u64);
 }
 

@@ -3,20 +3,20 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::etcdserverpb::auth_client::AuthClient;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::{self as pb};
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{
-    Authority, CLUSTER_TIMEOUT, Member, Port, Process, name_server, real_etcd, server_binary,
+    Authority, CLUSTER_TIMEOUT, Member, Port, Process, ServerFlags, name_server, real_etcd,
+    server_binary,
 };
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-/// The time between two polls of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const DOMAIN: &str = "example.com";
 
 /// A member that is started with discovery.
@@ -44,19 +44,16 @@ impl NewMember {
     fn start(&mut self, binary: &Path, peer_host: &str, discovery: &[&str], name_server: u16) {
         let scheme = if self.has_tls { "https" } else { "http" };
         let url = |host: &str| format!("{scheme}://{host}:{}", self.peer.number());
-        let mut command = Command::new(binary);
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("ETCD_") {
-                command.env_remove(name);
-            }
-        }
+        let flags = ServerFlags {
+            listen_peer_url: url("127.0.0.1"),
+            advertised_peer_url: url(peer_host),
+            name: self.name.clone(),
+            data_dir: self.dir.path().join("data"),
+            client_url: self.client.url(),
+        };
+        let mut command = flags.command(binary);
         command.env("RETCD_DNS_SERVER", format!("127.0.0.1:{name_server}"));
-        command.args(["--name", &self.name]).arg("--data-dir").arg(self.dir.path().join("data"));
-        command.args(["--listen-client-urls", &self.client.url()]);
-        command.args(["--advertise-client-urls", &self.client.url()]);
-        command.args(["--listen-peer-urls", &url("127.0.0.1")]);
-        command.args(["--initial-advertise-peer-urls", &url(peer_host)]).args(discovery);
-        self.process = Some(Process::spawn(&mut command));
+        self.process = Some(Process::spawn(command.args(discovery)));
     }
 
     fn process(&mut self) -> &mut Process {
@@ -78,7 +75,7 @@ impl NewMember {
 async fn expect_cluster(members: &mut [NewMember]) {
     let mut names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
     names.sort();
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     for (index, member) in members.iter_mut().enumerate() {
         loop {
             let mut client = ClusterClient::new(member.channel());
@@ -97,12 +94,11 @@ async fn expect_cluster(members: &mut [NewMember]) {
             }
             let process = member.process();
             assert!(process.ended().is_none(), "it has exited:\n{}", process.last_lines(60));
-            assert!(Instant::now() < until, "{found:?}\n{}", process.last_lines(60));
-            tokio::time::sleep(POLL_INTERVAL).await;
+            deadline.retry(&format!("{found:?}\n{}", process.last_lines(60))).await;
         }
         let key = format!("from {index}");
         while !put(&member.channel(), &key, "value").await {
-            assert!(Instant::now() < until, "no leader takes {key}");
+            deadline.retry(&format!("no leader takes {key}")).await;
         }
     }
 }

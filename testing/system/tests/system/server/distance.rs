@@ -3,7 +3,6 @@
 //! A scenario returns what went wrong. Where a mutant of the server has the bug that the scenario is about, a second test shows that
 //! the scenario finds it.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -15,17 +14,18 @@ use retcd_api::etcdserverpb::{
     AlarmRequest, AlarmType, AuthenticateRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
     LeaseRevokeRequest, LeaseTimeToLiveRequest, MoveLeaderRequest, PutRequest, RangeRequest,
 };
+use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
+use retcd_testkit::wait::in_time;
 use retcd_testkit::{
-    Authority, Cluster, Fault, GrpcProxy, LeaseKeeper, MemberPlan, Plan, Port, Process, TIMEOUT,
+    Authority, Cluster, Fault, GrpcProxy, LeaseKeeper, MemberPlan, Plan, Process, Server, TIMEOUT,
     last_release, real_etcd, server_binary,
 };
-use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, in_time, is_ours, put, revision, until};
+use crate::fixture::{is_ours, put, revision};
 use crate::server::{slow_transactions, tls_members};
 
 /// Long enough that a busy test machine causes no election.
@@ -65,13 +65,17 @@ fn with_token<T>(message: T, token: Option<&String>) -> Request<T> {
 }
 
 async fn move_leader(cluster: &mut Cluster, to: usize) {
-    until(cluster, "the leader has moved", async |cluster| {
-        let leader = cluster.leader().await;
-        let request = MoveLeaderRequest { target_id: cluster.id(to) };
-        leader == to
-            || MaintenanceClient::new(cluster.channel(leader)).move_leader(request).await.is_ok()
-    })
-    .await;
+    cluster
+        .until("the leader has moved", async |cluster| {
+            let leader = cluster.leader().await;
+            let request = MoveLeaderRequest { target_id: cluster.id(to) };
+            leader == to
+                || MaintenanceClient::new(cluster.channel(leader))
+                    .move_leader(request)
+                    .await
+                    .is_ok()
+        })
+        .await;
     assert_eq!(cluster.leader().await, to);
 }
 
@@ -239,10 +243,11 @@ async fn an_expired_lease_is_not_reported_as_gone_before_its_revocation() {
     let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
     let alarm = AlarmRequest { action, alarm, member_id: 7 };
     MaintenanceClient::new(cluster.channel(leader)).alarm(alarm).await.unwrap();
-    until(&mut cluster, "the lease has expired", async |cluster| {
-        time_to_live(cluster.channel(leader), 1).await == 0
-    })
-    .await;
+    cluster
+        .until("the lease has expired", async |cluster| {
+            time_to_live(cluster.channel(leader), 1).await == 0
+        })
+        .await;
     // The remaining time is rounded down.
     sleep(Duration::from_secs(1)).await;
     let early = timeout(Duration::from_secs(2), renew(cluster.channel(follower), &[1])).await;
@@ -324,13 +329,11 @@ fn a_lock_of_the_store_on_the_thread_of_the_heartbeats_is_found() {
     if !(is_ours() && cfg!(debug_assertions)) {
         return;
     }
-    let (dir, client, peer) = (TempDir::new().unwrap(), Port::reserve(), Port::reserve());
-    let mut command = Command::new(server_binary());
-    command.env("RETCD_MUTANT", "MetadataWaitsForStore").arg("--data-dir").arg(dir.path());
-    command.args(["--listen-client-urls", &client.url(), "--advertise-client-urls", &client.url()]);
-    let mut server = Process::spawn(command.args(["--listen-peer-urls", &peer.url()]));
-    assert!(!server.wait(TIMEOUT).success());
-    let log = String::from_utf8_lossy(&server.stderr()).into_owned();
+    let server = Server::new("default");
+    let mut command = server.single_member(&server_binary());
+    let mut process = Process::spawn(command.env("RETCD_MUTANT", "MetadataWaitsForStore"));
+    assert!(!process.wait(TIMEOUT).success());
+    let log = String::from_utf8_lossy(&process.stderr()).into_owned();
     assert!(log.contains("must not wait for the store's lock"), "{log}");
 }
 
@@ -354,10 +357,9 @@ async fn lease_outlives_etcd_leader(plan: Plan) -> Result<(), String> {
         sleep(Duration::from_millis(50)).await;
     }
     cluster.leader_among(&[1, 2]).await;
-    until(&mut cluster, "the lease has ended", async |cluster| {
-        time_to_live(cluster.channel(1), 1).await < 0
-    })
-    .await;
+    cluster
+        .until("the lease has ended", async |cluster| time_to_live(cluster.channel(1), 1).await < 0)
+        .await;
     match promised.checked_duration_since(Instant::now()) {
         Some(early) => Err(format!("the lease has ended {early:?} early")),
         None => Ok(()),

@@ -12,11 +12,13 @@ use retcd_api::v3electionpb::{
     ProclaimResponse, ResignRequest,
 };
 use retcd_client::{Client, Txn, compare};
+use retcd_testkit::fixture::assert_status;
+use retcd_testkit::wait::in_time;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
-use crate::fixture::{Fixture, assert_refused, in_time, is_ours, revision};
+use crate::fixture::{Fixture, is_ours, revision};
 
 const NAME: &str = "election";
 /// The prefix of the candidates' keys.
@@ -187,15 +189,23 @@ async fn only_the_leader_can_proclaim() {
     assert_eq!((&kv.value[..], kv.version, kv.lease), (&b"two"[..], 2, lease));
 
     let outdated = LeaderKey { rev: leader.rev - 1, ..leader.clone() };
-    assert_refused(elections.proclaim(&outdated, "three").await, "election: not leader");
+    assert_status(
+        elections.proclaim(&outdated, "three").await,
+        Code::Unknown,
+        "election: not leader",
+    );
     let without_leader = in_time(elections.0.proclaim(ProclaimRequest::default())).await;
-    assert_refused(without_leader, "\"leader\" field must be provided");
+    assert_status(without_leader, Code::Unknown, "\"leader\" field must be provided");
     fixture.client.lease_revoke(lease).await.expect("the lease is there");
-    assert_refused(elections.proclaim(&leader, "four").await, "election: not leader");
+    assert_status(elections.proclaim(&leader, "four").await, Code::Unknown, "election: not leader");
     if is_ours() {
         // A key that does not exist has the create revision 0.
         let nobody = LeaderKey { rev: 0, lease: 0, ..leader };
-        assert_refused(elections.proclaim(&nobody, "five").await, "election: not leader");
+        assert_status(
+            elections.proclaim(&nobody, "five").await,
+            Code::Unknown,
+            "election: not leader",
+        );
     }
     assert_eq!(fixture.queue(PREFIX).await, []);
 }
@@ -204,7 +214,7 @@ async fn only_the_leader_can_proclaim() {
 async fn only_the_candidate_itself_can_resign() {
     let fixture = Fixture::start().await;
     let mut elections = Elections::connect(&fixture).await;
-    assert_refused(elections.leader().await, "election: no leader");
+    assert_status(elections.leader().await, Code::Unknown, "election: no leader");
     let lease = fixture.lease().await;
     let leader =
         leader_of(elections.campaign(lease, "one").await.expect("there is no other candidate"));
@@ -212,16 +222,16 @@ async fn only_the_candidate_itself_can_resign() {
     assert_eq!(elections.resign(&outdated).await, leader.rev, "nothing was written");
     assert_eq!(elections.resign(&leader).await, leader.rev + 1);
     assert_eq!(elections.resign(&leader).await, leader.rev + 1, "nothing was written");
-    assert_refused(elections.leader().await, "election: no leader");
+    assert_status(elections.leader().await, Code::Unknown, "election: no leader");
     let without_leader = in_time(elections.0.resign(ResignRequest::default())).await;
-    assert_refused(without_leader, "\"leader\" field must be provided");
+    assert_status(without_leader, Code::Unknown, "\"leader\" field must be provided");
 }
 
 #[tokio::test]
 async fn an_unknown_lease_is_refused() {
     let fixture = Fixture::start().await;
     let refused = Elections::connect(&fixture).await.campaign(7, "one").await;
-    assert_refused(refused, "etcdserver: requested lease not found");
+    assert_status(refused, Code::Unknown, "etcdserver: requested lease not found");
 }
 
 #[tokio::test]
@@ -247,7 +257,7 @@ async fn a_candidate_whose_lease_is_revoked_does_not_win() {
     let lost = fixture.lease().await;
     let waiting = start_waiting(&fixture, lost, "two", 2).await;
     fixture.client.lease_revoke(lost).await.expect("the lease is there");
-    assert_refused(in_time(waiting).await.expect("no panic"), "election: not leader");
+    assert_status(in_time(waiting).await.expect("no panic"), Code::Unknown, "election: not leader");
 }
 
 #[tokio::test]
@@ -366,7 +376,7 @@ async fn contend(client: Client, mut elections: Elections, name: String) -> usiz
         assert!(create_marker(&client, &name, &leader).await, "two leaders in {name}");
         if let Some(former) = former.take() {
             let late = elections.proclaim(&former, "late").await;
-            assert_refused(late, "election: not leader");
+            assert_status(late, Code::Unknown, "election: not leader");
             refused += 1;
         }
         if victory % REVOKE_PERIOD == 0 {

@@ -8,12 +8,13 @@ use retcd_api::raftpb::Entry;
 use retcd_storage::encryption::{Keys, parse_keys};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal::{self, EntryRef, Wal};
+use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, Tool, binary, files_with, skip,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, Tool, binary, files_with, http, skip,
 };
 use tempfile::TempDir;
 
-use crate::fixture::{client_of, etcdctl_of, get, is_ours, put, until};
+use crate::fixture::{is_ours, put};
 
 const SECRETS: [&str; 2] = ["secret-", "127.0.0.1"];
 
@@ -58,7 +59,7 @@ fn assert_secrets(etcdctl: &Tool) {
 /// Changes the keys, and waits until the files of these members have only the new one.
 async fn change_keys(cluster: &mut Cluster, slots: &[usize], file: &KeyFile, keys: &[&str]) {
     let in_use = |cluster: &Cluster, slot| {
-        let metrics = get(&cluster.endpoint(slot), "/metrics").1;
+        let metrics = http::get(&cluster.endpoint(slot), "/metrics").body;
         metrics
             .lines()
             .filter(|line| line.starts_with("retcd_encryption_key"))
@@ -68,11 +69,12 @@ async fn change_keys(cluster: &mut Cluster, slots: &[usize], file: &KeyFile, key
     let before = in_use(cluster, slots[0]);
     file.set(keys);
     for slot in slots {
-        until(cluster, "one new key", async |it| {
-            let keys = in_use(it, *slot);
-            keys.len() == 1 && keys != before
-        })
-        .await;
+        cluster
+            .until("one new key", async |it| {
+                let keys = in_use(it, *slot);
+                keys.len() == 1 && keys != before
+            })
+            .await;
     }
 }
 
@@ -181,12 +183,11 @@ async fn an_arbiter_keeps_entries_with_a_former_key_while_a_member_lacks_them() 
         files.filter(|file| file.path().extension().is_some_and(|end| end == "wal")).count()
     };
     file.set(&["2", "1"]);
-    until(&mut cluster, "a new segment", async |it| segments(it) == 2).await;
+    cluster.until("a new segment", async |it| segments(it) == 2).await;
     let before = cluster.status(2).await.unwrap().raft_index;
-    until(&mut cluster, "more tries", async |it| {
-        it.status(2).await.unwrap().raft_index > before + 3
-    })
-    .await;
+    cluster
+        .until("more tries", async |it| it.status(2).await.unwrap().raft_index > before + 3)
+        .await;
     assert_eq!(segments(&cluster), 2);
     cluster.kill(0);
     cluster.start_again(1);
@@ -208,9 +209,11 @@ async fn etcdutl_reads_and_makes_encrypted_directories() {
     write_secrets(&etcdctl);
     etcdctl.expect(&["snapshot", "save", &format!("{}/snapshot", work.path().display())]);
     let has_copy = async |it: &mut Cluster| {
-        !get(&it.endpoint(0), "/metrics").1.contains("retcd_backup_last_copy_timestamp_seconds 0\n")
+        !http::get(&it.endpoint(0), "/metrics")
+            .body
+            .contains("retcd_backup_last_copy_timestamp_seconds 0\n")
     };
-    until(&mut cluster, "a backup", has_copy).await;
+    cluster.until("a backup", has_copy).await;
     cluster.stop(0).await;
     let (dir, flag) = (cluster.data_dir(0), file.flag());
     let run = |line: &str, flags: &[&str]| {
@@ -254,7 +257,7 @@ async fn etcdutl_reads_and_makes_encrypted_directories() {
         std::fs::remove_dir_all(&dir).unwrap();
         std::fs::rename(work.path().join(made), &dir).unwrap();
         cluster.start_again(0);
-        until(&mut cluster, "it serves", async |_| etcdctl.run(&["get", "key"]).code == 0).await;
+        cluster.until("it serves", async |_| etcdctl.run(&["get", "key"]).code == 0).await;
         assert_secrets(&etcdctl);
         cluster.kill(0);
     }

@@ -3,17 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use retcd_testkit::{Member, Port, Process, TIMEOUT, Tool, binary, files_with};
+use retcd_testkit::{Member, Process, Server, TIMEOUT, Tool, binary, files_with, start_server};
 use tempfile::TempDir;
 
-fn start(volume: &Path, [client, peer]: &[Port; 2]) -> Process {
-    Process::spawn(Command::new(binary("etcd")).args([
-        format!("--exclusive-dir={}", volume.display()),
-        format!("--data-dir={}", volume.join("data").display()),
-        format!("--listen-client-urls={}", client.url()),
-        format!("--advertise-client-urls={}", client.url()),
-        format!("--listen-peer-urls={}", peer.url()),
-    ]))
+/// The server's directory is the volume.
+fn command(server: &Server) -> Command {
+    let mut command = server.single_member(&binary("etcd"));
+    command.arg(format!("--exclusive-dir={}", server.dir().display()));
+    command
 }
 
 fn write(volume: &Path, name: &str, content: &[u8]) {
@@ -37,28 +34,25 @@ fn a_volume_with_data_of_etcd_is_refused_and_stays_as_it_is() {
         "data/member_id",
         "member_removal.log",
     ] {
-        let volume = TempDir::new().unwrap();
-        write(volume.path(), name, &database);
-        let ports = [Port::reserve(), Port::reserve()];
-        let mut etcd = start(volume.path(), &ports);
+        let server = Server::new("default");
+        let volume = server.dir();
+        write(volume, name, &database);
+        let mut etcd = Process::spawn(&mut command(&server));
         etcd.expect(&format!("{name} belongs to etcd"), TIMEOUT);
         assert_eq!(etcd.wait(TIMEOUT).code(), Some(1));
-        assert_eq!(
-            files_with(volume.path(), &[""]),
-            [volume.path().join(name).display().to_string()]
-        );
-        assert_eq!(std::fs::read(volume.path().join(name)).unwrap(), database);
+        assert_eq!(files_with(volume, &[""]), [volume.join(name).display().to_string()]);
+        assert_eq!(std::fs::read(volume.join(name)).unwrap(), database);
     }
 }
 
 #[test]
 fn other_files_do_not_keep_a_member_from_starting() {
-    let (volume, ports) = (TempDir::new().unwrap(), [Port::reserve(), Port::reserve()]);
+    let server = Server::new("default");
+    let volume = server.dir();
     // The last one is ignored, since the member has its database by then.
     for name in ["lost+found/1.wal", "notes/db", "data/member_id"] {
-        write(volume.path(), name, b"text");
-        let mut etcd = start(volume.path(), &ports);
-        etcd.expect("ready to serve client requests", TIMEOUT);
+        write(volume, name, b"text");
+        let mut etcd = start_server(&mut command(&server));
         etcd.terminate();
         etcd.wait(TIMEOUT);
     }

@@ -3,7 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use retcd_testkit::{CLUSTER_TIMEOUT, Member, Port, Process, Tool, binary, server_binary, skip};
+use retcd_testkit::wait::{ensure, until_blocking};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Member, Port, Process, Server, Tool, binary, server_binary, skip,
+};
 use tempfile::TempDir;
 
 /// The bit of the capability to lock memory without a limit.
@@ -26,15 +29,9 @@ fn may_lock_memory() -> bool {
 #[test]
 fn memory_mlock_locks_only_used_pages() {
     if !may_lock_memory() {
-        let dir = TempDir::new().unwrap();
-        let mut refused = Command::new(server_binary());
-        refused.arg("--memory-mlock").arg("--data-dir").arg(dir.path().join("data"));
-        refused.args([
-            "--listen-client-urls=http://127.0.0.1:0",
-            "--advertise-client-urls=http://a:1",
-        ]);
-        refused.arg("--listen-peer-urls=http://127.0.0.1:0");
-        let mut process = Process::spawn(&mut refused);
+        let server = Server::new("default");
+        let mut process =
+            Process::spawn(server.single_member(&server_binary()).arg("--memory-mlock"));
         process.expect("--memory-mlock: this process may lock", CLUSTER_TIMEOUT);
         assert_eq!(process.wait(CLUSTER_TIMEOUT).code(), Some(1));
         skip("this process may not lock memory");
@@ -85,11 +82,10 @@ fn a_full_log_file_is_rotated() {
         names.sort();
         names
     };
-    let until = std::time::Instant::now() + CLUSTER_TIMEOUT;
-    while !names()[0].ends_with(".log.gz") || names().len() != 2 {
-        assert!(std::time::Instant::now() < until, "{:?}", names());
-        std::thread::yield_now();
-    }
+    until_blocking(CLUSTER_TIMEOUT, || {
+        let names = names();
+        ensure(names.len() == 2 && names[0].ends_with(".log.gz"), &names.join(" "))
+    });
     member.process().terminate();
     member.process().wait(CLUSTER_TIMEOUT);
     assert!(names()[0].starts_with("etcd-20") && names()[1] == "etcd.log", "{:?}", names());
@@ -132,21 +128,10 @@ fn a_tcp_gateway_forwards_connections() {
 /// Probes ask there whether the member lives, and must not end one that waits for the others.
 #[test]
 fn metrics_are_served_before_there_is_a_leader() {
-    let dir = TempDir::new().unwrap();
-    let [client, peer, metrics, other] = [(); 4].map(|()| Port::reserve());
-    let cluster = format!("default={},other={}", peer.url(), other.url());
-    let mut command = Command::new(server_binary());
-    command.arg("--data-dir").arg(dir.path().join("data"));
-    for (flag, value) in [
-        ("--listen-client-urls", client.url()),
-        ("--advertise-client-urls", client.url()),
-        ("--listen-peer-urls", peer.url()),
-        ("--initial-advertise-peer-urls", peer.url()),
-        ("--listen-metrics-urls", metrics.url()),
-        ("--initial-cluster", cluster),
-    ] {
-        command.args([flag, &value]);
-    }
+    let (server, metrics, other) = (Server::new("default"), Port::reserve(), Port::reserve());
+    let cluster = format!("{},other={}", server.flags.cluster_entry(), other.url());
+    let mut command = server.flags.command(&server_binary());
+    command.args(["--listen-metrics-urls", &metrics.url(), "--initial-cluster", &cluster]);
     let mut process = Process::spawn(&mut command);
     process.expect("timed out waiting for the ready notification", CLUSTER_TIMEOUT);
     let log = String::from_utf8(process.stderr()).unwrap();

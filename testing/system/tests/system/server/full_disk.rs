@@ -2,11 +2,12 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 use retcd_client::{Client, Config, Error};
+use retcd_testkit::wait::{equal, until};
 use retcd_testkit::{Member, TIMEOUT, server_binary, small_disk};
 
 const VALUE_BYTES: usize = 1 << 20;
@@ -60,14 +61,11 @@ fn a_log_that_is_completely_full_goes_on_when_there_is_room() {
             // They take no room in the database, but each its megabyte in the log. The first one without room waits for
             // it, and the next ones are refused.
             let hasty = client.with_timeout(Duration::from_secs(1));
-            let deadline = Instant::now() + TIMEOUT;
-            loop {
+            until(TIMEOUT, async || {
                 let deleted = delete(&hasty, "x".repeat(VALUE_BYTES)).await;
-                if deleted.is_err_and(|error| code(&error) == Some(Code::ResourceExhausted)) {
-                    break;
-                }
-                assert!(Instant::now() < deadline, "nothing is refused");
-            }
+                equal(&deleted.err().as_ref().and_then(code), &Some(Code::ResourceExhausted))
+            })
+            .await;
             assert_eq!(count(&client, "key").await, 1, "reads go on");
             assert!(member.process().ended().is_none());
             std::fs::remove_file(filler).unwrap();
@@ -139,11 +137,7 @@ async fn count(client: &Client, prefix: &str) -> i64 {
 
 /// Waits until a put is accepted again.
 async fn until_accepted(client: &Client) {
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(error) = put(client, "after", 10).await {
-        assert!(Instant::now() < deadline, "{error}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until(TIMEOUT, async || put(client, "after", 10).await).await;
 }
 
 fn code(error: &Error) -> Option<Code> {

@@ -2,10 +2,10 @@
 //! there.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Instant;
 
-use retcd_testkit::{Member, Process, TIMEOUT, real_etcd, server_binary};
+use retcd_testkit::http::Response;
+use retcd_testkit::wait::{ensure, until_blocking};
+use retcd_testkit::{Member, Process, TIMEOUT, http, real_etcd, server_binary};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -19,42 +19,13 @@ fn start(server: &Path) -> Member {
     Member::start(server, &[])
 }
 
-struct Response {
-    status: u16,
-    content_type: String,
-    text: String,
-}
-
-impl Response {
-    #[track_caller]
-    fn json(&self) -> Value {
-        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{}: {error}", self.text))
-    }
-}
-
 fn url(member: &Member, path: &str) -> String {
     format!("http://{}{path}", member.endpoint())
 }
 
 /// Runs curl to its end.
 fn curl(member: &Member, path: &str, args: &[&str]) -> Response {
-    let output = Command::new("curl")
-        .args(["--silent", "--show-error", "--max-time", "30"])
-        .args(["--write-out", "\n%{http_code} %{content_type}"])
-        .args(args)
-        .arg(url(member, path))
-        .output()
-        .expect("curl is installed");
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "curl {args:?} {path}: {stderr}");
-    let output = String::from_utf8(output.stdout).expect("responses are text");
-    let (text, about) = output.rsplit_once('\n').expect("curl writes a last line");
-    let (status, content_type) = about.split_once(' ').expect("curl writes both values");
-    Response {
-        status: status.parse().expect("a status is a number"),
-        content_type: content_type.to_owned(),
-        text: text.to_owned(),
-    }
+    http::curl(&url(member, path), args).unwrap()
 }
 
 fn post(member: &Member, path: &str, body: &str) -> Response {
@@ -66,19 +37,17 @@ fn post(member: &Member, path: &str, body: &str) -> Response {
 fn call(member: &Member, path: &str, body: &Value) -> Value {
     let response = post(member, path, &body.to_string());
     assert_eq!(
-        (response.status, &*response.content_type),
-        (200, "application/json"),
+        (response.status, response.header("content-type")),
+        (200, Some("application/json")),
         "{path} {body}: {}",
-        response.text
+        response.body
     );
     response.json()
 }
 
 /// Starts a curl that prints each line of a stream when it arrives.
 fn open_stream(member: &Member, path: &str, args: &[&str]) -> Process {
-    Process::spawn(
-        Command::new("curl").args(["--silent", "--no-buffer"]).args(args).arg(url(member, path)),
-    )
+    Process::spawn(http::curl_command(args).arg("--no-buffer").arg(url(member, path)))
 }
 
 /// The next line of a stream.
@@ -154,7 +123,7 @@ fn leases_are_granted_renewed_and_revoked() {
         assert_eq!(renewed, json!({"ID": "-7", "TTL": "600"}));
         let twice = post(&member, "/v3/lease/keepalive", r#"{"ID":"-7"}{"ID":"8"}"#);
         let lines: Vec<Value> =
-            twice.text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+            twice.body.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
         assert_eq!(lines.len(), 2);
         assert_eq!(without_header(lines[1]["result"].clone()), json!({"ID": "8"}));
 
@@ -277,23 +246,17 @@ fn http_2_and_older_path_prefixes_work() {
 #[test]
 fn a_watch_ends_when_its_client_disconnects() {
     let member = start(&server_binary());
-    let watchers = || -> String {
-        let metrics = curl(&member, "/metrics", &[]).text;
-        let name = "etcd_debugging_mvcc_watcher_total ";
-        let line = metrics.lines().find_map(|line| line.strip_prefix(name));
-        line.expect("the metric exists").to_owned()
-    };
+    let watchers = || http::metric(&member.endpoint(), "etcd_debugging_mvcc_watcher_total");
     for version in ["--http1.1", "--http2-prior-knowledge"] {
         let create = r#"{"create_request":{"key":"Zm9v"}}"#;
         let mut watch = open_stream(&member, "/v3/watch", &[version, "--data-binary", create]);
         next_line(&mut watch);
-        assert_eq!(watchers(), "1");
+        assert_eq!(watchers(), 1);
         watch.kill();
         watch.wait(TIMEOUT);
-        let until = Instant::now() + TIMEOUT;
-        while watchers() != "0" {
-            assert!(Instant::now() < until, "{version}: the watch outlives its client");
-        }
+        until_blocking(TIMEOUT, || {
+            ensure(watchers() == 0, &format!("{version}: the watch outlives its client"))
+        });
     }
 }
 
@@ -336,7 +299,7 @@ fn bad_requests_are_refused_with_etcds_codes() {
             let json = response.json();
             let context = format!("{} {path} {body}: {json}", server.display());
             assert_eq!((response.status, &json["code"]), (*status, &json!(code)), "{context}");
-            assert_eq!(response.content_type, "application/json", "{context}");
+            assert_eq!(response.header("content-type"), Some("application/json"), "{context}");
             assert!(json["message"].as_str().is_some_and(|text| !text.is_empty()), "{context}");
             without_repetition(json);
         }
@@ -397,22 +360,16 @@ fn large_requests_are_refused() {
 fn a_flag_disables_the_gateway() {
     let member = Member::start(&server_binary(), &["--enable-grpc-gateway=false"]);
     let response = post(&member, "/v3/kv/put", r#"{"key":"Zm9v"}"#);
-    assert_eq!((response.status, &*response.text), (404, "404 page not found\n"));
+    assert_eq!((response.status, &*response.body), (404, "404 page not found\n"));
 }
 
 #[test]
 fn cors_allows_all_origins_by_default() {
     for server in servers() {
         let member = start(&server);
-        let allowed = "%header{access-control-allow-origin}";
-        let args = ["--output", "/dev/null", "--write-out", allowed, "--silent"];
         for request in [&["--request", "OPTIONS"][..], &["--data-binary", "{}"]] {
-            let output = Command::new("curl")
-                .args(args)
-                .args(request)
-                .arg(url(&member, "/v3/kv/range"))
-                .output();
-            assert_eq!(output.expect("curl is installed").stdout, b"*");
+            let response = curl(&member, "/v3/kv/range", request);
+            assert_eq!(response.header("access-control-allow-origin"), Some("*"));
         }
     }
 }

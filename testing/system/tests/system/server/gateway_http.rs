@@ -4,62 +4,20 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::Instant;
 
+use retcd_testkit::http::{Response, curl, metric};
+use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{CLUSTER_TIMEOUT, Member, Port, TIMEOUT, server_binary, skip_without};
 use serde_json::{Value, json};
 
-#[derive(Debug)]
-struct Response {
-    status: u16,
-    head: String,
-    body: String,
-}
-
-impl Response {
-    #[track_caller]
-    fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{}: {error}", self.body))
-    }
-
-    fn header(&self, name: &str) -> Option<&str> {
-        let lines = self.head.lines().filter_map(|line| line.split_once(": "));
-        lines
-            .into_iter()
-            .find(|(found, _)| found.eq_ignore_ascii_case(name))
-            .map(|(_, value)| value)
-    }
-}
-
-/// Runs curl to its end. Returns `None` if there was no response.
-fn curl(url: &str, args: &[&str]) -> Option<Response> {
-    let output = Command::new("curl")
-        .args(["--silent", "--include", "--max-time", "120"])
-        .args(args)
-        .arg(url)
-        .output()
-        .expect("curl is installed");
-    if !output.status.success() {
-        return None;
-    }
-    let output = String::from_utf8_lossy(&output.stdout).into_owned();
-    let (head, body) = output.split_once("\r\n\r\n").expect("a head ends with an empty line");
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    Some(Response {
-        status: status.unwrap_or_else(|| panic!("no status: {head}")),
-        head: head.replace('\r', ""),
-        body: body.to_owned(),
-    })
-}
-
 #[track_caller]
 fn get(url: &str) -> Response {
-    curl(url, &[]).unwrap_or_else(|| panic!("no response from {url}"))
+    curl(url, &[]).unwrap()
 }
 
 #[track_caller]
 fn post(url: &str, body: &str) -> Response {
-    curl(url, &["--data-binary", body]).unwrap_or_else(|| panic!("no response from {url}"))
+    curl(url, &["--data-binary", body]).unwrap()
 }
 
 fn base(member: &Member) -> String {
@@ -155,12 +113,7 @@ fn watches_can_be_added_over_websocket() {
 #[test]
 fn a_watch_over_websocket_ends_with_its_client_or_the_member() {
     let mut member = Member::start(&server_binary(), &[]);
-    let watchers = || -> String {
-        let metrics = get(&format!("{}/metrics", base(&member))).body;
-        let name = "etcd_debugging_mvcc_watcher_total ";
-        let line = metrics.lines().find_map(|line| line.strip_prefix(name));
-        line.expect("the metric exists").to_owned()
-    };
+    let watchers = || metric(&member.endpoint(), "etcd_debugging_mvcc_watcher_total");
     let open = || {
         let mut socket = WebSocket::open(&member.endpoint(), "/v3/watch");
         socket.send(TEXT, br#"{"create_request":{"key":"Zm9v"}}"#);
@@ -168,12 +121,9 @@ fn a_watch_over_websocket_ends_with_its_client_or_the_member() {
         socket
     };
     let socket = open();
-    assert_eq!(watchers(), "1");
+    assert_eq!(watchers(), 1);
     drop(socket);
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while watchers() != "0" {
-        assert!(Instant::now() < until, "the watch outlives its client");
-    }
+    until_blocking(CLUSTER_TIMEOUT, || ensure(watchers() == 0, "the watch outlives its client"));
     let mut socket = open();
     member.process().terminate();
     assert_eq!(socket.next_json()["error"]["code"], 14);
@@ -200,7 +150,7 @@ fn http_can_have_a_separate_listener() {
     assert_eq!(get(&format!("{http}/health")).body, r#"{"health":"true","reason":""}"#);
     assert_eq!(post(&format!("{http}/v3/kv/put"), r#"{"key":"Zm9v"}"#).status, 200);
     // The client URL now serves only gRPC: it closes HTTP/1.1 connections, and refuses other HTTP/2 requests.
-    assert!(curl(&format!("{}/health", base(&member)), &["--http1.1"]).is_none());
+    assert!(curl(&format!("{}/health", base(&member)), &["--http1.1"]).is_err());
     let grpc = |content_type: &str, url: &str| {
         let header = format!("Content-Type: {content_type}");
         let args = ["--http2-prior-knowledge", "--header", &header, "--request", "POST"];

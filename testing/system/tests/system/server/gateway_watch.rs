@@ -4,7 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use retcd_testkit::{CLUSTER_TIMEOUT, Member, TIMEOUT, server_binary};
+use retcd_testkit::wait::{equal, until_blocking};
+use retcd_testkit::{CLUSTER_TIMEOUT, Member, TIMEOUT, http, server_binary};
 use serde_json::{Value, json};
 
 /// A persistent HTTP/1.1 connection.
@@ -105,17 +106,6 @@ fn anonymous_bytes(member: &mut Member) -> usize {
     kib.and_then(|kib| kib.trim().parse::<usize>().ok()).expect("the kernel reports it") * 1024
 }
 
-/// The value of a metric.
-fn metric(member: &Member, name: &str) -> i64 {
-    let mut client = Client::connect(member);
-    let request = b"GET /metrics HTTP/1.0\r\n\r\n";
-    client.0.get_mut().write_all(request).expect("the member reads");
-    let mut text = String::new();
-    client.0.read_to_string(&mut text).expect("metrics are text");
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name}"))
-}
-
 const VALUE_BYTES: usize = 30_000;
 const PUTS: i64 = 4000;
 /// The size of all events as JSON: far more than the socket buffers between member and client hold.
@@ -149,23 +139,19 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
         most < before + EVENT_BYTES / 8,
         "{most} bytes after {before}: the member buffers unread events"
     );
-    assert!(metric(&member, "retcd_watch_lag_revisions") > 100, "the metric shows the lag");
-    assert_eq!(metric(&member, "retcd_mvcc_versions{state=\"live\"}"), 1);
-    assert_eq!(metric(&member, "retcd_mvcc_versions{state=\"historic\"}"), PUTS - 1);
+    let metric = |series| http::metric(&member.endpoint(), series);
+    assert!(metric("retcd_watch_lag_revisions") > 100, "the metric shows the lag");
+    assert_eq!(metric("retcd_mvcc_versions{state=\"live\"}"), 1);
+    assert_eq!(metric("retcd_mvcc_versions{state=\"historic\"}"), PUTS - 1);
     let value = i64::try_from(VALUE_BYTES).expect("a small number");
-    assert!(
-        (value..value + 50).contains(&metric(&member, "retcd_mvcc_version_bytes{state=\"live\"}"))
-    );
+    assert!((value..value + 50).contains(&metric("retcd_mvcc_version_bytes{state=\"live\"}")));
     let mut expected = 2..PUTS + 2;
     while !expected.is_empty() {
         for revision in slow.revisions() {
             assert_eq!(Some(revision), expected.next());
         }
     }
-    let begun = Instant::now();
-    while metric(&member, "retcd_watch_lag_revisions") > 0 {
-        assert!(begun.elapsed() < TIMEOUT, "the lag ends");
-    }
+    until_blocking(TIMEOUT, || equal(&metric("retcd_watch_lag_revisions"), &0));
 }
 
 #[test]

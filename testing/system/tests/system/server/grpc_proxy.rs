@@ -6,40 +6,24 @@ use std::time::{Duration, Instant};
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{AuthenticateRequest, WatchResponse};
 use retcd_client::{Client, Error, Get, Put, Subscription, Watch};
+use retcd_testkit::fixture::client;
+use retcd_testkit::wait::{ensure, equal, until, until_blocking};
 use retcd_testkit::{
-    Authority, GrpcProxy, Member, Port, Process, TIMEOUT, Tool, binary, real_etcd, server_binary,
+    Authority, GrpcProxy, Member, Port, Process, TIMEOUT, Tool, binary, http, real_etcd,
+    server_binary,
 };
 use tokio::time::timeout;
 
-use crate::fixture::get;
-
 fn start(extra_args: &[&str]) -> (Member, GrpcProxy) {
-    let member = Member::start(&server_binary(), &["--bcrypt-cost=4"]);
+    let member = Member::start(&server_binary(), &[]);
     let proxy = GrpcProxy::start(&binary("etcd"), &[member.endpoint()], extra_args);
     (member, proxy)
 }
 
-fn client(endpoint: &str) -> Client {
-    Client::builder([endpoint]).timeout(TIMEOUT).build().unwrap()
-}
-
-fn metric(endpoint: &str, path: &str, name: &str) -> String {
-    let (_, text) = get(endpoint, path);
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("no {name} in:\n{text}")).trim().to_owned()
-}
-
 /// Waits until a member has so many watches.
-async fn until_watches(member: &Member, count: &str) {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        let now = metric(&member.endpoint(), "/metrics", "etcd_debugging_mvcc_watcher_total");
-        if now == count {
-            return;
-        }
-        assert!(Instant::now() < until, "{now} watches instead of {count}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+async fn until_watches(member: &Member, count: i64) {
+    let watchers = || http::metric(&member.endpoint(), "etcd_debugging_mvcc_watcher_total");
+    until(TIMEOUT, async || equal(&watchers(), &count)).await;
 }
 
 async fn next(watch: &mut Subscription) -> Result<WatchResponse, Error> {
@@ -106,9 +90,9 @@ async fn watches_on_equal_ranges_are_one_at_the_cluster() {
         watch.created().await.unwrap();
         watches.push(watch);
     }
-    until_watches(&member, "1").await;
+    until_watches(&member, 1).await;
     let coalesced = "etcd_grpc_proxy_watchers_coalescing_total";
-    assert_eq!(metric(&proxy.endpoint(), "/proxy/metrics", coalesced), "19");
+    assert_eq!(http::get(&proxy.endpoint(), "/proxy/metrics").metric(coalesced), 19);
     for value in 1..=50 {
         direct.put(Put::new("k1", value.to_string())).await.unwrap();
     }
@@ -126,9 +110,9 @@ async fn watches_on_equal_ranges_are_one_at_the_cluster() {
     direct.put(Put::new("k1", "61")).await.unwrap();
     let event = next(&mut later).await.unwrap().events.remove(0);
     assert_eq!(event.prev_kv.unwrap().value, "60");
-    until_watches(&member, "1").await;
+    until_watches(&member, 1).await;
     drop((watches, late, later));
-    until_watches(&member, "0").await;
+    until_watches(&member, 0).await;
 }
 
 /// It gives watches other ids than the client asks for.
@@ -200,13 +184,13 @@ async fn a_slow_client_that_leaves_does_not_end_the_watch_of_another() {
     let (member, proxy) = start(&[]);
     let (direct, proxied) = (client(&member.endpoint()), client(&proxy.endpoint()));
     let slow = proxy.etcdctl().spawn(&["watch", "k"]);
-    until_watches(&member, "1").await;
+    until_watches(&member, 1).await;
     slow.pause();
     // The proxy parks the watch once its buffers are full, and forgets the range.
     for _ in 0..40 {
         direct.put(Put::new("k", vec![b'x'; 1 << 20])).await.unwrap();
     }
-    until_watches(&member, "0").await;
+    until_watches(&member, 0).await;
     let mut watch = proxied.watch(Watch::key("k")).await;
     watch.created().await.unwrap();
     drop(slow);
@@ -324,14 +308,11 @@ fn registered_proxies_are_the_members() {
     let mut one = start("10.0.0.1:1", &registration);
     let two = start("10.0.0.2:2", &registration);
     let until_listed = |wanted: usize| {
-        let until = Instant::now() + TIMEOUT;
-        loop {
+        until_blocking(TIMEOUT, || {
             let list = two.etcdctl().expect(&["member", "list"]);
-            if list.lines().count() == wanted && list.contains("10.0.0.2:2") {
-                return list;
-            }
-            assert!(Instant::now() < until, "{wanted} proxies instead of:\n{list}");
-        }
+            let is_listed = list.lines().count() == wanted && list.contains("10.0.0.2:2");
+            ensure(is_listed, &format!("not {wanted} proxies:\n{list}")).map(|()| list)
+        })
     };
     assert!(until_listed(2).contains("10.0.0.1:1"));
     one.process().terminate();
@@ -344,19 +325,19 @@ fn health_and_metrics_are_those_of_the_cluster_and_of_the_proxy() {
     let (mut member, proxy) = start(&[&format!("--metrics-addr={}", metrics_port.url())]);
     for endpoint in [proxy.endpoint(), metrics_port.address()] {
         for path in ["/health", "/proxy/health"] {
-            let (status, body) = get(&endpoint, path);
-            assert!(status.contains("200"), "{path}: {status}");
+            let http::Response { status, body, .. } = http::get(&endpoint, path);
+            assert_eq!(status, 200, "{path}");
             assert_eq!(body, r#"{"health":"true","reason":""}"#, "{path}");
         }
-        assert_eq!(metric(&endpoint, "/metrics", "etcd_server_has_leader"), "1");
-        assert_eq!(metric(&endpoint, "/proxy/metrics", "etcd_server_has_leader"), "0");
-        assert!(get(&endpoint, "/debug/pprof/").0.contains("404"));
+        assert_eq!(http::get(&endpoint, "/metrics").metric("etcd_server_has_leader"), 1);
+        assert_eq!(http::get(&endpoint, "/proxy/metrics").metric("etcd_server_has_leader"), 0);
+        assert_eq!(http::get(&endpoint, "/debug/pprof/").status, 404);
     }
     member.process().kill();
     member.process().wait(TIMEOUT);
-    let (status, body) = get(&proxy.endpoint(), "/health");
-    assert!(status.contains("503") && body.contains("GET ERROR"), "{status} {body}");
-    assert!(get(&proxy.endpoint(), "/metrics").0.contains("500"));
+    let http::Response { status, body, .. } = http::get(&proxy.endpoint(), "/health");
+    assert!(status == 503 && body.contains("GET ERROR"), "{status} {body}");
+    assert_eq!(http::get(&proxy.endpoint(), "/metrics").status, 500);
 }
 
 #[tokio::test]
@@ -365,7 +346,7 @@ async fn a_cluster_that_cannot_be_reached_is_named_and_may_come_back() {
     let etcdctl = proxy.etcdctl().with_env("ETCDCTL_COMMAND_TIMEOUT", "20s");
     etcdctl.expect(&["put", "a", "1"]);
     let mut watch = etcdctl.spawn(&["watch", "a"]);
-    until_watches(&member, "1").await;
+    until_watches(&member, 1).await;
     member.process().kill();
     member.process().wait(TIMEOUT);
     let began = Instant::now();

@@ -15,21 +15,11 @@ use retcd_api::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberRemoveRequest, PutRequest, RangeRequest,
     SnapshotRequest, StatusRequest,
 };
+use retcd_testkit::fixture::Numbers;
+use retcd_testkit::wait::{Deadline, until};
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Cluster, Load, Member, MemberPlan, Plan, TIMEOUT, Workload, server_binary,
 };
-use tokio::time::Instant;
-
-/// Numbers that look random.
-struct Numbers(u64);
-
-impl Numbers {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % end
-    }
-}
 
 fn number_from(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).map_or(otherwise, |text| text.parse().expect("it is a number"))
@@ -38,20 +28,20 @@ fn number_from(variable: &str, otherwise: u64) -> u64 {
 /// A file of the log, the database or a snapshot, which has something in it.
 fn choose_file(data_dir: &Path, numbers: &mut Numbers) -> Option<PathBuf> {
     let is_of = |path: &Path, ending: &str| path.to_string_lossy().ends_with(ending);
-    let (dir, ending) = [("wal", ".wal"), ("snap", "/db"), ("snap", ".snap")][numbers.below(3)];
+    let (dir, ending) = [("wal", ".wal"), ("snap", "/db"), ("snap", ".snap")][numbers.index(3)];
     let files = std::fs::read_dir(data_dir.join("member").join(dir)).ok()?;
     let mut files: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
     files.retain(|path| is_of(path, ending));
     files.sort();
     let count = files.len();
-    (count > 0).then(|| files.swap_remove(numbers.below(count)))
+    (count > 0).then(|| files.swap_remove(numbers.index(count)))
 }
 
 /// Flips a bit of what was written to a file, and not of the zeros behind it.
 fn flip(path: &Path, numbers: &mut Numbers) -> usize {
     let bytes = std::fs::read(path).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    flip_at(path, numbers.below(end.max(1)), numbers.below(8))
+    flip_at(path, numbers.index(end.max(1)), numbers.index(8))
 }
 
 fn flip_at(path: &Path, at: usize, bit: usize) -> usize {
@@ -62,7 +52,7 @@ fn flip_at(path: &Path, at: usize, bit: usize) -> usize {
 
 /// Waits until the member at a slot answers a linearizable read, and is a voter.
 async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
-    let until = Instant::now() + 2 * CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(2 * CLUSTER_TIMEOUT);
     let url = cluster.peer_url(slot);
     loop {
         let read = async {
@@ -81,8 +71,7 @@ async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
         {
             return;
         }
-        assert!(Instant::now() < until, "not caught up:\n{}", cluster.last_lines());
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        deadline.retry(&format!("not caught up:\n{}", cluster.last_lines())).await;
     }
 }
 
@@ -96,11 +85,11 @@ async fn a_member_with_a_flipped_bit_catches_up_again() {
     workload.wait_for_writes(700).await;
     let mut replaced = 0;
     // The others keep what it loses.
-    let slot = cluster.slots()[numbers.below(3)];
+    let slot = cluster.slots()[numbers.index(3)];
     let data_dir = cluster.data_dir(slot);
     for number in 0..flips {
         let Some(mut file) = choose_file(&data_dir, &mut numbers) else { continue };
-        let is_running = number > 0 && numbers.below(3) == 0;
+        let is_running = number > 0 && numbers.index(3) == 0;
         if !is_running {
             cluster.kill(slot);
         }
@@ -114,9 +103,9 @@ async fn a_member_with_a_flipped_bit_catches_up_again() {
         println!("{number}: byte {at} of {}, running: {is_running}", file.display());
         if !is_running {
             cluster.start_again(slot);
-            if numbers.below(4) == 0 {
+            if numbers.index(4) == 0 {
                 // In the middle of what it does about it.
-                tokio::time::sleep(Duration::from_millis(numbers.below(1200) as u64)).await;
+                tokio::time::sleep(Duration::from_millis(numbers.below(1200))).await;
                 cluster.kill(slot);
                 cluster.start_again(slot);
             }
@@ -196,15 +185,12 @@ async fn a_leader_that_finds_damage_in_a_snapshot_hands_over_and_catches_up_agai
     let put = PutRequest { key: "k".into(), value: VALUE.into(), ..Default::default() };
     KvClient::new(cluster.channel(leader)).put(put).await.unwrap();
     let path = cluster.data_dir(leader).join("member/snap/db");
-    let until = Instant::now() + TIMEOUT;
-    let at = loop {
+    let at = until(TIMEOUT, async || {
         let bytes = std::fs::read(&path).unwrap();
-        if let Some(at) = bytes.windows(VALUE.len()).position(|window| window == VALUE) {
-            break at;
-        }
-        assert!(Instant::now() < until, "the value is not in the file");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+        let at = bytes.windows(VALUE.len()).position(|window| window == VALUE);
+        at.ok_or("the value is not in the file")
+    })
+    .await;
     flip_at(&path, at, 0);
     let mut maintenance = MaintenanceClient::new(cluster.channel(leader));
     let snapshot = maintenance.snapshot(SnapshotRequest {}).await;
@@ -248,16 +234,9 @@ async fn a_damaged_member_waits_for_room_with_its_files_where_they_are() {
     let mut members = ClusterClient::new(cluster.channel(other));
     let learner =
         MemberAddRequest { peer_ur_ls: vec!["http://127.0.0.1:1".to_owned()], is_learner: true };
-    let until = Instant::now() + CLUSTER_TIMEOUT;
     // The members must have been connected for a while.
-    let added = loop {
-        match members.member_add(learner.clone()).await {
-            Ok(added) => break added.into_inner(),
-            Err(error) => assert!(Instant::now() < until, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
-    let learner = added.member.unwrap().id;
+    let added = until(CLUSTER_TIMEOUT, async || members.member_add(learner.clone()).await).await;
+    let learner = added.into_inner().member.unwrap().id;
     cluster.stop(slot).await;
     let (wal, disk) = (data_dir.join("member/wal"), tempfile::tempdir().unwrap());
     let fast = disk.path().join("wal");

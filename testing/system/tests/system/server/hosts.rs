@@ -5,10 +5,11 @@ use std::net::TcpStream;
 
 use retcd_config::flags::FLAGS;
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Member, Plan, Port, Tool, binary, server_binary, skip, small_disk,
+    CLUSTER_TIMEOUT, Cluster, Member, Plan, Port, Tool, binary, http, server_binary, skip,
+    small_disk,
 };
 
-use crate::fixture::{get, is_ours};
+use crate::fixture::is_ours;
 
 #[test]
 fn a_member_runs_on_a_tmpfs_of_64_megabytes() {
@@ -48,7 +49,7 @@ fn idle_connections_do_not_keep_probes_from_being_answered() {
             connection.write_all(sent.as_bytes()).unwrap();
             idle.push(connection);
         }
-        assert_eq!(get(&endpoint, "/livez").1, "ok\n", "{sent}");
+        assert_eq!(http::get(&endpoint, "/livez").body, "ok\n", "{sent}");
     }
 }
 
@@ -82,7 +83,7 @@ fn no_output_shows_a_secret_flag() {
     let mut member =
         Member::start(&server_binary(), &args.iter().map(String::as_str).collect::<Vec<_>>());
     let [vars, command_line, metrics] = ["/debug/vars", "/debug/pprof/cmdline", "/metrics"]
-        .map(|page| get(&member.endpoint(), page).1);
+        .map(|page| http::get(&member.endpoint(), page).body);
     let log = String::from_utf8_lossy(&member.process().stderr()).into_owned();
     assert!(!metrics.contains("hunter2"));
     for text in [vars, command_line, log] {

@@ -3,9 +3,12 @@
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{AlarmRequest, AlarmType, RangeRequest};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, TIMEOUT, server_binary};
+use retcd_testkit::fixture::{client_of, etcdctl_of};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Server, TIMEOUT, http, server_binary,
+};
 
-use crate::fixture::{client_of, etcdctl_of, get, put, until};
+use crate::fixture::put;
 
 const QUICK: &[&str] = &["--heartbeat-interval=50", "--election-timeout=500"];
 
@@ -41,8 +44,8 @@ async fn empty_machines_found_no_cluster_while_one_address_is_silent() {
 
     let status = etcdctl_of(&cluster, 0).expect(&["endpoint", "status", "--command-timeout=20s"]);
     assert!(status.contains("waiting for a member of the cluster"), "{status}");
-    assert_eq!(get(&cluster.endpoint(0), "/livez").1, "ok\n");
-    assert!(get(&cluster.endpoint(0), "/readyz").1.contains("waiting for a member"));
+    assert_eq!(http::get(&cluster.endpoint(0), "/livez").body, "ok\n");
+    assert!(http::get(&cluster.endpoint(0), "/readyz").body.contains("waiting for a member"));
     assert!(client_of(&cluster, 0).put(put("key", "value")).await.is_err());
 }
 
@@ -132,11 +135,9 @@ async fn a_pinned_host_joins_only_its_cluster_and_bootstraps_none() {
     cluster.kill(0);
     cluster.kill(slot);
     let refusal = |data_dir: &std::path::Path, pin: &str| {
-        let (peer, client) = (Port::reserve(), Port::reserve());
-        let mut command = std::process::Command::new(server_binary());
-        command.arg("--data-dir").arg(data_dir).args(["--cluster-id", pin]);
-        command.args(["--listen-peer-urls", &peer.url(), "--listen-client-urls", &client.url()]);
-        let output = command.args(["--advertise-client-urls", &client.url()]).output().unwrap();
+        let server = Server::new("default").with_data_dir(data_dir);
+        let mut command = server.single_member(&server_binary());
+        let output = command.args(["--cluster-id", pin]).output().unwrap();
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
@@ -167,10 +168,11 @@ async fn a_host_that_waits_for_a_place_says_so_and_keeps_no_returning_member_out
     cluster.start_again(2);
     cluster.joined(2).await;
     assert_eq!(voters(&cluster, 2).await, ["m0", "m1", "m2", "m3"]);
-    until(&mut cluster, "a status without errors", async |it| {
-        it.status(slot).await.unwrap().errors.is_empty()
-    })
-    .await;
+    cluster
+        .until("a status without errors", async |it| {
+            it.status(slot).await.unwrap().errors.is_empty()
+        })
+        .await;
 }
 
 #[tokio::test]
@@ -190,7 +192,7 @@ async fn the_alarms_of_a_removed_member_end_and_no_others() {
     let is_left = async |it: &mut Cluster| {
         etcdctl_of(it, 0).expect(&["alarm", "list"]).trim() == "memberID:7 alarm:NOSPACE"
     };
-    until(&mut cluster, "the end of its alarms", is_left).await;
+    cluster.until("the end of its alarms", is_left).await;
 }
 
 #[tokio::test]
@@ -218,15 +220,16 @@ async fn a_learner_does_not_report_a_silent_leader() {
     let learner = cluster.add(MemberPlan::new(), true).await;
     let has_leader =
         async |it: &mut Cluster| it.status(learner).await.is_ok_and(|it| it.leader != 0);
-    until(&mut cluster, "the learner has a leader", has_leader).await;
+    cluster.until("the learner has a leader", has_leader).await;
     cluster.pause(0);
-    until(&mut cluster, "the learner says that it waits", async |it| {
-        let status = it.status(learner).await.unwrap();
-        status.leader == 0 && status.errors.concat().contains("waits for contact with a leader")
-    })
-    .await;
+    cluster
+        .until("the learner says that it waits", async |it| {
+            let status = it.status(learner).await.unwrap();
+            status.leader == 0 && status.errors.concat().contains("waits for contact with a leader")
+        })
+        .await;
     cluster.resume(0);
-    until(&mut cluster, "the learner has a leader again", has_leader).await;
+    cluster.until("the learner has a leader again", has_leader).await;
 }
 
 #[tokio::test]
@@ -243,7 +246,7 @@ async fn a_single_member_without_its_log_does_not_bootstrap() {
 
 #[tokio::test]
 async fn a_cluster_with_authentication_and_no_certificates_asks_for_a_token() {
-    let mut cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(Plan::new(1)).await;
     let etcdctl = etcdctl_of(&cluster, 0);
     etcdctl.expect(&["user", "add", "root:secret"]);
     etcdctl.expect(&["auth", "enable"]);
@@ -288,9 +291,9 @@ async fn the_leadership_goes_to_the_member_with_the_highest_priority() {
     let member = |priority| MemberPlan::new().with_args(&["--leader-priority", priority]);
     let plan = Plan::of(vec![member("0"), member("2"), member("1")]).with_args(QUICK);
     let mut cluster = Cluster::start(plan).await;
-    until(&mut cluster, "it leads", async |cluster| cluster.leader().await == 1).await;
+    cluster.until("it leads", async |cluster| cluster.leader().await == 1).await;
     cluster.kill(1);
-    until(&mut cluster, "the next one leads", async |cluster| cluster.leader().await == 2).await;
+    cluster.until("the next one leads", async |cluster| cluster.leader().await == 2).await;
     cluster.start_again(1);
-    until(&mut cluster, "it leads again", async |cluster| cluster.leader().await == 1).await;
+    cluster.until("it leads again", async |cluster| cluster.leader().await == 1).await;
 }

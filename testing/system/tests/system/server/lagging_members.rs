@@ -1,11 +1,11 @@
 //! A member that needs entries older than the leader's log receives a database snapshot, also between etcd and our
 //! server.
 
-use std::time::Instant;
-
 use retcd_api::etcdserverpb::PutRequest;
 use retcd_api::etcdserverpb::kv_client::KvClient;
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Tool, binary, real_etcd};
+use retcd_testkit::fixture::etcdctl_of;
+use retcd_testkit::wait::Deadline;
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Tool, real_etcd};
 use tokio::task::JoinSet;
 
 /// Flags with which our members keep few log entries in memory.
@@ -66,7 +66,7 @@ async fn etcd_and_our_server_send_each_other_snapshots() {
     cluster.start_again(1);
     cluster.process(1).expect("applied snapshot", CLUSTER_TIMEOUT);
     expect_equal(&mut cluster).await;
-    assert_eq!(etcdctl(&cluster, 1).expect(&["put", "through", "etcd"]), "OK\n");
+    assert_eq!(etcdctl_of(&cluster, 1).expect(&["put", "through", "etcd"]), "OK\n");
 
     make_leader(&mut cluster, 2).await;
     cluster.kill(0);
@@ -74,21 +74,21 @@ async fn etcd_and_our_server_send_each_other_snapshots() {
     cluster.start_again(0);
     cluster.process(0).expect("applied snapshot", CLUSTER_TIMEOUT);
     expect_equal(&mut cluster).await;
-    assert_eq!(etcdctl(&cluster, 0).expect(&["put", "through", "ours"]), "OK\n");
+    assert_eq!(etcdctl_of(&cluster, 0).expect(&["put", "through", "ours"]), "OK\n");
 }
 
 /// Moves the leadership to a member.
 async fn make_leader(cluster: &mut Cluster, slot: usize) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     let id = format!("{:x}", cluster.id(slot));
     loop {
         let leader = cluster.leader().await;
         if leader == slot {
             return;
         }
-        assert!(Instant::now() < until, "{id} does not become leader\n{}", cluster.last_lines());
+        deadline.check(&format!("{id} does not become leader\n{}", cluster.last_lines()));
         // Fails if the leader has changed since.
-        etcdctl(cluster, leader).run(&["move-leader", &id]);
+        etcdctl_of(cluster, leader).run(&["move-leader", &id]);
     }
 }
 
@@ -98,14 +98,13 @@ async fn put_many(cluster: &Cluster, slot: usize, count: usize) {
     for writer in 0..WRITERS {
         let mut kv = KvClient::new(cluster.channel(slot));
         writers.spawn(async move {
-            let until = Instant::now() + CLUSTER_TIMEOUT;
+            let deadline = Deadline::after(CLUSTER_TIMEOUT);
             for number in 0..count.div_ceil(WRITERS) {
                 let key = format!("{writer}/{}", number % 50).into();
                 let value = vec![b'v'; 200].into();
                 let request = PutRequest { key, value, ..PutRequest::default() };
                 while let Err(status) = kv.put(request.clone()).await {
-                    assert!(Instant::now() < until, "a put fails: {status}");
-                    tokio::task::yield_now().await;
+                    deadline.retry(&format!("a put fails: {status}")).await;
                 }
             }
         });
@@ -119,7 +118,7 @@ async fn put_many(cluster: &Cluster, slot: usize, count: usize) {
 pub(crate) async fn expect_equal(cluster: &mut Cluster) {
     cluster.leader().await;
     let hashes: Vec<_> =
-        cluster.slots().into_iter().map(|slot| hash_kv(&etcdctl(cluster, slot))).collect();
+        cluster.slots().into_iter().map(|slot| hash_kv(&etcdctl_of(cluster, slot))).collect();
     assert!(hashes.windows(2).all(|pair| pair[0] == pair[1]), "{hashes:?}");
 }
 
@@ -128,8 +127,4 @@ fn hash_kv(tool: &Tool) -> String {
     tool.expect(&["get", "key"]);
     let line = tool.expect(&["endpoint", "hashkv"]);
     line.split(", ").nth(1).expect("the endpoint, the hash, and more").trim().to_owned()
-}
-
-fn etcdctl(cluster: &Cluster, slot: usize) -> Tool {
-    Tool::new(&binary("etcdctl"), &cluster.endpoint(slot))
 }

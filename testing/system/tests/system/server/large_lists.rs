@@ -1,7 +1,5 @@
 //! Large lists: they cost the server no memory of their size, and their answers are whole however slowly they are read.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +10,7 @@ use retcd_api::error::Code;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request::RequestRange;
 use retcd_client::{Client, Config};
+use retcd_testkit::http::post;
 use retcd_testkit::{Member, server_binary};
 
 const KEYS: usize = 40;
@@ -136,19 +135,10 @@ async fn an_answer_above_two_gibibytes_is_refused() {
 #[tokio::test]
 async fn the_json_gateway_writes_a_large_list_in_pieces() {
     let (member, _client) = member().await;
-    let mut connection = TcpStream::connect(member.endpoint()).unwrap();
     let body = r#"{"key":"bGlzdC8=","range_end":"bGlzdDA="}"#;
-    write!(
-        connection,
-        "POST /v3/kv/range HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    )
-    .unwrap();
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).unwrap();
-    let (head, json) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.0 200") || head.starts_with("HTTP/1.1 200"), "{head}");
-    let answer: serde_json::Value = serde_json::from_str(json).unwrap();
+    let response = post(&member.endpoint(), "/v3/kv/range", body);
+    assert_eq!(response.status, 200);
+    let answer = response.json();
     assert_eq!(answer["count"], KEYS.to_string());
     let kvs = answer["kvs"].as_array().unwrap();
     assert_eq!(kvs.len(), KEYS);

@@ -10,27 +10,12 @@ use std::time::{Duration, Instant};
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
 use retcd_api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
-use retcd_client::{Client, Config};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Member, Plan, TIMEOUT, server_binary};
+use retcd_testkit::fixture::client;
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Member, Plan, TIMEOUT, http, server_binary};
 use tokio::task::JoinSet;
-
-fn client(endpoint: &str) -> Client {
-    let config = Config { endpoints: vec![endpoint.to_owned()], ..Config::default() };
-    Client::new(&config).unwrap().with_timeout(TIMEOUT)
-}
 
 fn put(value: Vec<u8>) -> PutRequest {
     PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() }
-}
-
-/// The value of a metric, by its name with labels.
-pub(crate) fn metric(endpoint: &str, name: &str) -> f64 {
-    let mut stream = TcpStream::connect(endpoint).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    let value = text.lines().find_map(|line| line.strip_prefix(name));
-    value.unwrap_or_else(|| panic!("no {name} in:\n{text}")).trim().parse().unwrap()
 }
 
 #[tokio::test]
@@ -182,12 +167,10 @@ async fn a_member_without_quorum_forgets_what_its_clients_have_given_up() {
     assert_eq!(refusal.message(), "etcdserver: no leader");
 
     // What comes into the log of a leader that still hopes for its quorum stays there.
-    let deadline = Instant::now() + CLUSTER_TIMEOUT;
     let gauges = ["etcd_server_has_leader", "etcd_server_is_leader"];
-    while gauges.iter().any(|name| metric(&endpoint, name) != 0.0) {
-        assert!(Instant::now() < deadline, "{}", cluster.last_lines());
-        tokio::task::yield_now().await;
-    }
+    cluster
+        .until("no leader", async |_| gauges.iter().all(|name| http::metric(&endpoint, name) == 0))
+        .await;
     let mut puts = JoinSet::new();
     for _ in 0..20 {
         let mut kv = KvClient::new(cluster.channel(0));
@@ -199,8 +182,7 @@ async fn a_member_without_quorum_forgets_what_its_clients_have_given_up() {
     }
     puts.join_all().await;
     let waiting = "retcd_request_memory_bytes{use=\"proposals\"}";
-    while metric(&endpoint, waiting) > f64::from(1 << 20) {
-        assert!(Instant::now() < deadline, "{}", cluster.last_lines());
-        tokio::task::yield_now().await;
-    }
+    cluster
+        .until("the proposals are freed", async |_| http::metric(&endpoint, waiting) <= 1 << 20)
+        .await;
 }

@@ -12,11 +12,13 @@ use retcd_api::v3lockpb::lock_client::LockClient;
 use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use retcd_client::{Client, Txn, compare};
 use retcd_testkit::TIMEOUT;
+use retcd_testkit::fixture::assert_status;
+use retcd_testkit::wait::in_time;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
-use crate::fixture::{Fixture, assert_refused, in_time, is_ours, revision};
+use crate::fixture::{Fixture, is_ours, revision};
 
 async fn locks(fixture: &Fixture) -> LockClient<Channel> {
     LockClient::new(fixture.connect().await)
@@ -170,7 +172,11 @@ async fn a_waiter_whose_lease_is_revoked_gets_an_error() {
         // etcd checks the lease only when the lock is free.
         unlock(&mut locks, &format!("m/{first:x}")).await;
     }
-    assert_refused(in_time(waiting).await.expect("no panic"), "mutex: session is expired");
+    assert_status(
+        in_time(waiting).await.expect("no panic"),
+        Code::Unknown,
+        "mutex: session is expired",
+    );
 }
 
 #[tokio::test]
@@ -210,14 +216,14 @@ async fn unlock_deletes_any_key() {
     assert_eq!(unlock(&mut locks, "other").await, before + 1, "a key that is no lock");
     assert_eq!(fixture.queue("other").await, []);
     let refused = locks.unlock(UnlockRequest::default()).await;
-    assert_refused(refused, "etcdserver: key is not provided");
+    assert_status(refused, Code::Unknown, "etcdserver: key is not provided");
 }
 
 #[tokio::test]
 async fn an_unknown_lease_is_refused() {
     let fixture = Fixture::start().await;
     let refused = lock(&mut locks(&fixture).await, "m", 7).await;
-    assert_refused(refused, "etcdserver: requested lease not found");
+    assert_status(refused, Code::Unknown, "etcdserver: requested lease not found");
     assert_eq!(fixture.queue("m/").await, []);
 }
 

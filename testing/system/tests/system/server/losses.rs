@@ -10,10 +10,10 @@ use std::time::Duration;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{MoveLeaderRequest, PutRequest, RangeRequest};
+use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Load, MemberPlan, Plan, Workload, binary};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::time::Instant;
 
 fn disasters() -> u64 {
     std::env::var("DISASTERS").map_or(2, |disasters| disasters.parse().expect("it is a number"))
@@ -157,15 +157,12 @@ fn ends(location: &str, key: &[&str; 2]) -> Vec<(String, u64)> {
 }
 
 async fn expect_ends(location: &str, key: &[&str; 2], revisions: &[u64]) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    loop {
+    until(CLUSTER_TIMEOUT, async || {
         let found = ends(location, key);
-        if found.iter().map(|(_, revision)| revision).eq(revisions) {
-            return;
-        }
-        assert!(Instant::now() < until, "{found:?} instead of {revisions:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        let are_equal = found.iter().map(|(_, revision)| revision).eq(revisions);
+        ensure(are_equal, &format!("{found:?} instead of {revisions:?}"))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -236,11 +233,11 @@ async fn a_leader_without_the_key_leaves_an_encrypted_backup_to_others() {
     KvClient::new(cluster.channel(0)).put(put).await.unwrap();
     expect_ends(&location, &key, &[2]).await;
     // The former leader may have stored the put before this one has looked at the backup.
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while !cluster.status(0).await.unwrap().errors.iter().any(|error| error.contains(key[0])) {
-        assert!(Instant::now() < until, "the missing key is not reported");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    cluster
+        .until("the missing key is reported", async |it| {
+            it.status(0).await.unwrap().errors.iter().any(|error| error.contains(key[0]))
+        })
+        .await;
     let objects = files(Path::new(&location));
     assert!(objects.len() > 1);
     for object in objects {

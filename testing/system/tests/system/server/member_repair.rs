@@ -1,14 +1,12 @@
 //! Members repair the member lists that a migration from etcd 3.5 has left wrong in earlier releases.
 
-use std::time::Duration;
-
 use retcd_api::raftpb::ConfState;
 use retcd_state_machine::backend::{Backend, Batch, Change};
 use retcd_state_machine::cluster::Member;
 use retcd_state_machine::schema::{Bucket, conf_state_json, meta};
 use retcd_storage::backend::{LmdbBackend, Options};
+use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Plan, Tool, binary};
-use tokio::time::Instant;
 
 fn record(id: u64, member: Option<&Member>) -> Change {
     let value = member.map(Member::to_json);
@@ -46,7 +44,7 @@ async fn wrong_flags_missing_members_and_former_members_are_repaired() {
 
     let mut expected = ids.map(|id| (id, false));
     expected.sort_unstable();
-    let until = Instant::now() + 2 * CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(2 * CLUSTER_TIMEOUT);
     for slot in cluster.slots() {
         loop {
             let members = cluster.members(slot).await.unwrap_or_default();
@@ -55,8 +53,7 @@ async fn wrong_flags_missing_members_and_former_members_are_repaired() {
             if listed == expected {
                 break;
             }
-            assert!(Instant::now() < until, "{slot} lists {listed:x?}\n{}", cluster.last_lines());
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            deadline.retry(&format!("{slot} lists {listed:x?}\n{}", cluster.last_lines())).await;
         }
     }
     cluster.kill(0);

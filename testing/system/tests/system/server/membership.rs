@@ -17,15 +17,16 @@ use retcd_api::etcdserverpb::watch_client::WatchClient;
 use retcd_api::etcdserverpb::{self as pb};
 use retcd_storage::fs::RealFs;
 use retcd_storage::wal::{self, Wal};
+use retcd_testkit::fixture::assert_status;
+use retcd_testkit::wait::{Deadline, ensure, equal, until, within};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, Tool, binary, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, ServerFlags, Tool, binary,
+    server_binary, start_server,
 };
 use tempfile::TempDir;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// The time between two polls of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long members must be connected before a cluster accepts a membership change.
 const CONNECTED: Duration = Duration::from_secs(5);
 
@@ -45,15 +46,7 @@ type Outcome<T> = Result<T, Status>;
 
 /// Awaits the response to a call, with a time limit: membership changes have none of their own.
 async fn in_time<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Outcome<T> {
-    let outcome =
-        tokio::time::timeout(CLUSTER_TIMEOUT, call).await.expect("the call returns in time");
-    outcome.map(Response::into_inner)
-}
-
-#[track_caller]
-fn assert_refused<T: Debug>(outcome: Outcome<T>, code: Code, text: &str) {
-    let status = outcome.expect_err("the call is refused");
-    assert_eq!((status.code(), status.message()), (code, text));
+    within(CLUSTER_TIMEOUT, "a response", call).await.map(Response::into_inner)
 }
 
 /// Repeats a membership change while it fails as unavailable, and returns its outcome.
@@ -61,10 +54,10 @@ fn assert_refused<T: Debug>(outcome: Outcome<T>, code: Code, text: &str) {
 /// A follower may respond to a change before the leader has applied it. Raft allows one change at a time, so the leader
 /// drops the next proposal, and its call fails by a timeout, as in etcd.
 async fn retry<T>(attempt: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     loop {
         match attempt().await {
-            Err(status) if status.code() == Code::Unavailable && Instant::now() < until => {}
+            Err(status) if status.code() == Code::Unavailable && !deadline.has_passed() => {}
             outcome => return outcome,
         }
     }
@@ -142,33 +135,24 @@ impl Clients {
     /// The cluster checks this before it refuses a URL that is in use, so the latter error shows that the first check
     /// passed.
     async fn wait_until_healthy(&self, used_url: &str) {
-        let until = Instant::now() + CLUSTER_TIMEOUT;
-        loop {
-            match self.add(&[used_url], false).await {
-                Err(status) if status.message() == URL_EXISTS => return,
-                Err(status) if status.code() == Code::Unavailable => {}
-                other => panic!("a URL that is in use: {other:?}"),
-            }
-            assert!(Instant::now() < until, "the cluster stays unhealthy");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        until(CLUSTER_TIMEOUT, async || match self.add(&[used_url], false).await {
+            Err(status) if status.message() == URL_EXISTS => Ok(()),
+            Err(status) if status.code() == Code::Unavailable => Err(status),
+            other => panic!("a URL that is in use: {other:?}"),
+        })
+        .await;
     }
 }
 
-/// The command line of a member that is down, with its ports. The caller adds the data directory and bootstrap flags.
+/// The command of a member that is down. The caller adds bootstrap flags, and may override the data
+/// directory.
 fn server(cluster: &Cluster, slot: usize) -> Command {
-    let mut command = Command::new(server_binary());
-    let (client, peer) = (format!("http://{}", cluster.endpoint(slot)), cluster.peer_url(slot));
-    command.args(["--name", cluster.name(slot)]);
-    command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-    command
+    cluster.flags(slot).command(&server_binary())
 }
 
 /// `--initial-cluster` of these members.
 fn initial_cluster(cluster: &Cluster, slots: &[usize]) -> String {
-    let members =
-        slots.iter().map(|&slot| format!("{}={}", cluster.name(slot), cluster.peer_url(slot)));
+    let members = slots.iter().map(|&slot| cluster.flags(slot).cluster_entry());
     members.collect::<Vec<_>>().join(",")
 }
 
@@ -176,9 +160,9 @@ fn initial_cluster(cluster: &Cluster, slots: &[usize]) -> String {
 async fn expect_unknown(clients: &Clients, id: u64) {
     let unused = Port::reserve();
     let update = async || clients.update(id, &[&unused.url()]).await;
-    assert_refused(retry(update).await, Code::NotFound, NOT_FOUND);
-    assert_refused(retry(async || clients.remove(id).await).await, Code::NotFound, NOT_FOUND);
-    assert_refused(retry(async || clients.promote(id).await).await, Code::NotFound, NOT_FOUND);
+    assert_status(retry(update).await, Code::NotFound, NOT_FOUND);
+    assert_status(retry(async || clients.remove(id).await).await, Code::NotFound, NOT_FOUND);
+    assert_status(retry(async || clients.promote(id).await).await, Code::NotFound, NOT_FOUND);
 }
 
 #[tokio::test]
@@ -198,22 +182,22 @@ async fn invalid_changes_are_refused_without_effect() {
             "http://without-port.invalid",
             &format!("http://{address}/path"),
         ] {
-            assert_refused(clients.add(&[bad], false).await, Code::InvalidArgument, BAD_URLS);
+            assert_status(clients.add(&[bad], false).await, Code::InvalidArgument, BAD_URLS);
         }
-        assert_refused(clients.add(&[], true).await, Code::InvalidArgument, BAD_URLS);
+        assert_status(clients.add(&[], true).await, Code::InvalidArgument, BAD_URLS);
 
         clients.wait_until_healthy(&used).await;
         for is_learner in [false, true] {
             let add = async || clients.add(&[&unused.url(), &used], is_learner).await;
-            assert_refused(retry(add).await, Code::FailedPrecondition, URL_EXISTS);
+            assert_status(retry(add).await, Code::FailedPrecondition, URL_EXISTS);
         }
         let update = async || clients.update(cluster.id(leader), &[&used]).await;
-        assert_refused(retry(update).await, Code::FailedPrecondition, URL_EXISTS);
+        assert_status(retry(update).await, Code::FailedPrecondition, URL_EXISTS);
 
         expect_unknown(&clients, 1).await;
         for voter in [leader, follower] {
             let promote = async || clients.promote(cluster.id(voter)).await;
-            assert_refused(retry(promote).await, Code::FailedPrecondition, NOT_LEARNER);
+            assert_status(retry(promote).await, Code::FailedPrecondition, NOT_LEARNER);
         }
     }
     for slot in cluster.slots() {
@@ -241,7 +225,7 @@ async fn changes_need_members_that_have_been_connected_for_5_seconds() {
     // This call must be refused if it returns within the first five seconds, which may take longer on a slow machine.
     let early = clients.add(&[&cluster.peer_url(leader)], true).await;
     if begun.elapsed() < CONNECTED {
-        assert_refused(early, Code::Unavailable, UNHEALTHY);
+        assert_status(early, Code::Unavailable, UNHEALTHY);
     }
     clients.wait_until_healthy(&cluster.peer_url(leader)).await;
     assert!(begun.elapsed() >= CONNECTED, "healthy after {:?}", begun.elapsed());
@@ -258,10 +242,10 @@ async fn changes_need_members_that_have_been_connected_for_5_seconds() {
         let clients = Clients::at(&cluster, slot);
         for is_learner in [false, true] {
             let added = clients.add(&[&unused.url()], is_learner).await;
-            assert_refused(added, Code::Unavailable, UNHEALTHY);
+            assert_status(added, Code::Unavailable, UNHEALTHY);
         }
         for needed in [follower, leader] {
-            assert_refused(clients.remove(cluster.id(needed)).await, Code::Unavailable, UNHEALTHY);
+            assert_status(clients.remove(cluster.id(needed)).await, Code::Unavailable, UNHEALTHY);
         }
     }
     // The member that is down can be removed.
@@ -274,15 +258,15 @@ async fn changes_need_members_that_have_been_connected_for_5_seconds() {
 async fn a_single_member_accepts_one_new_member_until_that_has_started() {
     let cluster = Cluster::start(Plan::new(1)).await;
     let clients = Clients::at(&cluster, 0);
-    assert_refused(clients.remove(cluster.id(0)).await, Code::Unknown, NOT_ENOUGH_STARTED);
+    assert_status(clients.remove(cluster.id(0)).await, Code::Unknown, NOT_ENOUGH_STARTED);
     let (second, third) = (Port::reserve(), Port::reserve());
     let added = clients.add(&[&second.url()], false).await.unwrap();
     let member = added.member.unwrap();
     assert_eq!((&*member.name, member.client_ur_ls.len()), ("", 0), "it has not started");
     assert_eq!((member.peer_ur_ls.clone(), member.is_learner), (vec![second.url()], false));
     assert!(added.members.is_sorted_by_key(|member| member.id) && added.members.len() == 2);
-    assert_refused(clients.add(&[&third.url()], false).await, Code::Unknown, NOT_ENOUGH_STARTED);
-    assert_refused(clients.remove(cluster.id(0)).await, Code::Unknown, NOT_ENOUGH_STARTED);
+    assert_status(clients.add(&[&third.url()], false).await, Code::Unknown, NOT_ENOUGH_STARTED);
+    assert_status(clients.remove(cluster.id(0)).await, Code::Unknown, NOT_ENOUGH_STARTED);
 }
 
 #[tokio::test]
@@ -293,16 +277,16 @@ async fn one_learner_is_allowed_and_promoted_only_when_in_sync() {
     let added = clients.add(&[&first.url()], true).await.unwrap().member.unwrap();
     assert!(added.is_learner);
     let refusal = clients.add(&[&second.url()], true).await;
-    assert_refused(refusal, Code::FailedPrecondition, TOO_MANY_LEARNERS);
-    assert_refused(clients.promote(added.id).await, Code::FailedPrecondition, NOT_READY);
-    assert_refused(
+    assert_status(refusal, Code::FailedPrecondition, TOO_MANY_LEARNERS);
+    assert_status(clients.promote(added.id).await, Code::FailedPrecondition, NOT_READY);
+    assert_status(
         clients.move_leader(added.id).await,
         Code::FailedPrecondition,
         "etcdserver: bad leader transferee",
     );
     // A learner that has never started can be removed; then another one can be added.
     assert_eq!(clients.remove(added.id).await.unwrap().members.len(), 1);
-    assert_refused(clients.promote(added.id).await, Code::NotFound, NOT_FOUND);
+    assert_status(clients.promote(added.id).await, Code::NotFound, NOT_FOUND);
 
     let learner = cluster.add(MemberPlan::new(), true).await;
     let id = cluster.id(learner);
@@ -311,7 +295,7 @@ async fn one_learner_is_allowed_and_promoted_only_when_in_sync() {
     let updated = updated.into_iter().find(|member| member.id == id).unwrap();
     assert!(updated.is_learner, "an update does not promote it: {updated:?}");
     cluster.promote(learner).await;
-    assert_refused(clients.promote(id).await, Code::FailedPrecondition, NOT_LEARNER);
+    assert_status(clients.promote(id).await, Code::FailedPrecondition, NOT_LEARNER);
     cluster.restart(learner).await;
     let members = Clients::at(&cluster, learner).members().await;
     assert!(members.iter().all(|member| !member.is_learner), "{members:?}");
@@ -331,17 +315,17 @@ async fn learners_serve_only_local_reads() {
     assert!(status.is_learner && status.leader == cluster.id(0), "{status:?}");
     let local =
         pb::RangeRequest { key: "key".into(), serializable: true, ..pb::RangeRequest::default() };
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    while in_time(clients.kv().range(local.clone())).await.unwrap().count == 0 {
-        assert!(Instant::now() < until, "the learner receives the log");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || {
+        let count = in_time(clients.kv().range(local.clone())).await.unwrap().count;
+        ensure(count > 0, "the learner does not receive the log")
+    })
+    .await;
     let mut chunks = in_time(clients.maintenance().snapshot(pb::SnapshotRequest {})).await.unwrap();
     let first = chunks.message().await.unwrap().expect("a snapshot has bytes");
     assert!(!first.blob.is_empty());
 
     let assert_unsupported =
-        |outcome: Outcome<()>| assert_refused(outcome, Code::FailedPrecondition, NOT_FOR_LEARNERS);
+        |outcome: Outcome<()>| assert_status(outcome, Code::FailedPrecondition, NOT_FOR_LEARNERS);
     assert_unsupported(clients.get("key").await.map(drop));
     assert_unsupported(clients.put("key", "value").await.map(drop));
     let mut kv = clients.kv();
@@ -396,10 +380,10 @@ async fn only_the_leader_can_move_the_leadership() {
     let from_follower = Clients::at(&cluster, followers[0]);
     for target in [cluster.id(followers[0]), cluster.id(leader), 1] {
         let moved = from_follower.move_leader(target).await;
-        assert_refused(moved, Code::FailedPrecondition, "etcdserver: not leader");
+        assert_status(moved, Code::FailedPrecondition, "etcdserver: not leader");
     }
     let unknown = clients.move_leader(1).await;
-    assert_refused(unknown, Code::FailedPrecondition, "etcdserver: bad leader transferee");
+    assert_status(unknown, Code::FailedPrecondition, "etcdserver: bad leader transferee");
     clients.move_leader(cluster.id(leader)).await.unwrap();
     clients.move_leader(cluster.id(followers[1])).await.unwrap();
     // The call returns when the former leader knows the new one.
@@ -423,7 +407,6 @@ async fn a_removed_member_exits_and_cannot_start_again() {
 
     // It finds its removal in its own data, or learns of it from the others.
     let mut again = server(&cluster, removed);
-    again.arg("--data-dir").arg(cluster.data_dir(removed));
     assert_eq!(Process::spawn(&mut again).wait(CLUSTER_TIMEOUT).code(), Some(0));
 
     for slot in rest {
@@ -455,7 +438,6 @@ async fn a_member_that_lost_its_data_cannot_bootstrap_again() {
     cluster.stop(lost).await;
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     let mut again = server(&cluster, lost);
-    again.arg("--data-dir").arg(cluster.data_dir(lost));
     again.args(["--initial-cluster", &initial_cluster(&cluster, &cluster.slots())]);
     let mut process = Process::spawn(&mut again);
     let text = format!("member {:x} has already been bootstrapped", cluster.id(lost));
@@ -473,7 +455,7 @@ async fn a_member_that_lost_its_data_and_joins_again_says_so_in_its_status() {
     cluster.stop(lost).await;
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     let mut again = server(&cluster, lost);
-    again.arg("--data-dir").arg(cluster.data_dir(lost)).arg("--initial-cluster-state=existing");
+    again.arg("--initial-cluster-state=existing");
     again.args(["--initial-cluster", &initial_cluster(&cluster, &cluster.slots())]);
     let mut process = Process::spawn(&mut again);
     process.expect("the raft log ends before entries", CLUSTER_TIMEOUT);
@@ -498,12 +480,8 @@ async fn a_new_member_needs_the_current_membership() {
             "member count is unequal",
         ),
     ] {
-        let mut command = Command::new(server_binary());
-        command.args(["--name", name]).arg("--data-dir").arg(dir.path().join("data"));
-        command.args(["--listen-peer-urls", &peer.url()]);
-        command.args(["--initial-advertise-peer-urls", &peer.url()]);
-        command.args(["--listen-client-urls", &client.url()]);
-        command.args(["--advertise-client-urls", &client.url()]);
+        let flags = ServerFlags::new(name, &dir.path().join("data"), &client.url(), &peer.url());
+        let mut command = flags.command(&server_binary());
         command.args(["--initial-cluster", &members, "--initial-cluster-state", "existing"]);
         let mut process = Process::spawn(&mut command);
         process.expect(error, CLUSTER_TIMEOUT);
@@ -567,9 +545,8 @@ async fn force_new_cluster_keeps_all_data_but_not_the_other_members() {
         cluster.kill(slot);
     }
     let mut alone = server(&cluster, 1);
-    alone.arg("--data-dir").arg(cluster.data_dir(1)).arg("--force-new-cluster");
-    let mut process = Process::spawn(&mut alone);
-    process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    alone.arg("--force-new-cluster");
+    let mut process = start_server(&mut alone);
     cluster.serving(1).await;
     let clients = Clients::at(&cluster, 1);
     let members = clients.members().await;
@@ -585,10 +562,7 @@ async fn force_new_cluster_keeps_all_data_but_not_the_other_members() {
     // The next start does not need the flag.
     process.kill();
     process.wait(CLUSTER_TIMEOUT);
-    let mut again = server(&cluster, 1);
-    again.arg("--data-dir").arg(cluster.data_dir(1));
-    let mut process = Process::spawn(&mut again);
-    process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+    let _again = start_server(&mut server(&cluster, 1));
     cluster.serving(1).await;
     assert_eq!(clients.members().await.len(), 1);
     assert_eq!(&*clients.get("key").await.unwrap().kvs[0].value, b"again");
@@ -599,24 +573,23 @@ async fn a_downgrade_is_possible_to_the_previous_minor_version() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = Cluster::start(Plan::new(1)).await;
     let clients = Clients::at(&cluster, 0);
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     // The cluster version is decided soon after the start.
     while let Err(status) = clients.downgrade(Validate, "3.6.0").await {
         assert_eq!(status.message(), "etcdserver: cluster version not found during downgrade");
         assert_eq!(status.code(), Code::FailedPrecondition);
-        assert!(Instant::now() < until, "a cluster has a version");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        deadline.retry("the cluster has no version").await;
     }
     for action in [Validate, Enable] {
         for version in ["", "3", "three.six"] {
-            assert_refused(
+            assert_status(
                 clients.downgrade(action, version).await,
                 Code::InvalidArgument,
                 "etcdserver: wrong downgrade target version format",
             );
         }
         for version in ["3.5.0", "3.7.0", "3.8", "2.6", "4.6"] {
-            assert_refused(
+            assert_status(
                 clients.downgrade(action, version).await,
                 Code::InvalidArgument,
                 "etcdserver: invalid downgrade target version",
@@ -629,20 +602,15 @@ async fn a_downgrade_is_possible_to_the_previous_minor_version() {
     clients.downgrade(Cancel, "").await.expect("cancelling without a downgrade succeeds");
     assert_eq!(clients.downgrade(Enable, "3.6.0").await.unwrap(), "3.7");
     for action in [Validate, Enable] {
-        assert_refused(
+        assert_status(
             clients.downgrade(action, "3.6.0").await,
             Code::FailedPrecondition,
             "etcdserver: cluster has a downgrade job in progress",
         );
     }
     // Members of 3.6 may join from now on.
-    while clients.storage_version().await != "3.6.0" {
-        assert!(Instant::now() < until, "the cluster version follows");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || equal(clients.storage_version().await.as_str(), "3.6.0")).await;
     assert_eq!(clients.downgrade(Cancel, "").await.unwrap(), "3.6");
-    while clients.downgrade(Validate, "3.6.0").await.is_err() {
-        assert!(Instant::now() < until, "without a downgrade the version rises again");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    // Without a downgrade the version rises again.
+    until(CLUSTER_TIMEOUT, async || clients.downgrade(Validate, "3.6.0").await).await;
 }

@@ -8,10 +8,9 @@
 //! Needs etcd 3.7.4 and an older release.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use retcd_api::etcdserverpb::auth_client::AuthClient;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -23,21 +22,18 @@ use retcd_api::etcdserverpb::{
     MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use retcd_client::Put;
+use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
+use retcd_testkit::wait::{Deadline, ensure, until};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, TIMEOUT, older_etcd, real_etcd,
-    server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, http, older_etcd,
+    real_etcd, server_binary,
 };
-use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, is_ours, until};
+use crate::fixture::is_ours;
 
-/// The time between two polls of a state.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time limit of one call, before it is repeated.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of writes that must succeed between two steps.
@@ -50,12 +46,13 @@ const PREFIX: &str = "writes/";
 async fn an_older_etcd_does_not_apply_a_transaction_that_was_denied() {
     let Some(older) = older_etcd() else { return };
     let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::of(&older.join("etcd"))]);
-    let mut cluster = Cluster::start(plan.with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(plan).await;
     let ours = etcdctl_of(&cluster, 0);
-    until(&mut cluster, "etcd has published its URL", async |it| {
-        ours.expect(&["member", "list"]).contains(&it.endpoint(1))
-    })
-    .await;
+    cluster
+        .until("etcd has published its URL", async |it| {
+            ours.expect(&["member", "list"]).contains(&it.endpoint(1))
+        })
+        .await;
     let (_, ci) = enable_auth(&ours);
     let denied = ci.run_with_input(&["txn"], b"\nput ci/a 1\nget other\n\n\n");
     assert!(String::from_utf8_lossy(&denied.stderr).contains("permission denied"));
@@ -130,17 +127,13 @@ async fn an_older_etcd_refuses_to_join_a_newer_cluster() {
     let Some(etcd) = older_etcd().map(|dir| dir.join("etcd")) else { return };
     let mut cluster = Cluster::start(Plan::new(1)).await;
     expect_cluster_version(&mut cluster, "3.7.0").await;
-    let (peer, client) = (Port::reserve(), Port::reserve());
-    let request = MemberAddRequest { peer_ur_ls: vec![peer.url()], is_learner: true };
+    let server = Server::new("older");
+    let request = MemberAddRequest { peer_ur_ls: vec![server.peer.url()], is_learner: true };
     let added = with_timeout(ClusterClient::new(cluster.channel(0)).member_add(request)).await;
     added.expect("a cluster of one member accepts a learner");
 
-    let dir = TempDir::new().unwrap();
-    let members = format!("{}={},older={}", cluster.name(0), cluster.peer_url(0), peer.url());
-    let mut command = Command::new(&etcd);
-    command.args(["--name", "older"]).arg("--data-dir").arg(dir.path().join("data"));
-    command.args(["--listen-peer-urls", &peer.url(), "--initial-advertise-peer-urls", &peer.url()]);
-    command.args(["--listen-client-urls", &client.url(), "--advertise-client-urls", &client.url()]);
+    let members = format!("{},{}", cluster.flags(0).cluster_entry(), server.flags.cluster_entry());
+    let mut command = server.flags.command(&etcd);
     command.args(["--initial-cluster", &members, "--initial-cluster-state", "existing"]);
     let mut process = Process::spawn(&mut command);
     process.expect("incompatible with current running cluster", CLUSTER_TIMEOUT);
@@ -227,11 +220,11 @@ impl Writer {
     /// Waits until [`WRITES_PER_STEP`] more writes are acknowledged.
     async fn wait_for_writes(&self) {
         let goal = self.shared.acknowledged.load(Ordering::Relaxed) + WRITES_PER_STEP;
-        let until = Instant::now() + CLUSTER_TIMEOUT;
-        while self.shared.acknowledged.load(Ordering::Relaxed) < goal {
-            assert!(Instant::now() < until, "no member accepts writes");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        until(CLUSTER_TIMEOUT, async || {
+            let count = self.shared.acknowledged.load(Ordering::Relaxed);
+            ensure(count >= goal, &format!("only {count} of {goal} writes are acknowledged"))
+        })
+        .await;
     }
 
     /// The key of the last acknowledged write.
@@ -298,37 +291,28 @@ async fn retry<T, C>(what: &str, mut call: impl FnMut() -> C) -> T
 where
     C: Future<Output = Result<Response<T>, Status>>,
 {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    loop {
-        match with_timeout(call()).await {
-            Ok(response) => return response,
-            Err(status) => assert!(Instant::now() < until, "cannot {what}: {status}"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || {
+        with_timeout(call()).await.map_err(|status| format!("cannot {what}: {status}"))
+    })
+    .await
 }
 
 /// Waits until a learner has applied the write of a key.
 async fn wait_for_key(cluster: &Cluster, slot: usize, key: &str) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
     let request =
         RangeRequest { key: key.to_owned().into(), serializable: true, ..RangeRequest::default() };
-    loop {
-        let response = retry("read locally", || {
-            let (mut kv, request) = (KvClient::new(cluster.channel(slot)), request.clone());
-            async move { kv.range(request).await }
-        });
-        if response.await.count == 1 {
-            return;
-        }
-        assert!(Instant::now() < until, "member {slot} does not receive {key}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    until(CLUSTER_TIMEOUT, async || {
+        let response =
+            with_timeout(KvClient::new(cluster.channel(slot)).range(request.clone())).await;
+        let state = format!("member {slot} does not receive {key}: {response:?}");
+        ensure(response.is_ok_and(|response| response.count == 1), &state)
+    })
+    .await;
 }
 
 /// Moves the leadership to a member. Tries again if the leader changes meanwhile.
 async fn make_leader(cluster: &mut Cluster, slot: usize) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     loop {
         let leader = cluster.leader().await;
         if leader == slot {
@@ -338,7 +322,7 @@ async fn make_leader(cluster: &mut Cluster, slot: usize) {
         let moved =
             with_timeout(MaintenanceClient::new(cluster.channel(leader)).move_leader(request))
                 .await;
-        assert!(Instant::now() < until, "member {slot} does not lead: {moved:?}");
+        deadline.check(&format!("member {slot} does not lead: {moved:?}"));
     }
 }
 
@@ -374,7 +358,7 @@ async fn revision(cluster: &Cluster, slot: usize) -> i64 {
 /// current revision. Before that, hashes cannot be compared.
 async fn expect_equal(cluster: &Cluster, slots: &[usize]) {
     let revision = revision(cluster, slots[0]).await;
-    let until = Instant::now() + CLUSTER_TIMEOUT;
+    let deadline = Deadline::after(CLUSTER_TIMEOUT);
     loop {
         let mut hashes = Vec::new();
         for &slot in slots {
@@ -395,8 +379,7 @@ async fn expect_equal(cluster: &Cluster, slots: &[usize]) {
             );
             return;
         }
-        assert!(Instant::now() < until, "not all of {slots:?} compact: {hashes:?}");
-        tokio::time::sleep(POLL_INTERVAL).await;
+        deadline.retry(&format!("not all of {slots:?} compact: {hashes:?}")).await;
     }
 }
 
@@ -437,22 +420,9 @@ async fn expect_keys(cluster: &Cluster, slot: usize, keys: &BTreeSet<String>) {
 /// Waits until the cluster has this version.
 async fn expect_cluster_version(cluster: &mut Cluster, version: &str) {
     let slot = cluster.leader().await;
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    loop {
-        let response = get(&cluster.endpoint(slot), "/version").await;
-        if response.contains(&format!("\"etcdcluster\":\"{version}\"")) {
-            return;
-        }
-        assert!(Instant::now() < until, "the cluster version is not {version}: {response}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-async fn get(endpoint: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint).await.expect("the member serves");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("the member reads");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("the response is text");
-    response
+    until(CLUSTER_TIMEOUT, async || {
+        let body = http::get(&cluster.endpoint(slot), "/version").body;
+        ensure(body.contains(&format!("\"etcdcluster\":\"{version}\"")), &body)
+    })
+    .await;
 }

@@ -1,10 +1,14 @@
 //! Observers serve clients like any member, get the log from a follower, and never vote.
 
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
-use retcd_testkit::{Cluster, MemberPlan, Plan, Port, Process, TIMEOUT, real_etcd, server_binary};
+use retcd_testkit::fixture::{client_of, etcdctl_of};
+use retcd_testkit::{
+    Cluster, MemberPlan, Plan, Port, TIMEOUT, clean_command, http, real_etcd, server_binary,
+    start_server,
+};
 use tempfile::TempDir;
 
-use crate::fixture::{client_of, etcdctl_of, get, put, revision, until};
+use crate::fixture::{put, revision};
 use crate::server::slow_transactions;
 
 fn observer() -> MemberPlan {
@@ -13,7 +17,7 @@ fn observer() -> MemberPlan {
 
 /// The slot of the follower from which an observer gets the log.
 fn source(cluster: &Cluster, observer: usize) -> Option<usize> {
-    let (_, metrics) = get(&cluster.endpoint(observer), "/metrics");
+    let metrics = http::get(&cluster.endpoint(observer), "/metrics").body;
     let line = metrics.lines().find(|line| line.starts_with("retcd_observer_source{"))?;
     cluster.slots().into_iter().find(|slot| line.contains(&format!("\"{:x}\"", cluster.id(*slot))))
 }
@@ -25,7 +29,7 @@ async fn an_observer_is_an_endpoint_like_any_other() {
     let observers = [cluster.join(observer()), cluster.join(observer())];
     for slot in observers {
         cluster.joined(slot).await;
-        assert_eq!(get(&cluster.endpoint(slot), "/readyz").1, "ok\n");
+        assert_eq!(http::get(&cluster.endpoint(slot), "/readyz").body, "ok\n");
     }
     let [one, other] = observers.map(|slot| etcdctl_of(&cluster, slot));
     let mut watch = other.spawn(&["watch", "--rev=1", "key"]);
@@ -43,15 +47,16 @@ async fn an_observer_is_an_endpoint_like_any_other() {
 
     // A member of etcd begins with this request.
     let peer = cluster.peer_url(0).replace("http://", "");
-    assert!(get(&peer, "/members").0.contains("409"));
+    assert_eq!(http::get(&peer, "/members").status, 409);
 
     // Three of five members answer, but only one of three voters.
     cluster.kill(0);
     cluster.kill(1);
-    until(&mut cluster, "the observer is not ready", async |cluster| {
-        get(&cluster.endpoint(observers[0]), "/readyz").0.contains("503")
-    })
-    .await;
+    cluster
+        .until("the observer is not ready", async |cluster| {
+            http::get(&cluster.endpoint(observers[0]), "/readyz").status == 503
+        })
+        .await;
     assert_eq!(one.expect(&["get", "key", "--consistency=s"]), "key\nvalue\n");
 }
 
@@ -60,14 +65,15 @@ async fn an_observer_gets_the_log_from_a_follower_as_long_as_there_is_one() {
     let mut cluster = Cluster::start(Plan::new(3)).await;
     let slot = cluster.join(observer());
     cluster.joined(slot).await;
-    until(&mut cluster, "a source", async |cluster| source(cluster, slot).is_some()).await;
+    cluster.until("a source", async |cluster| source(cluster, slot).is_some()).await;
     let first = source(&cluster, slot).unwrap();
     assert_ne!(first, cluster.leader().await);
     cluster.kill(first);
-    until(&mut cluster, "another source", async |cluster| {
-        source(cluster, slot).is_some_and(|next| next != first)
-    })
-    .await;
+    cluster
+        .until("another source", async |cluster| {
+            source(cluster, slot).is_some_and(|next| next != first)
+        })
+        .await;
     let client = client_of(&cluster, slot);
     client.put(put("key", "value")).await.unwrap();
     let read = RangeRequest { key: "key".into(), ..RangeRequest::default() };
@@ -84,19 +90,17 @@ async fn an_observer_that_an_operator_adds_needs_no_flag_and_can_become_a_cluste
     let added = etcdctl.expect(&["member", "add", "far", "--observer", "--peer-urls", &peer.url()]);
     assert!(added.contains("added as observer"), "{added}");
     let settings = added.lines().filter_map(|line| line.split_once('='));
-    let mut command = std::process::Command::new(server_binary());
+    let mut command = clean_command(&server_binary());
     command.envs(settings.map(|(name, value)| (name, value.trim_matches('"'))));
     command.arg("--data-dir").arg(dir.path().join("data"));
     command.args(["--listen-peer-urls", &peer.url(), "--listen-client-urls", &client.url()]);
     command.args(["--advertise-client-urls", &client.url()]);
-    let mut process = Process::spawn(&mut command);
-    process.expect("ready to serve client requests", TIMEOUT);
+    let process = start_server(&mut command);
     let far = retcd_testkit::Tool::new(&retcd_testkit::binary("etcdctl"), &client.address());
     assert_eq!(far.expect(&["get", "key"]), "key\nvalue\n");
 
     drop((cluster, process));
-    let mut process = Process::spawn(command.arg("--force-new-cluster"));
-    process.expect("ready to serve client requests", TIMEOUT);
+    let _process = start_server(command.arg("--force-new-cluster"));
     far.expect(&["put", "other", "value"]);
     assert_eq!(far.expect(&["get", "key"]), "key\nvalue\n");
     assert!(far.expect(&["member", "list"]).ends_with(", false\n"));

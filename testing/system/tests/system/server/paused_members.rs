@@ -10,6 +10,7 @@ use retcd_api::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, CompactionRequest, PutRequest,
 };
 use retcd_client::{Client, Error, Txn, key};
+use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Cluster, Plan};
 
 /// Calls are made so long before the member goes on.
@@ -27,7 +28,7 @@ struct Paused {
 impl Paused {
     /// A cluster with authentication. The user may read and write the key `own`.
     async fn start() -> Self {
-        let mut cluster = Cluster::start(Plan::new(3).with_args(&["--bcrypt-cost=4"])).await;
+        let mut cluster = Cluster::start(Plan::new(3)).await;
         let leader = cluster.leader().await;
         let slot = cluster.others(&[leader])[0];
         let client = |slot| Client::builder([cluster.endpoint(slot)]).build().unwrap();
@@ -76,12 +77,6 @@ async fn grant_role(client: &Client, user: &str, role: &str) {
     client.user_grant_role(grant).await.unwrap();
 }
 
-#[track_caller]
-fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>) {
-    let error = outcome.expect_err("the call is refused");
-    assert_eq!(error.rpc(), Some(&RpcError::PermissionDenied), "{error}");
-}
-
 #[tokio::test]
 async fn a_former_administrator_does_not_compact() {
     let mut paused = Paused::start().await;
@@ -98,7 +93,7 @@ async fn a_former_administrator_does_not_compact() {
             user.compact(CompactionRequest { revision, ..CompactionRequest::default() }).await
         };
         println!("round {number}");
-        assert_refused(paused.call(revoke, compact).await);
+        assert_refused(paused.call(revoke, compact).await, &RpcError::PermissionDenied);
     }
 }
 
@@ -113,7 +108,7 @@ async fn the_keys_of_a_lease_are_shown_to_who_may_read_them() {
         };
         let user = paused.user.clone();
         let names = async move { user.lease_time_to_live(lease, true).await };
-        assert_refused(paused.call(attach, names).await);
+        assert_refused(paused.call(attach, names).await, &RpcError::PermissionDenied);
     }
 }
 
@@ -128,7 +123,7 @@ async fn a_lease_is_renewed_by_who_may_write_its_keys() {
         };
         let user = paused.user.clone();
         let renewal = async move { user.lease_keep_alive_once(lease).await };
-        assert_refused(paused.call(attach, renewal).await);
+        assert_refused(paused.call(attach, renewal).await, &RpcError::PermissionDenied);
     }
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
-use retcd_client::{Client, Config, Error, Txn};
+use retcd_client::{Client, Config, Txn};
+use retcd_testkit::fixture::assert_refused;
 use retcd_testkit::{Member, server_binary};
 
 struct Fixture {
@@ -45,13 +46,6 @@ fn put(key: &'static str, value: &'static str) -> PutRequest {
 
 fn range(revision: i64) -> RangeRequest {
     RangeRequest { key: "key".into(), revision, ..Default::default() }
-}
-
-#[track_caller]
-fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, expected: &RpcError) {
-    let error = result.expect_err("the request is refused");
-    let refusal = error.rpc().unwrap_or_else(|| panic!("{error} is not an error of the server"));
-    assert_eq!((refusal.code(), refusal.message()), (expected.code(), expected.message()));
 }
 
 #[tokio::test]

@@ -6,10 +6,11 @@ use std::time::Duration;
 use retcd_api::etcdserverpb::AuthUserChangePasswordRequest;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_client::{Delete, Get, Put, Txn};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, older_etcd, real_etcd};
+use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, http, older_etcd, real_etcd};
 use tokio::task::JoinSet;
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, get, put, until};
+use crate::fixture::put;
 use crate::server::corruption::{VALUE, change_value};
 
 fn etcd_plan(dir: &Path, size: usize) -> Plan {
@@ -32,7 +33,8 @@ async fn report_when(
 ) -> ShadowReport {
     let client = client_of(cluster, slot);
     let report = async || client.inspection().migration().await.ok()?.shadow;
-    until(cluster, "the shadow's report", async |_| report().await.as_ref().is_some_and(&holds))
+    cluster
+        .until("the shadow's report", async |_| report().await.as_ref().is_some_and(&holds))
         .await;
     report().await.unwrap()
 }
@@ -40,7 +42,7 @@ async fn report_when(
 #[tokio::test]
 async fn a_shadow_serves_reads_and_reports_a_match() {
     let Some(etcd) = older_etcd() else { return };
-    let mut cluster = Cluster::start(etcd_plan(&etcd, 3).with_args(&["--bcrypt-cost=4"])).await;
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 3)).await;
     let shadow = add_shadow(&mut cluster).await;
     let (voter, etcdctl) = (etcdctl_of(&cluster, 0), etcdctl_of(&cluster, shadow));
     voter.expect(&["put", "a", "first"]);
@@ -66,15 +68,16 @@ async fn a_shadow_serves_reads_and_reports_a_match() {
     let notes = String::from_utf8(voter.run(&["endpoint", "status", "--cluster"]).stderr).unwrap();
     assert!(notes.contains("No differences") && notes.contains("learner slot"), "{notes}");
     assert_eq!(voter.expect(&["alarm", "list"]), "");
-    assert!(get(&cluster.endpoint(0), "/version").1.contains(r#""etcdcluster":"3.5.0""#));
+    assert!(http::get(&cluster.endpoint(0), "/version").body.contains(r#""etcdcluster":"3.5.0""#));
 
     enable_auth(&voter);
     let root = etcdctl.with_env("ETCDCTL_USER", "root:root-password");
-    until(&mut cluster, "the shadow reports that its watches are refused", async |_| {
-        let notes = String::from_utf8(root.run(&["endpoint", "status"]).stderr).unwrap();
-        notes.matches("cannot watch all keys").count() == 3
-    })
-    .await;
+    cluster
+        .until("the shadow reports that its watches are refused", async |_| {
+            let notes = String::from_utf8(root.run(&["endpoint", "status"]).stderr).unwrap();
+            notes.matches("cannot watch all keys").count() == 3
+        })
+        .await;
     root.expect(&["member", "remove", &format!("{:x}", cluster.id(shadow))]);
     assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
 }
@@ -86,7 +89,7 @@ async fn new_revisions_are_verified_without_a_hash() {
     let shadow = add_shadow(&mut cluster).await;
     let (voter, endpoint) = (client_of(&cluster, 0), cluster.endpoint(0));
     let hash_count = || {
-        let metrics = get(&endpoint, "/metrics").1;
+        let metrics = http::get(&endpoint, "/metrics").body;
         metrics
             .lines()
             .find(|it| it.starts_with("etcd_mvcc_hash_rev_duration_seconds_count"))
@@ -123,16 +126,17 @@ async fn a_shadow_pauses_its_watch_and_reads_no_long_history() {
     let mut cluster = Cluster::start(etcd_plan(&etcd, 1).with_args(&["--unsafe-no-fsync"])).await;
     let shadow = add_shadow(&mut cluster).await;
     let (voter, endpoint) = (client_of(&cluster, 0), cluster.endpoint(0));
-    let has_metric = |line| get(&endpoint, "/metrics").1.lines().any(|it| it == line);
-    until(&mut cluster, "the shadow stands still without a watch", async |it| {
-        it.pause(shadow);
-        let is_paused = has_metric("etcd_debugging_mvcc_watcher_total 0");
-        if !is_paused {
-            it.resume(shadow);
-        }
-        is_paused
-    })
-    .await;
+    let has_metric = |line| http::get(&endpoint, "/metrics").body.lines().any(|it| it == line);
+    cluster
+        .until("the shadow stands still without a watch", async |it| {
+            it.pause(shadow);
+            let is_paused = has_metric("etcd_debugging_mvcc_watcher_total 0");
+            if !is_paused {
+                it.resume(shadow);
+            }
+            is_paused
+        })
+        .await;
     let mut writers = JoinSet::new();
     for _ in 0..30 {
         let voter = voter.clone();
@@ -174,7 +178,7 @@ async fn watch_events_reveal_a_request_that_was_applied_differently() {
 #[tokio::test]
 async fn a_shadow_with_a_password_watches_until_the_password_changes() {
     for etcd in [older_etcd(), real_etcd()].into_iter().flatten() {
-        let plan = etcd_plan(&etcd, 1).with_args(&["--bcrypt-cost=4"]);
+        let plan = etcd_plan(&etcd, 1);
         let mut cluster = Cluster::start(plan).await;
         let shadow = add_shadow(&mut cluster).await;
         cluster.stop(shadow).await;
@@ -186,14 +190,15 @@ async fn a_shadow_with_a_password_watches_until_the_password_changes() {
         let notes = || String::from_utf8(status.run(&["endpoint", "status"]).stderr).unwrap();
 
         let denied = "with --shadow-user: etcdserver: permission denied";
-        until(&mut cluster, denied, async |_| notes().contains(denied)).await;
+        cluster.until(denied, async |_| notes().contains(denied)).await;
         root.expect(&["role", "grant-permission", "ci", "--prefix", "read", ""]);
         root.expect(&["put", "a", "1"]);
-        until(&mut cluster, "the shadow watches", async |_| {
-            let notes = notes();
-            notes.contains("matches at revision 2") && !notes.contains("cannot watch")
-        })
-        .await;
+        cluster
+            .until("the shadow watches", async |_| {
+                let notes = notes();
+                notes.contains("matches at revision 2") && !notes.contains("cannot watch")
+            })
+            .await;
 
         let client = client_of(&cluster, 0).with_credentials("root", "root-password");
         let change = AuthUserChangePasswordRequest {
@@ -203,8 +208,8 @@ async fn a_shadow_with_a_password_watches_until_the_password_changes() {
         };
         client.user_change_password(change).await.unwrap();
         let failed = "with --shadow-user: etcdserver: authentication failed";
-        until(&mut cluster, failed, async |_| notes().contains(failed)).await;
-        let metrics = get(&cluster.endpoint(shadow), "/metrics").1;
+        cluster.until(failed, async |_| notes().contains(failed)).await;
+        let metrics = http::get(&cluster.endpoint(shadow), "/metrics").body;
         assert!(metrics.contains("retcd_shadow_unwatched_voters 1"));
         assert!(notes().contains("cannot watch 1 of the voters"));
     }
@@ -226,7 +231,9 @@ async fn a_difference_is_located_and_kept_and_raises_no_alarm() {
     cluster.start_again(shadow);
     cluster.process(shadow).expect("the first revision that differs is 17.", CLUSTER_TIMEOUT);
     assert!(
-        get(&cluster.endpoint(shadow), "/metrics").1.contains("retcd_shadow_differences_total 1")
+        http::get(&cluster.endpoint(shadow), "/metrics")
+            .body
+            .contains("retcd_shadow_differences_total 1")
     );
     assert!(cluster.status(shadow).await.unwrap().errors.concat().contains("differs is 17"));
 
@@ -245,11 +252,12 @@ async fn a_promoted_shadow_removes_itself() {
         let mut cluster = Cluster::start(etcd_plan(&etcd, size)).await;
         let shadow = add_shadow(&mut cluster).await;
         let (etcdctl, id) = (etcdctl_of(&cluster, 0), format!("{:x}", cluster.id(shadow)));
-        until(&mut cluster, "the shadow is gone", async |it| {
-            etcdctl.run(&["member", "promote", &id]);
-            it.members(0).await.is_some_and(|members| members.len() == size)
-        })
-        .await;
+        cluster
+            .until("the shadow is gone", async |it| {
+                etcdctl.run(&["member", "promote", &id]);
+                it.members(0).await.is_some_and(|members| members.len() == size)
+            })
+            .await;
         assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
         etcdctl.expect(&["put", "a", "1"]);
     }

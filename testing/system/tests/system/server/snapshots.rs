@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Member, Port, Process, Tool, binary, etcdctl_34, real_etcd, server_binary,
+    CLUSTER_TIMEOUT, Member, Process, Server, Tool, binary, etcdctl_34, real_etcd, server_binary,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -57,8 +57,8 @@ fn test_snapshot_saved_by(etcdctl: Option<PathBuf>) {
     assert_eq!(status["revision"], before["header"]["revision"]);
     assert_eq!(status["totalSize"], file.metadata().unwrap().len() - 32);
 
-    let restored = Restored::start(&etcd, &file, dir.path());
-    let tool = Tool::new(&etcd.join("etcdctl"), &restored.endpoint);
+    let restored = start_restored(&etcd, &file, dir.path());
+    let tool = Tool::new(&etcd.join("etcdctl"), &restored.endpoint());
     let after = all_keys(&tool);
     assert_eq!(after["kvs"], before["kvs"]);
     assert_eq!(after["count"], before["count"]);
@@ -108,36 +108,12 @@ fn run(command: &mut Command) -> Vec<u8> {
 }
 
 /// An etcd that was started from a restored snapshot.
-struct Restored {
-    endpoint: String,
-    _process: Process,
-    _ports: [Port; 2],
-}
-
-impl Restored {
-    fn start(etcd: &Path, snapshot: &Path, dir: &Path) -> Self {
-        let data_dir = dir.join("restored").display().to_string();
-        let (client, peer) = (Port::reserve(), Port::reserve());
-        let (client_url, peer_url) = (client.url(), peer.url());
-        let cluster = format!("m1={peer_url}");
-        let member = [
-            ["--name", "m1"],
-            ["--data-dir", &data_dir],
-            ["--initial-cluster", &cluster],
-            ["--initial-advertise-peer-urls", &peer_url],
-        ];
-        let mut restore = Command::new(etcd.join("etcdutl"));
-        run(restore.args(["snapshot", "restore"]).arg(snapshot).args(member.as_flattened()));
-        let urls = [
-            ["--listen-client-urls", &client_url],
-            ["--advertise-client-urls", &client_url],
-            ["--listen-peer-urls", &peer_url],
-        ];
-        let mut server = Command::new(etcd.join("etcd"));
-        let mut process =
-            Process::spawn(server.args(member.as_flattened()).args(urls.as_flattened()));
-        process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
-        let endpoint = client.address();
-        Restored { endpoint, _process: process, _ports: [client, peer] }
-    }
+fn start_restored(etcd: &Path, snapshot: &Path, dir: &Path) -> Member {
+    let server = Server::new("m1").with_data_dir(&dir.join("restored"));
+    let mut restore = Command::new(etcd.join("etcdutl"));
+    restore.args(["snapshot", "restore"]).arg(snapshot);
+    restore.args(["--name", "m1", "--data-dir"]).arg(&server.flags.data_dir);
+    restore.args(["--initial-cluster", &server.flags.cluster_entry()]);
+    run(restore.args(["--initial-advertise-peer-urls", &server.peer.url()]));
+    Member::start_as(server, &etcd.join("etcd"), &[])
 }

@@ -1,25 +1,25 @@
 //! "Who deleted this key, and when" has the same answer on every member, however it got its data.
 
+use retcd_testkit::fixture::{enable_auth, etcdctl_of};
 use retcd_testkit::{Cluster, Plan, skip};
 
-use crate::fixture::{enable_auth, etcdctl_of, is_ours, until};
+use crate::fixture::is_ours;
 
 #[tokio::test]
 async fn every_member_tells_who_deleted_a_key() {
     if !is_ours() {
         return skip("etcd keeps no authors");
     }
-    let flags = ["--bcrypt-cost=4", "--snapshot-catchup-entries=1"];
+    let flags = ["--snapshot-catchup-entries=1"];
     let mut cluster = Cluster::start(Plan::new(3).with_args(&flags)).await;
     cluster.kill(2);
     cluster.leader().await;
     let anyone = etcdctl_of(&cluster, 0);
     let lease = anyone.expect(&["lease", "grant", "2"]);
     anyone.expect(&["put", "ci/key", "leased", "--lease", lease.split(' ').nth(1).unwrap()]);
-    until(&mut cluster, "the lease expires", async |_| {
-        anyone.expect(&["get", "ci/key"]).is_empty()
-    })
-    .await;
+    cluster
+        .until("the lease expires", async |_| anyone.expect(&["get", "ci/key"]).is_empty())
+        .await;
     let (root, ci) = enable_auth(&anyone);
     root.expect(&["put", "ci/key", "again"]);
     ci.expect(&["del", "ci/", "--prefix"]);
@@ -45,9 +45,10 @@ async fn every_member_tells_who_deleted_a_key() {
     cluster.start_again(0);
     for slot in 0..3 {
         let ci = etcdctl_of(&cluster, slot).with_env("ETCDCTL_USER", "ci:ci-password");
-        until(&mut cluster, "the same history", async |_| {
-            ci.run(&["history", "ci/key"]).stdout == history.as_bytes()
-        })
-        .await;
+        cluster
+            .until("the same history", async |_| {
+                ci.run(&["history", "ci/key"]).stdout == history.as_bytes()
+            })
+            .await;
     }
 }

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
+use retcd_testkit::http::curl_command;
 use retcd_testkit::{
     Authority, Member, Outcome, Port, Process, TIMEOUT, Tool, binary, real_etcd, server_binary,
 };
@@ -82,12 +83,6 @@ fn etcdctl_with_tls(binary: &Path, url: &str, authority: &Authority, name: &str)
 fn etcdctls() -> Vec<std::path::PathBuf> {
     let released = real_etcd().map(|dir| dir.join("etcdctl"));
     [Some(binary("etcdctl")), released].into_iter().flatten().collect()
-}
-
-fn curl_command(args: &[&str]) -> Command {
-    let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--max-time", "30"]).args(args);
-    command
 }
 
 fn curl(args: &[&str]) -> String {

@@ -1,8 +1,6 @@
 //! TLS between members: clusters of our server, and mixed ones with the release of etcd that `ETCD_REAL` names.
 
 use std::path::Path;
-use std::process::Command;
-use std::time::Instant;
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
@@ -10,14 +8,13 @@ use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
     HashKvRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest,
 };
+use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{
-    Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, Process, TIMEOUT, real_etcd,
+    Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, real_etcd,
     server_binary,
 };
-use tempfile::TempDir;
 use tokio_stream::StreamExt as _;
 
-const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
 const LOOPBACK: &[&str] = &["127.0.0.1", "localhost"];
 
 /// Flags for mutual authentication between members.
@@ -42,8 +39,7 @@ async fn put(cluster: &Cluster, slot: usize, key: &str) {
 
 /// Waits until all members have the same keys at the same revision.
 async fn expect_equal(cluster: &mut Cluster) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
-    loop {
+    until(CLUSTER_TIMEOUT, async || {
         let mut hashes = Vec::new();
         for slot in cluster.slots() {
             let mut maintenance = MaintenanceClient::new(cluster.channel(slot));
@@ -54,12 +50,10 @@ async fn expect_equal(cluster: &mut Cluster) {
             });
             hashes.push(hash.ok());
         }
-        if hashes[0].is_some() && hashes.iter().all(|hash| *hash == hashes[0]) {
-            return;
-        }
-        assert!(Instant::now() < until, "{hashes:?}\n{}", cluster.last_lines());
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        let are_equal = hashes[0].is_some() && hashes.iter().all(|hash| *hash == hashes[0]);
+        ensure(are_equal, &format!("{hashes:?}\n{}", cluster.last_lines()))
+    })
+    .await;
 }
 
 /// Tests a cluster with writes, a lease renewed at a follower, a member that needs a snapshot, and a new leader.
@@ -157,14 +151,10 @@ async fn expect_rejected(
 ) {
     let member = plan(&server_binary(), &flags(authority, "peer"), extra);
     let mut cluster = Cluster::start(Plan::of(vec![member])).await;
-    let dir = TempDir::new().unwrap();
-    let (peer, client) = (Port::reserve(), Port::reserve());
-    let mut command = Command::new(server_binary());
-    command.args(["--name", "m9"]).arg("--data-dir").arg(dir.path().join("data"));
-    command.args(["--listen-peer-urls", &peer.https_url()]);
-    command.args(["--initial-advertise-peer-urls", &peer.https_url()]);
-    command.args(["--listen-client-urls", &client.url(), "--advertise-client-urls", &client.url()]);
-    let others = format!("m0={},m9={}", cluster.peer_url(0), peer.https_url());
+    let mut server = Server::new("m9");
+    server.flags.set_peer_url(&server.peer.https_url());
+    let mut command = server.flags.command(&server_binary());
+    let others = format!("m0={},{}", cluster.peer_url(0), server.flags.cluster_entry());
     command.args(["--initial-cluster", &others, "--initial-cluster-state", "existing"]);
     let mut process = Process::spawn(command.args(flags_of_other));
     assert!(!process.wait(TIMEOUT).success(), "it cannot read the membership");

@@ -4,9 +4,13 @@ use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::{PutRequest, WatchCreateRequest};
 use retcd_client::{Code, Delete, Get, Put, Txn, Watch, key};
-use retcd_testkit::{Cluster, GrpcProxy, MemberPlan, Plan, TIMEOUT, Tool, binary, real_etcd, skip};
+use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
+use retcd_testkit::wait::in_time;
+use retcd_testkit::{
+    Cluster, GrpcProxy, MemberPlan, Plan, TIMEOUT, Tool, binary, http, real_etcd, skip,
+};
 
-use crate::fixture::{client_of, enable_auth, etcdctl_of, get, in_time, is_ours, put, until};
+use crate::fixture::{is_ours, put};
 
 fn refusal(etcdctl: &Tool, arguments: &[&str]) -> String {
     let outcome = etcdctl.run(arguments);
@@ -19,7 +23,7 @@ async fn a_user_over_its_limit_is_refused_and_others_are_not() {
     if !is_ours() {
         return skip("etcd has no limits");
     }
-    let cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
+    let cluster = Cluster::start(Plan::new(1)).await;
     let anyone = etcdctl_of(&cluster, 0);
     let (root, ci) = enable_auth(&anyone);
     anyone.expect(&[
@@ -47,7 +51,7 @@ async fn a_user_over_its_limit_is_refused_and_others_are_not() {
     let own = ci.expect(&["limit", "list"]);
     assert!(own.starts_with("user ci, ") && own.ends_with(" of 1 B/s, 2 refused\n"), "{own}");
     assert!(root.expect(&["top", "--count=1", "--no-keys"]).contains("2 refused"));
-    let metrics = || get(&cluster.endpoint(0), "/metrics").1;
+    let metrics = || http::get(&cluster.endpoint(0), "/metrics").body;
     assert!(!metrics().contains("name=\"ci\"") && !metrics().contains("other/"));
     root.expect(&["auth", "disable"]);
     assert!(metrics().contains("retcd_limit_refused_total{name=\"ci\",scope=\"user\"} 2\n"));
@@ -81,10 +85,11 @@ async fn writes_and_keys_are_limited_in_the_whole_cluster() {
     }
     let mut cluster = Cluster::start(Plan::new(3)).await;
     let etcdctl = etcdctl_of(&cluster, 0);
-    until(&mut cluster, "all know limits", async |_| {
-        etcdctl.run(&["limit", "set", "--prefix=few/", "--keys=10"]).code == 0
-    })
-    .await;
+    cluster
+        .until("all know limits", async |_| {
+            etcdctl.run(&["limit", "set", "--prefix=few/", "--keys=10"]).code == 0
+        })
+        .await;
     etcdctl.expect(&["limit", "set", "--prefix=slow/", "--writes=20"]);
     let mut puts = tokio::task::JoinSet::new();
     for number in 0..60 {
@@ -136,16 +141,16 @@ async fn watches_count_while_they_are_open() {
     etcdctl.expect(&["limit", "set", "--user=127.0.0.1", "--watches=2"]);
     let shows =
         |count: u8| etcdctl.expect(&["limit", "list"]).contains(&format!("{count} of 2 watches"));
-    until(&mut cluster, "an older watch counts", async |_| shows(1)).await;
+    cluster.until("an older watch counts", async |_| shows(1)).await;
     watcher.create(create).await;
     assert_eq!(watcher.next().await.unwrap().events.len(), 1);
     assert!(refusal(&etcdctl, &["watch", "w/key"]).contains("is limited to 2 open watches"));
     watcher.cancel(first).await;
     client.put(put("w/key", "value")).await.unwrap();
     assert_eq!(watcher.next().await.unwrap().events.len(), 1);
-    until(&mut cluster, "a cancelled watch does not count", async |_| shows(1)).await;
+    cluster.until("a cancelled watch does not count", async |_| shows(1)).await;
     drop(watcher);
-    until(&mut cluster, "a closed stream does not count", async |_| shows(0)).await;
+    cluster.until("a closed stream does not count", async |_| shows(0)).await;
 }
 
 #[tokio::test]
@@ -166,14 +171,14 @@ async fn limits_outlast_a_member_of_etcd() {
     assert!(refusal(&etcdctl, &["put", "few/2", ""]).contains("is limited to 1 keys"));
     // etcd does not refuse it, so no member may.
     let through_etcd = etcdctl_of(&cluster, other);
-    until(&mut cluster, "etcd votes", async |_| through_etcd.run(&["put", "few/2", ""]).code == 0)
-        .await;
+    cluster.until("etcd votes", async |_| through_etcd.run(&["put", "few/2", ""]).code == 0).await;
     assert_eq!(etcdctl.expect(&["get", "few/2"]), "few/2\n\n");
     cluster.remove(other).await;
-    until(&mut cluster, "limits can be set", async |_| {
-        etcdctl.run(&["limit", "set", "--user=ci", "--writes=2"]).code == 0
-    })
-    .await;
+    cluster
+        .until("limits can be set", async |_| {
+            etcdctl.run(&["limit", "set", "--user=ci", "--writes=2"]).code == 0
+        })
+        .await;
     assert!(etcdctl.expect(&["limit", "list"]).contains("2 of 1 keys"));
 }
 
@@ -241,7 +246,7 @@ async fn a_limited_user_does_not_delay_the_watches_of_others_at_a_proxy() {
     if !is_ours() {
         return skip("etcd has no limits");
     }
-    let cluster = Cluster::start(Plan::new(1).with_args(&["--bcrypt-cost=4"])).await;
+    let cluster = Cluster::start(Plan::new(1)).await;
     let proxy = GrpcProxy::start(&binary("etcd"), &[cluster.endpoint(0)], &[]);
     let (root, _) = enable_auth(&etcdctl_of(&cluster, 0));
     root.expect(&["put", "ci/a", "first"]);

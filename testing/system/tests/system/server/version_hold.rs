@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
-use retcd_testkit::{Cluster, MemberPlan, Plan, binary, older_etcd};
+use retcd_testkit::fixture::{client_of, etcdctl_of};
+use retcd_testkit::{Cluster, MemberPlan, Plan, binary, http, older_etcd};
 
-use crate::fixture::{client_of, etcdctl_of, get, put, until};
+use crate::fixture::put;
 
 fn holding() -> MemberPlan {
     MemberPlan::new().with_args(&["--hold-cluster-version"])
@@ -18,8 +19,7 @@ async fn restart_with(cluster: &mut Cluster, slot: usize, plan: MemberPlan) {
 
 async fn write(cluster: &mut Cluster, slot: usize) {
     cluster.leader().await;
-    until(cluster, "a write", async |it| client_of(it, slot).put(put("a", "1")).await.is_ok())
-        .await;
+    cluster.until("a write", async |it| client_of(it, slot).put(put("a", "1")).await.is_ok()).await;
 }
 
 async fn version_and_level(cluster: &mut Cluster, slot: usize) -> (String, u32) {
@@ -31,10 +31,11 @@ async fn version_and_level(cluster: &mut Cluster, slot: usize) -> (String, u32) 
 async fn a_member_returns_to_etcd_3_5_until_the_hold_is_released() {
     let Some(etcd) = older_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
     let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(); 3])).await;
-    until(&mut cluster, "the cluster version", async |it| {
-        get(&it.endpoint(0), "/version").1.contains("3.5.0")
-    })
-    .await;
+    cluster
+        .until("the cluster version", async |it| {
+            http::get(&it.endpoint(0), "/version").body.contains("3.5.0")
+        })
+        .await;
     // One member with the flag is enough.
     restart_with(&mut cluster, 0, holding()).await;
     for slot in [1, 2] {
@@ -43,12 +44,13 @@ async fn a_member_returns_to_etcd_3_5_until_the_hold_is_released() {
     // Each new leader decides on the version at once.
     for slot in [0, 1, 0] {
         let id = format!("{:x}", cluster.id(slot));
-        until(&mut cluster, "the leadership moves", async |it| {
-            let leader = it.leader().await;
-            etcdctl_of(it, leader).run(&["move-leader", &id]);
-            leader == slot
-        })
-        .await;
+        cluster
+            .until("the leadership moves", async |it| {
+                let leader = it.leader().await;
+                etcdctl_of(it, leader).run(&["move-leader", &id]);
+                leader == slot
+            })
+            .await;
         write(&mut cluster, 0).await;
     }
     assert_eq!(version_and_level(&mut cluster, 0).await, ("3.5.0".to_owned(), 0));
@@ -72,17 +74,18 @@ async fn a_member_returns_to_etcd_3_5_until_the_hold_is_released() {
     for slot in [2, 0] {
         restart_with(&mut cluster, slot, MemberPlan::new()).await;
     }
-    until(&mut cluster, "the release", async |it| {
-        let (version, level) = version_and_level(it, 0).await;
-        version == "3.7.0" && level > 0
-    })
-    .await;
+    cluster
+        .until("the release", async |it| {
+            let (version, level) = version_and_level(it, 0).await;
+            version == "3.7.0" && level > 0
+        })
+        .await;
 }
 
 #[tokio::test]
 async fn a_hold_does_not_lower_the_feature_level() {
     let mut cluster = Cluster::start(Plan::new(1)).await;
-    until(&mut cluster, "a level", async |it| version_and_level(it, 0).await.1 > 0).await;
+    cluster.until("a level", async |it| version_and_level(it, 0).await.1 > 0).await;
     let (_, level) = version_and_level(&mut cluster, 0).await;
     restart_with(&mut cluster, 0, holding()).await;
     let second = cluster.join(holding());

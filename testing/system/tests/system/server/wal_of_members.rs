@@ -7,7 +7,6 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use prost::Message;
 use retcd_api::etcdserverpb::kv_client::KvClient;
@@ -17,6 +16,7 @@ use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
+use retcd_testkit::wait::{ensure, until};
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, go_program};
 
 /// Entries between two snapshots.
@@ -90,7 +90,6 @@ async fn etcd_reads_the_log_of_each_member() {
 
 /// Writes the keys of one round. Repeats puts that fail; these may be in the log more than once.
 async fn put_some(cluster: &mut Cluster, name: &str, done: &mut Puts) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
     for number in 0..PUTS {
         let (key, value) = (format!("{name} {number}"), format!("value {number}"));
         let request = PutRequest {
@@ -98,33 +97,28 @@ async fn put_some(cluster: &mut Cluster, name: &str, done: &mut Puts) {
             value: value.clone().into(),
             ..PutRequest::default()
         };
-        loop {
+        until(CLUSTER_TIMEOUT, async || {
             let leader = cluster.leader().await;
-            match KvClient::new(cluster.channel(leader)).put(request.clone()).await {
-                Ok(_) => break,
-                Err(status) => assert!(Instant::now() < until, "{key}: {status}"),
-            }
-        }
+            KvClient::new(cluster.channel(leader)).put(request.clone()).await
+        })
+        .await;
         done.insert((key, value));
     }
 }
 
 /// Waits until a member has applied the write of a key, and so has all earlier entries in its log.
 async fn wait_for_key(cluster: &Cluster, slot: usize, key: &str) {
-    let until = Instant::now() + CLUSTER_TIMEOUT;
     let mut kv = KvClient::new(cluster.channel(slot));
-    loop {
+    until(CLUSTER_TIMEOUT, async || {
         let request = RangeRequest {
             key: key.to_owned().into(),
             serializable: true,
             ..RangeRequest::default()
         };
-        if kv.range(request).await.is_ok_and(|answer| answer.get_ref().count == 1) {
-            return;
-        }
-        assert!(Instant::now() < until, "member {slot} does not receive {key}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let has_key = kv.range(request).await.is_ok_and(|answer| answer.get_ref().count == 1);
+        ensure(has_key, &format!("member {slot} does not receive {key}"))
+    })
+    .await;
 }
 
 /// The contents of a data directory.

@@ -6,15 +6,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use retcd_testkit::wait::{Deadline, equal, until_blocking};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 /// How long anything may take. Long, because machines for tests are busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-/// The time between two checks whether a process has ended.
-const EXIT_POLL: Duration = Duration::from_millis(5);
 
 /// A program on a terminal. Killed when dropped.
 pub(crate) struct Terminal {
@@ -72,7 +71,7 @@ impl Terminal {
     /// Waits for `text` in the output after the last match; returns the output up to it.
     #[track_caller]
     pub(crate) fn expect(&mut self, text: &str) -> String {
-        let until = Instant::now() + TIMEOUT;
+        let deadline = Deadline::after(TIMEOUT);
         let mut bytes = self.output.lock();
         loop {
             let found =
@@ -83,7 +82,7 @@ impl Terminal {
                 self.seen = end;
                 return up_to;
             }
-            let left = until.saturating_duration_since(Instant::now());
+            let left = deadline.remaining();
             if left.is_zero() {
                 let all = String::from_utf8_lossy(&bytes).into_owned();
                 drop(bytes);
@@ -109,11 +108,7 @@ impl Terminal {
     /// Waits until the terminal does, or does not, show what is typed.
     #[track_caller]
     pub(crate) fn until_echo_is(&self, wanted: bool) {
-        let until = Instant::now() + TIMEOUT;
-        while self.echoes() != wanted {
-            assert!(Instant::now() < until, "the echo stays {}", !wanted);
-            std::thread::sleep(EXIT_POLL);
-        }
+        until_blocking(TIMEOUT, || equal(&self.echoes(), &wanted));
     }
 
     /// Whether the terminal shows what is typed.
@@ -133,18 +128,10 @@ impl Terminal {
     /// Waits for the end of the program.
     #[track_caller]
     pub(crate) fn wait(&mut self) -> ExitStatus {
-        let until = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(status) = self.child.try_wait().expect("a child can be waited for") {
-                return status;
-            }
-            assert!(
-                Instant::now() < until,
-                "the process does not end; the screen was:\n{:?}",
-                self.screen()
-            );
-            std::thread::sleep(EXIT_POLL);
-        }
+        until_blocking(TIMEOUT, || {
+            let status = self.child.try_wait().expect("a child can be waited for");
+            status.ok_or_else(|| format!("the process still runs, and shows:\n{:?}", self.screen()))
+        })
     }
 }
 
