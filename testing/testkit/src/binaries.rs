@@ -106,3 +106,25 @@ pub fn etcdctl_34() -> Option<PathBuf> {
     skip_without("ETCDCTL_34, an etcdctl of etcd 3.4");
     None
 }
+
+/// The server of etcd 3.4 that `ETCD_34` names, or that Debian's package has installed. Without it
+/// the test is skipped.
+pub fn etcd_34() -> Option<PathBuf> {
+    let path =
+        std::env::var_os("ETCD_34").map_or_else(|| PathBuf::from("/usr/bin/etcd"), PathBuf::from);
+    let version = Command::new(&path).arg("--version").output();
+    let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+    if version.is_ok_and(|version| version.contains("etcd Version: 3.4.")) {
+        return Some(path);
+    }
+    skip_without("ETCD_34, a server of etcd 3.4");
+    None
+}
+
+/// The directory with etcd 3.6, which `ETCD_PREVIOUS` names. Without it the test is skipped.
+///
+/// # Panics
+/// The directory lacks the server.
+pub fn previous_etcd() -> Option<PathBuf> {
+    release("ETCD_PREVIOUS", &["etcd"])
+}

@@ -1,8 +1,9 @@
 //! TLS, certificates, and logins that have to be renewed.
 //!
-//! TLS is that of a proxy in front of a server, so it does not depend on the server. Logins are tested against releases
-//! of etcd, if this machine has any.
+//! TLS is that of a proxy in front of a server, so it does not depend on the server.
+//! Logins are tested against retcd and releases of etcd.
 
+use std::path::Path;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa};
@@ -16,9 +17,9 @@ use retcd_api::etcdserverpb::{
 use retcd_api::retcdpb::{DecodeRequest, SearchRequest};
 use retcd_client::{Client, Error, Get, Put, Tls, Watch};
 use retcd_testkit::wait::until;
-use retcd_testkit::{Authority, Member, Relay};
+use retcd_testkit::{Authority, Member, Relay, http, server_binary};
 
-use crate::client::fixture::{TIMEOUT, client, in_time, member, servers_of_etcd};
+use crate::client::fixture::{TIMEOUT, client, in_time, member, test_each_server};
 
 /// A CA whose own certificate is valid for these hosts. All have the same name, so only the
 /// signature distinguishes them.
@@ -57,7 +58,7 @@ async fn attempt(proxy: &Relay, scheme: &str, tls: Option<Tls>) -> Result<(), St
 
 #[tokio::test]
 async fn servers_need_a_certificate_of_a_trusted_authority() {
-    let member = member();
+    let member = member(&server_binary());
     let authority = authority_for(&[]);
     authority.sign("server", &["127.0.0.1"]);
     let acceptor = authority.acceptor("server", &["h2"], false);
@@ -78,7 +79,7 @@ async fn servers_need_a_certificate_of_a_trusted_authority() {
 
 #[tokio::test]
 async fn a_trusted_authority_may_be_the_server_itself() {
-    let member = member();
+    let member = member(&server_binary());
     let authority = authority_for(&["127.0.0.1"]);
     let proxy =
         Relay::start_with(&member.endpoint(), Some(authority.acceptor("ca", &["h2"], false))).await;
@@ -93,7 +94,7 @@ async fn a_trusted_authority_may_be_the_server_itself() {
 
 #[tokio::test]
 async fn names_may_differ_from_addresses() {
-    let member = member();
+    let member = member(&server_binary());
     let authority = authority_for(&[]);
     authority.sign("server", &["etcd.test"]);
     let acceptor = authority.acceptor("server", &["h2"], false);
@@ -104,7 +105,7 @@ async fn names_may_differ_from_addresses() {
 
 #[tokio::test]
 async fn client_certificates_are_sent_and_can_be_replaced() {
-    let member = member();
+    let member = member(&server_binary());
     let authority = authority_for(&[]);
     authority.sign("server", &["127.0.0.1"]);
     let acceptor = authority.acceptor("server", &["h2"], true);
@@ -139,8 +140,8 @@ fn unreadable_certificates_fail_the_build() {
 }
 
 /// A member with authentication on: `root` may do everything, `me` may read and write keys below `mine/`.
-async fn member_with_auth(server: &std::path::Path) -> Member {
-    let member = Member::start(server, &[]);
+async fn member_with_auth(server: &Path) -> Member {
+    let member = member(server);
     let client = client(&member);
     for name in ["root", "me"] {
         let user =
@@ -168,76 +169,81 @@ async fn settle(client: &Client) {
     unknown.range(Get::key("mine/k")).await.expect_err("the token is not valid");
 }
 
-#[tokio::test]
-async fn logins_are_repeated_when_the_server_has_lost_its_tokens() {
-    for server in servers_of_etcd() {
-        let mut member = member_with_auth(&server).await;
-        let anonymous = client(&member);
-        let refused = anonymous.put(Put::new("mine/k", "0")).await.unwrap_err();
-        assert_eq!(refused.rpc(), Some(&RpcError::UserEmpty));
+test_each_server!(logins_are_repeated_when_the_server_has_lost_its_tokens);
+async fn logins_are_repeated_when_the_server_has_lost_its_tokens(server: &Path) {
+    let mut member = member_with_auth(server).await;
+    let anonymous = client(&member);
+    let refused = anonymous.put(Put::new("mine/k", "0")).await.unwrap_err();
+    assert_eq!(refused.rpc(), Some(&RpcError::UserEmpty));
 
-        let me = anonymous.with_credentials("me", "pw");
-        me.put(Put::new("mine/k", "1")).await.unwrap();
-        let denied = me.put(Put::new("k", "1")).await.unwrap_err();
-        assert_eq!(denied.rpc(), Some(&RpcError::PermissionDenied));
-        let mut changes = me.watch(Watch::prefix("mine/")).await;
-        in_time("a watch", changes.created()).await.unwrap();
-        let lease = me.grant_lease(Duration::from_secs(60)).await.unwrap().id;
-        let mut renewals = me.lease_keep_alive(lease);
-        assert!(in_time("a renewal", renewals.next()).await.unwrap().is_some());
+    let me = anonymous.with_credentials("me", "pw");
+    me.put(Put::new("mine/k", "1")).await.unwrap();
+    let denied = me.put(Put::new("k", "1")).await.unwrap_err();
+    assert_eq!(denied.rpc(), Some(&RpcError::PermissionDenied));
+    let mut changes = me.watch(Watch::prefix("mine/")).await;
+    in_time("a watch", changes.created()).await.unwrap();
+    // The lease must outlast the restart. The second renewal is due after a third of its time.
+    let lease = me.grant_lease(Duration::from_secs(15)).await.unwrap().id;
+    let mut renewals = me.lease_keep_alive(lease);
+    assert!(in_time("a renewal", renewals.next()).await.unwrap().is_some());
 
-        // Simple tokens live in the memory of the server, so all of them are invalid now.
-        member.crash_and_restart();
-        settle(&anonymous).await;
-        me.put(Put::new("mine/k", "2")).await.expect("refused, logged in, sent again");
-        let event = in_time("the watch continues", changes.next()).await.unwrap().events.remove(0);
-        assert_eq!(event.kv.unwrap().value, "2");
-        let kv = me.range(Get::key("mine/k")).await.unwrap().kvs.remove(0);
-        assert_eq!(kv.version, 2, "each write was done once");
-        assert!(in_time("renewals go on", renewals.next()).await.unwrap().is_some());
+    // Simple tokens live in the memory of the server, so all of them are invalid now.
+    member.crash_and_restart();
+    settle(&anonymous).await;
+    me.put(Put::new("mine/k", "2")).await.expect("refused, logged in, sent again");
+    let event = in_time("the watch continues", changes.next()).await.unwrap().events.remove(0);
+    assert_eq!(event.kv.unwrap().value, "2");
+    let kv = me.range(Get::key("mine/k")).await.unwrap().kvs.remove(0);
+    assert_eq!(kv.version, 2, "each write was done once");
+    assert!(in_time("renewals go on", renewals.next()).await.unwrap().is_some());
 
-        // A change of passwords makes tokens old, too.
-        let root = anonymous.with_credentials("root", "pw");
-        let change = AuthUserChangePasswordRequest {
-            name: "root".into(),
-            password: "other".into(),
-            ..Default::default()
-        };
-        root.user_change_password(change).await.unwrap();
-        me.put(Put::new("mine/k", "3")).await.expect("with another token, if need be");
-        let wrong = anonymous.with_credentials("me", "wrong");
-        let refused = wrong.put(Put::new("mine/k", "4")).await.unwrap_err();
-        assert_eq!(refused.rpc(), Some(&RpcError::AuthFailed));
-        assert!(!refused.may_have_happened());
-    }
+    // A change of passwords makes tokens old, too.
+    let root = anonymous.with_credentials("root", "pw");
+    let change = AuthUserChangePasswordRequest {
+        name: "root".into(),
+        password: "other".into(),
+        ..Default::default()
+    };
+    root.user_change_password(change).await.unwrap();
+    me.put(Put::new("mine/k", "3")).await.expect("with another token, if need be");
+    let wrong = anonymous.with_credentials("me", "wrong");
+    let refused = wrong.put(Put::new("mine/k", "4")).await.unwrap_err();
+    assert_eq!(refused.rpc(), Some(&RpcError::AuthFailed));
+    assert!(!refused.may_have_happened());
 }
 
-#[tokio::test]
-async fn a_thousand_refused_calls_cause_one_login_at_a_time() {
-    for server in servers_of_etcd() {
-        let mut member = member_with_auth(&server).await;
-        let me = client(&member).with_credentials("me", "pw");
-        me.put(Put::new("mine/k", "0")).await.unwrap();
-        member.crash_and_restart();
-        settle(&me).await;
-        let mut calls = tokio::task::JoinSet::new();
-        for number in 0..1000 {
-            let me = me.clone();
-            calls.spawn(async move { me.put(Put::new(format!("mine/{number}"), "")).await });
-        }
-        for answer in in_time("all are answered", calls.join_all()).await {
-            answer.unwrap();
-        }
+test_each_server!(a_thousand_refused_calls_cause_one_login_at_a_time);
+async fn a_thousand_refused_calls_cause_one_login_at_a_time(server: &Path) {
+    let mut member = member_with_auth(server).await;
+    let me = client(&member).with_credentials("me", "pw");
+    me.put(Put::new("mine/k", "0")).await.unwrap();
+    // This revokes the token for certain: after a crash alone, replaying the log may restore it.
+    let change = AuthUserChangePasswordRequest {
+        name: "me".into(),
+        password: "pw".into(),
+        ..Default::default()
+    };
+    me.with_credentials("root", "pw").user_change_password(change).await.unwrap();
+    member.crash_and_restart();
+    settle(&me).await;
+    let mut calls = tokio::task::JoinSet::new();
+    for number in 0..1000 {
+        let me = me.clone();
+        calls.spawn(async move { me.put(Put::new(format!("mine/{number}"), "")).await });
     }
+    for answer in in_time("all are answered", calls.join_all()).await {
+        answer.unwrap();
+    }
+    let logins = "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Authenticate\",\
+                  grpc_service=\"etcdserverpb.Auth\",grpc_type=\"unary\"}";
+    assert_eq!(http::metric(&member.endpoint(), logins), 1, "logins since the restart");
 }
 
-#[tokio::test]
-async fn credentials_do_no_harm_without_authentication() {
-    for server in servers_of_etcd() {
-        let member = Member::start(&server, &[]);
-        let me = client(&member).with_credentials("me", "pw");
-        me.put(Put::new("k", "v")).await.expect("the login is not needed");
-    }
+test_each_server!(credentials_do_no_harm_without_authentication);
+async fn credentials_do_no_harm_without_authentication(server: &Path) {
+    let member = member(server);
+    let me = client(&member).with_credentials("me", "pw");
+    me.put(Put::new("k", "v")).await.expect("the login is not needed");
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Sessions, locks, elections and transactions against a real server.
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -10,9 +11,7 @@ use retcd_client::{Client, Txn, prefix_end};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::client::fixture::{TIMEOUT, also_with_etcd, client, member, until_count};
-
-also_with_etcd!();
+use crate::client::fixture::{TIMEOUT, client, member, test_each_server, until_count};
 
 async fn session(client: &Client) -> Session {
     Session::start(client).await.unwrap()
@@ -32,9 +31,9 @@ async fn put(client: &Client, key: &'static str, value: &'static str) -> i64 {
     client.put(put).await.unwrap().header.unwrap().revision
 }
 
-#[tokio::test]
-async fn a_session_lives_until_it_is_closed() {
-    let member = member();
+test_each_server!(a_session_lives_until_it_is_closed);
+async fn a_session_lives_until_it_is_closed(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let session = Session::with_ttl(&client, 4).await.unwrap();
     let key = PutRequest { key: "s".into(), lease: session.lease(), ..Default::default() };
@@ -49,9 +48,9 @@ async fn a_session_lives_until_it_is_closed() {
     session.close().await.expect("closing twice does no harm");
 }
 
-#[tokio::test]
-async fn a_session_notices_that_its_lease_is_gone() {
-    let member = member();
+test_each_server!(a_session_notices_that_its_lease_is_gone);
+async fn a_session_notices_that_its_lease_is_gone(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let session = Session::with_ttl(&client, 1).await.unwrap();
     client.lease_revoke(session.lease()).await.unwrap();
@@ -60,9 +59,9 @@ async fn a_session_notices_that_its_lease_is_gone() {
     assert_eq!(late.to_string(), "etcdserver: requested lease not found");
 }
 
-#[tokio::test]
-async fn a_dropped_session_lets_its_lease_expire() {
-    let member = member();
+test_each_server!(a_dropped_session_lets_its_lease_expire);
+async fn a_dropped_session_lets_its_lease_expire(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let session = Session::with_ttl(&client, 4).await.unwrap();
     let key = PutRequest { key: "s".into(), lease: session.lease(), ..Default::default() };
@@ -71,9 +70,9 @@ async fn a_dropped_session_lets_its_lease_expire() {
     until_count(&client, "s", 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mutex_has_one_owner_at_a_time_and_growing_tokens() {
-    let member = member();
+test_each_server!(multi_thread a_mutex_has_one_owner_at_a_time_and_growing_tokens);
+async fn a_mutex_has_one_owner_at_a_time_and_growing_tokens(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let is_held: &'static AtomicBool = Box::leak(Box::new(AtomicBool::new(false)));
     let rounds: &'static AtomicUsize = Box::leak(Box::new(AtomicUsize::new(0)));
@@ -103,9 +102,9 @@ async fn a_mutex_has_one_owner_at_a_time_and_growing_tokens() {
     assert_eq!(under(&client, "m/").await.count, 0);
 }
 
-#[tokio::test]
-async fn lock_keys_are_those_of_go() {
-    let member = member();
+test_each_server!(lock_keys_are_those_of_go);
+async fn lock_keys_are_those_of_go(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let locked = Mutex::new(&one, "m").lock().await.unwrap();
@@ -119,9 +118,9 @@ async fn lock_keys_are_those_of_go() {
     locked.unlock().await.unwrap();
 }
 
-#[tokio::test]
-async fn a_session_keeps_a_mutex_until_its_last_task_releases_it() {
-    let member = member();
+test_each_server!(a_session_keeps_a_mutex_until_its_last_task_releases_it);
+async fn a_session_keeps_a_mutex_until_its_last_task_releases_it(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let mutex = Mutex::new(&one, "m");
@@ -163,9 +162,9 @@ async fn a_session_keeps_a_mutex_until_its_last_task_releases_it() {
     tasks.join_all().await;
 }
 
-#[tokio::test]
-async fn a_resumed_lease_has_the_locks_that_it_had() {
-    let member = member();
+test_each_server!(a_resumed_lease_has_the_locks_that_it_had);
+async fn a_resumed_lease_has_the_locks_that_it_had(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let before = session(&client).await;
     let locked = Mutex::new(&before, "m").lock().await.unwrap();
@@ -174,9 +173,9 @@ async fn a_resumed_lease_has_the_locks_that_it_had() {
     assert_eq!(again.fencing_token(), locked.fencing_token());
 }
 
-#[tokio::test]
-async fn giving_up_leaves_the_queue() {
-    let member = member();
+test_each_server!(giving_up_leaves_the_queue);
+async fn giving_up_leaves_the_queue(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let locked = Mutex::new(&one, "m").lock().await.unwrap();
@@ -206,9 +205,9 @@ async fn giving_up_leaves_the_queue() {
     locked.unlock().await.expect("it was still ours");
 }
 
-#[tokio::test]
-async fn a_lost_lease_ends_waiting_and_ownership() {
-    let member = member();
+test_each_server!(a_lost_lease_ends_waiting_and_ownership);
+async fn a_lost_lease_ends_waiting_and_ownership(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let locked = Mutex::new(&one, "m").lock().await.unwrap();
@@ -226,9 +225,9 @@ async fn a_lost_lease_ends_waiting_and_ownership() {
     assert_eq!(locked.unlock().await.unwrap_err(), Error::SessionExpired);
 }
 
-#[tokio::test]
-async fn waiting_survives_a_restart_and_a_compaction() {
-    let mut member = member();
+test_each_server!(waiting_survives_a_restart_and_a_compaction);
+async fn waiting_survives_a_restart_and_a_compaction(server: &Path) {
+    let mut member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let locked = Mutex::new(&one, "m").lock().await.unwrap();
@@ -244,9 +243,9 @@ async fn waiting_survives_a_restart_and_a_compaction() {
     locked.unlock().await.unwrap();
 }
 
-#[tokio::test]
-async fn candidates_lead_one_after_the_other() {
-    let member = member();
+test_each_server!(candidates_lead_one_after_the_other);
+async fn candidates_lead_one_after_the_other(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let (one, other) = (session(&client).await, session(&client).await);
     let first = Election::new(&one, "e");
@@ -276,9 +275,9 @@ async fn candidates_lead_one_after_the_other() {
     assert_eq!(first.leader().await.unwrap_err(), Error::NoLeader);
 }
 
-#[tokio::test]
-async fn a_second_campaign_replaces_the_value() {
-    let member = member();
+test_each_server!(a_second_campaign_replaces_the_value);
+async fn a_second_campaign_replaces_the_value(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let session = session(&client).await;
     let election = Election::new(&session, "e");
@@ -299,9 +298,9 @@ async fn increment(client: &Client, isolation: Isolation) {
     assert!(counted.await.unwrap().response.succeeded);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_increment_is_lost() {
-    let member = member();
+test_each_server!(multi_thread no_increment_is_lost);
+async fn no_increment_is_lost(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let levels =
         [Isolation::SerializableSnapshot, Isolation::Serializable, Isolation::RepeatableReads];
@@ -343,9 +342,9 @@ async fn interrupted(client: &Client, isolation: Isolation) -> (String, usize) {
     (seen, runs)
 }
 
-#[tokio::test]
-async fn isolation_levels_differ_in_what_they_see_and_check() {
-    let member = member();
+test_each_server!(isolation_levels_differ_in_what_they_see_and_check);
+async fn isolation_levels_differ_in_what_they_see_and_check(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let expected = [
         (Isolation::SerializableSnapshot, "old", 2),
@@ -358,9 +357,9 @@ async fn isolation_levels_differ_in_what_they_see_and_check() {
     }
 }
 
-#[tokio::test]
-async fn only_snapshot_isolation_minds_blind_writes() {
-    let member = member();
+test_each_server!(only_snapshot_isolation_minds_blind_writes);
+async fn only_snapshot_isolation_minds_blind_writes(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     for (isolation, expected) in
         [(Isolation::SerializableSnapshot, 2), (Isolation::Serializable, 1)]
@@ -380,9 +379,9 @@ async fn only_snapshot_isolation_minds_blind_writes() {
     }
 }
 
-#[tokio::test]
-async fn a_transaction_starts_over_when_its_snapshot_is_compacted() {
-    let member = member();
+test_each_server!(a_transaction_starts_over_when_its_snapshot_is_compacted);
+async fn a_transaction_starts_over_when_its_snapshot_is_compacted(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     put(&client, "x", "1").await;
     let mut runs = 0;
@@ -404,9 +403,9 @@ async fn a_transaction_starts_over_when_its_snapshot_is_compacted() {
     assert_eq!(under(&client, "x").await.count, 0);
 }
 
-#[tokio::test]
-async fn a_failing_body_writes_nothing() {
-    let member = member();
+test_each_server!(a_failing_body_writes_nothing);
+async fn a_failing_body_writes_nothing(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let refused = transact(&client, Isolation::default(), async |stm: &mut Stm| {
         stm.put("x", "1");

@@ -1,19 +1,18 @@
 //! What makes the library pleasant: streams, typed values, a prefix in memory, calls that block, serialized requests.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use retcd_client::concurrency::{Election, Session};
 use retcd_client::{CachedMirror, Delete, Get, KeyValue, Put, Txn, Watch, blocking, json, key};
 use tokio_stream::StreamExt;
 
-use crate::client::fixture::{also_with_etcd, client, in_time, member};
+use crate::client::fixture::{client, in_time, member, test_each_server};
 
-also_with_etcd!();
-
-#[tokio::test]
-async fn whatever_goes_on_is_a_stream() {
-    let member = member();
+test_each_server!(whatever_goes_on_is_a_stream);
+async fn whatever_goes_on_is_a_stream(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     for number in 0..5 {
         client.put(Put::new(format!("k/{number}"), number.to_string())).await.unwrap();
@@ -48,9 +47,9 @@ async fn whatever_goes_on_is_a_stream() {
     leadership.resign().await.unwrap();
 }
 
-#[tokio::test]
-async fn values_are_read_written_and_watched_as_types() {
-    let member = member();
+test_each_server!(values_are_read_written_and_watched_as_types);
+async fn values_are_read_written_and_watched_as_types(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let limits = BTreeMap::from([("reads".to_owned(), 7_u32)]);
     assert_eq!(client.get_json::<BTreeMap<String, u32>>("limits/a").await.unwrap(), None);
@@ -69,9 +68,9 @@ async fn values_are_read_written_and_watched_as_types() {
     assert_eq!((&deleted.key[..], deleted.value), (&b"limits/a"[..], None));
 }
 
-#[tokio::test]
-async fn a_prefix_in_memory_follows_across_a_restart_and_a_compaction() {
-    let mut member = member();
+test_each_server!(a_prefix_in_memory_follows_across_a_restart_and_a_compaction);
+async fn a_prefix_in_memory_follows_across_a_restart_and_a_compaction(server: &Path) {
+    let mut member = member(server);
     let client = client(&member);
     client.put(Put::new("c/a", "1")).await.unwrap();
     let cache = CachedMirror::start(&client, "c/").await.unwrap();
@@ -93,9 +92,9 @@ async fn a_prefix_in_memory_follows_across_a_restart_and_a_compaction() {
     assert!(cache.is_empty() && cache.error().is_none());
 }
 
-#[test]
-fn calls_may_block_their_thread() {
-    let member = member();
+test_each_server!(blocking calls_may_block_their_thread);
+fn calls_may_block_their_thread(server: &Path) {
+    let member = member(server);
     let client = blocking::Client::connect([member.endpoint()]).unwrap();
     client.put(Put::new("k", "1")).unwrap();
     let txn = Txn::new().when(key("k").value_is("1")).put(Put::new("k", "2"));

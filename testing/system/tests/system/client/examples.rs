@@ -1,13 +1,11 @@
 //! Every example runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use retcd_testkit::{Member, Process};
 
-use crate::client::fixture::{TIMEOUT, also_with_etcd, member};
-
-also_with_etcd!();
+use crate::client::fixture::{TIMEOUT, member, test_each_server};
 
 /// `target/<profile>/examples`, where cargo puts them before it runs tests.
 fn examples_dir() -> PathBuf {
@@ -25,9 +23,9 @@ fn run(name: &str, member: &Member) -> String {
     String::from_utf8(process.stdout()).unwrap()
 }
 
-#[test]
-fn every_example_prints_what_it_should() {
-    let member = member();
+test_each_server!(blocking every_example_prints_what_it_should);
+fn every_example_prints_what_it_should(server: &Path) {
+    let member = member(server);
     let last_lines = [
         ("kv", "deleted 2\n"),
         ("txn", "first: written\nsecond: too late\n"),

@@ -1,5 +1,6 @@
 //! Members that die or are isolated, lock owners that are paused, answers that are lost: for each part of the library.
 
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex as StdMutex};
 use std::time::{Duration, Instant};
 
@@ -8,13 +9,11 @@ use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm,
 use retcd_client::naming::{Endpoint, Endpoints};
 use retcd_client::{Client, Get, Leasing, Put, Subscription, Txn, Watch};
 use retcd_testkit::wait::{ensure, until};
-use retcd_testkit::{Cluster, Fault, Plan, Relay, RelayMode};
+use retcd_testkit::{Cluster, Fault, MemberPlan, Plan, Relay, RelayMode};
 
 use crate::client::fixture::{
-    TIMEOUT, also_with_etcd, client, client_of, in_time, member, until_count, value,
+    TIMEOUT, client, client_of, in_time, member, test_each_server, until_count, value,
 };
-
-also_with_etcd!();
 
 /// Writes the numbers after `next` to a key, until `count` have certainly been written. Those whose outcome is unknown
 /// are left out.
@@ -45,13 +44,17 @@ async fn values_until(changes: &mut Subscription, last: &str) -> Vec<String> {
     values
 }
 
+fn three(server: &Path) -> Plan {
+    Plan::of(vec![MemberPlan::of(server); 3])
+}
+
 fn endpoints(cluster: &Cluster) -> Vec<String> {
     cluster.slots().into_iter().map(|slot| cluster.endpoint(slot)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_watches_and_services_survive_a_killed_member() {
-    let mut cluster = Cluster::start(Plan::new(3)).await;
+test_each_server!(multi_thread locks_watches_and_services_survive_a_killed_member);
+async fn locks_watches_and_services_survive_a_killed_member(server: &Path) {
+    let mut cluster = Cluster::start(three(server)).await;
     let client = client_of(&endpoints(&cluster));
     let session = Session::with_ttl(&client, 20).await.unwrap();
     let locked = Mutex::new(&session, "m").lock().await.unwrap();
@@ -80,9 +83,9 @@ async fn locks_watches_and_services_survive_a_killed_member() {
     in_time("and unlock", locked.unlock()).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_isolated_member_is_avoided() {
-    let mut cluster = Cluster::start(Plan::new(3).with_links()).await;
+test_each_server!(multi_thread an_isolated_member_is_avoided);
+async fn an_isolated_member_is_avoided(server: &Path) {
+    let mut cluster = Cluster::start(three(server).with_links()).await;
     let client = client_of(&endpoints(&cluster));
     client.put(Put::new("k", "1")).await.unwrap();
     let leader = cluster.leader().await;
@@ -116,9 +119,9 @@ async fn an_isolated_member_is_avoided() {
     in_time("and may watch again", again).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_that_does_not_answer_is_avoided() {
-    let cluster = Cluster::start(Plan::new(3)).await;
+test_each_server!(multi_thread an_endpoint_that_does_not_answer_is_avoided);
+async fn an_endpoint_that_does_not_answer_is_avoided(server: &Path) {
+    let cluster = Cluster::start(three(server)).await;
     let mut proxies = Vec::new();
     for endpoint in endpoints(&cluster) {
         proxies.push(Relay::start(&endpoint).await);
@@ -150,9 +153,9 @@ async fn an_endpoint_that_does_not_answer_is_avoided() {
     assert_eq!(values_until(&mut changes, "2").await, ["2"]);
 }
 
-#[tokio::test]
-async fn queued_keys_whose_answer_is_lost_are_found_again() {
-    let member = member();
+test_each_server!(queued_keys_whose_answer_is_lost_are_found_again);
+async fn queued_keys_whose_answer_is_lost_are_found_again(server: &Path) {
+    let member = member(server);
     let direct = client(&member);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
@@ -171,9 +174,11 @@ async fn queued_keys_whose_answer_is_lost_are_found_again() {
     locked.unlock().await.unwrap();
 }
 
-#[tokio::test]
-async fn transactions_in_code_are_not_repeated_when_the_answer_to_the_commit_is_lost() {
-    let member = member();
+test_each_server!(transactions_in_code_are_not_repeated_when_the_answer_to_the_commit_is_lost);
+async fn transactions_in_code_are_not_repeated_when_the_answer_to_the_commit_is_lost(
+    server: &Path,
+) {
+    let member = member(server);
     let direct = client(&member);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
@@ -195,9 +200,9 @@ async fn transactions_in_code_are_not_repeated_when_the_answer_to_the_commit_is_
     assert_eq!(direct.range(Get::key("n")).await.unwrap().kvs[0].version, 2);
 }
 
-#[tokio::test]
-async fn a_cache_drops_keys_whose_write_has_an_unknown_outcome() {
-    let member = member();
+test_each_server!(a_cache_drops_keys_whose_write_has_an_unknown_outcome);
+async fn a_cache_drops_keys_whose_write_has_an_unknown_outcome(server: &Path) {
+    let member = member(server);
     let direct = client(&member);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
@@ -256,9 +261,9 @@ fn in_own_thread<T: Send + 'static>(
     })
 }
 
-#[test]
-fn writes_of_an_owner_that_was_paused_past_its_lease_are_refused() {
-    let member = member();
+test_each_server!(blocking writes_of_an_owner_that_was_paused_past_its_lease_are_refused);
+fn writes_of_an_owner_that_was_paused_past_its_lease_are_refused(server: &Path) {
+    let member = member(server);
     let endpoint = member.endpoint();
     let highest = Arc::new(Highest::default());
     let late = {
@@ -297,9 +302,9 @@ fn writes_of_an_owner_that_was_paused_past_its_lease_are_refused() {
     assert_eq!(written, "in time");
 }
 
-#[test]
-fn tokens_fence_off_paused_owners_every_time() {
-    let member = member();
+test_each_server!(blocking tokens_fence_off_paused_owners_every_time);
+fn tokens_fence_off_paused_owners_every_time(server: &Path) {
+    let member = member(server);
     let endpoint = member.endpoint();
     let highest = Arc::new(Highest::default());
     // Each owner but the last is paused while it owns the lock, until the next one has got it.

@@ -1,18 +1,20 @@
-//! Shared by the tests of this crate: servers of several releases, clients.
+//! Shared by the tests of the client library: servers of several releases, clients.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::pin::Pin;
 use std::process::Command;
 use std::time::Duration;
 
 use retcd_client::{Client, Get};
+use retcd_testkit::Member;
 use retcd_testkit::wait::{equal, until, within};
-use retcd_testkit::{Member, Process, real_etcd, server_binary, skip_without};
+use tokio::runtime::Builder;
 
 /// How long tests wait for what usually takes less than a second. Long, because test machines are busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(crate) fn member() -> Member {
-    Member::start(&server_binary(), &[])
+pub(crate) fn member(server: &Path) -> Member {
+    Member::start(server, &[])
 }
 
 pub(crate) fn client(member: &Member) -> Client {
@@ -44,20 +46,6 @@ pub(crate) async fn value(client: &Client, key: &str) -> String {
     String::from_utf8(kv.value.to_vec()).unwrap()
 }
 
-/// The oldest etcd that the library supports, Debian's 3.4 (`ETCD_34`, or `/usr/bin/etcd`), and the newest.
-pub(crate) fn servers_of_etcd() -> Vec<PathBuf> {
-    let etcd_34 =
-        std::env::var_os("ETCD_34").map_or_else(|| PathBuf::from("/usr/bin/etcd"), PathBuf::from);
-    let mut servers = Vec::new();
-    if version(&etcd_34).starts_with("3.4.") {
-        servers.push(etcd_34);
-    } else {
-        skip_without("ETCD_34, a server of etcd 3.4");
-    }
-    servers.extend(real_etcd().map(|dir| dir.join("etcd")));
-    servers
-}
-
 /// `major.minor.patch` of a server; empty if there is none.
 pub(crate) fn version(server: &Path) -> String {
     let Ok(output) = Command::new(server).arg("--version").output() else {
@@ -68,49 +56,54 @@ pub(crate) fn version(server: &Path) -> String {
     line.unwrap_or_default().trim().to_owned()
 }
 
-/// Runs the other tests of the calling test's module again, for each server of etcd.
-pub(crate) fn run_again_with_etcd() {
-    let tests = other_tests_of_module();
-    for server in servers_of_etcd() {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--test-threads", "4", "--exact"]).args(&tests);
-        command.env("ETCD_SERVER", &server).env("ETCD_34", "none");
-        // What compares two servers has run already.
-        command.env_remove("ETCD_REAL").env_remove("CI");
-        let mut process = Process::spawn(&mut command);
-        let status = process.wait(TIMEOUT * 10);
-        assert!(
-            status.success(),
-            "with {}:\n{}\n{}",
-            server.display(),
-            String::from_utf8_lossy(&process.stdout()),
-            String::from_utf8_lossy(&process.stderr())
-        );
-    }
-}
+/// Defines the tests `NAME::retcd`, `NAME::etcd_34` and `NAME::etcd_37`, which call the function
+/// `NAME` with the path of a server. These are the oldest and the newest supported etcd.
+///
+/// The function is `async`, unless it is marked `blocking`. `multi_thread` gives it two workers.
+macro_rules! test_each_server {
+    ($name:ident) => {
+        test_each_server!(@tests $name, |server| {
+            $crate::client::fixture::block_on(None, Box::pin(super::$name(server)));
+        });
+    };
+    (multi_thread $name:ident) => {
+        test_each_server!(@tests $name, |server| {
+            $crate::client::fixture::block_on(Some(2), Box::pin(super::$name(server)));
+        });
+    };
+    (blocking $name:ident) => {
+        test_each_server!(@tests $name, super::$name);
+    };
+    (@tests $name:ident, $run:expr) => {
+        mod $name {
+            const RUN: fn(&std::path::Path) = $run;
 
-/// Full names, because a filter matches any part of a name: `naming::` would also select `go_naming::`.
-fn other_tests_of_module() -> Vec<String> {
-    let thread = std::thread::current();
-    let own_name = thread.name().expect("the thread of a test has its name");
-    let (module, _) = own_name.rsplit_once("::").expect("the test is in a module");
-    let prefix = format!("{module}::");
-    let list = Command::new(std::env::current_exe().unwrap()).arg("--list").output().unwrap();
-    let list = String::from_utf8(list.stdout).unwrap();
-    let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    let others = names.filter(|name| name.starts_with(&prefix) && *name != own_name);
-    let others: Vec<_> = others.map(str::to_owned).collect();
-    assert!(!others.is_empty(), "{module} has no other tests");
-    others
-}
+            #[test]
+            fn retcd() {
+                RUN(&retcd_testkit::server_binary());
+            }
 
-/// Defines a test that runs the other tests of its module again, against etcd.
-macro_rules! also_with_etcd {
-    () => {
-        #[test]
-        fn all_of_this_holds_with_etcd() {
-            $crate::client::fixture::run_again_with_etcd();
+            #[test]
+            fn etcd_34() {
+                let Some(server) = retcd_testkit::etcd_34() else { return };
+                RUN(&server);
+            }
+
+            #[test]
+            fn etcd_37() {
+                let Some(dir) = retcd_testkit::real_etcd() else { return };
+                RUN(&dir.join("etcd"));
+            }
         }
     };
 }
-pub(crate) use also_with_etcd;
+pub(crate) use test_each_server;
+
+/// Runs a test as `#[tokio::test]` does.
+pub(crate) fn block_on(workers: Option<usize>, test: Pin<Box<dyn Future<Output = ()> + '_>>) {
+    let runtime = match workers {
+        Some(count) => Builder::new_multi_thread().worker_threads(count).enable_all().build(),
+        None => Builder::new_current_thread().enable_all().build(),
+    };
+    runtime.unwrap().block_on(test);
+}

@@ -5,6 +5,7 @@
 //! test is skipped.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use retcd_api::etcdserverpb::StatusRequest;
@@ -15,9 +16,7 @@ use retcd_client::naming::{BalancedChannel, Endpoint, Endpoints, resolve};
 use retcd_testkit::{Member, Process, Tool, binary, go_program};
 use serde_json::json;
 
-use crate::client::fixture::{TIMEOUT, also_with_etcd, client, in_time, member};
-
-also_with_etcd!();
+use crate::client::fixture::{TIMEOUT, client, in_time, member, test_each_server};
 
 /// A registry, two services, and a resolver in each language.
 struct World {
@@ -32,9 +31,9 @@ struct World {
 
 impl World {
     /// `None` when there is no Go.
-    async fn new() -> Option<Self> {
+    async fn new(server: &Path) -> Option<Self> {
         let program = go_program("go/client/naming")?;
-        let (registry, hosts) = (member(), [member(), member()]);
+        let (registry, hosts) = (member(server), [member(server), member(server)]);
         let id = async |host| client(host).status().await.unwrap().header.unwrap().cluster_id;
         let ids = [id(&hosts[0]).await, id(&hosts[1]).await];
         let client = client(&registry);
@@ -75,9 +74,9 @@ impl World {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_language_resolves_what_the_other_registers() {
-    let Some(mut world) = World::new().await else { return };
+test_each_server!(multi_thread each_language_resolves_what_the_other_registers);
+async fn each_language_resolves_what_the_other_registers(server: &Path) {
+    let Some(mut world) = World::new(server).await else { return };
     let addresses = [world.hosts[0].endpoint(), world.hosts[1].endpoint()];
     let here = Endpoint { addr: addresses[0].clone(), metadata: json!({"zone": "a"}) };
     world.service.add("my-service/rust", here, 0).await.unwrap();
@@ -103,9 +102,9 @@ async fn each_language_resolves_what_the_other_registers() {
     world.until_answered_by(&[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endpoints_that_etcdctl_puts_are_resolved() {
-    let Some(mut world) = World::new().await else { return };
+test_each_server!(multi_thread endpoints_that_etcdctl_puts_are_resolved);
+async fn endpoints_that_etcdctl_puts_are_resolved(server: &Path) {
+    let Some(mut world) = World::new(server).await else { return };
     let etcdctl = Tool::new(&binary("etcdctl"), &world.registry.endpoint());
     let run = |args: &[&str]| tokio::task::block_in_place(|| etcdctl.expect(args));
     let value = |host: &Member| json!({"Addr": host.endpoint(), "Metadata": "by hand"}).to_string();

@@ -1,6 +1,7 @@
 //! Service discovery against real servers. The services are servers of etcd, too, which answer with their cluster id.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -15,9 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::client::fixture::{TIMEOUT, also_with_etcd, client, client_of, member};
-
-also_with_etcd!();
+use crate::client::fixture::{TIMEOUT, client, client_of, member, test_each_server};
 
 fn added(key: &str, addr: &str, lease: i64) -> Update {
     Update::Add { key: key.to_owned(), endpoint: Endpoint::new(addr), lease }
@@ -57,9 +56,9 @@ async fn cluster_id(member: &Member) -> u64 {
     client(member).status().await.unwrap().header.unwrap().cluster_id
 }
 
-#[tokio::test]
-async fn endpoints_are_listed_and_followed() {
-    let member = member();
+test_each_server!(endpoints_are_listed_and_followed);
+async fn endpoints_are_listed_and_followed(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let service = Endpoints::new(&client, "s").unwrap();
     service.add("s/a", Endpoint::new("1:1"), 0).await.unwrap();
@@ -90,9 +89,9 @@ async fn endpoints_are_listed_and_followed() {
     assert_eq!(later, [added("s/c", "3:3", 0), deleted("s/b")]);
 }
 
-#[tokio::test]
-async fn foreign_keys_are_refused() {
-    let member = member();
+test_each_server!(foreign_keys_are_refused);
+async fn foreign_keys_are_refused(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     assert_eq!(Endpoints::new(&client, "").unwrap_err(), Error::InvalidTarget);
     let service = Endpoints::new(&client, "s").unwrap();
@@ -105,9 +104,9 @@ async fn foreign_keys_are_refused() {
     assert!(service.list().await.unwrap().is_empty(), "all or nothing");
 }
 
-#[tokio::test]
-async fn a_watch_that_was_cut_off_reports_what_has_changed() {
-    let member = member();
+test_each_server!(a_watch_that_was_cut_off_reports_what_has_changed);
+async fn a_watch_that_was_cut_off_reports_what_has_changed(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let service = Endpoints::new(&client, "s").unwrap();
     service.add("s/a", Endpoint::new("1:1"), 0).await.unwrap();
@@ -131,10 +130,10 @@ async fn a_watch_that_was_cut_off_reports_what_has_changed() {
     assert_eq!(changes, [deleted("s/a"), added("s/c", "3:3", 0)]);
 }
 
-#[tokio::test]
-async fn calls_are_spread_over_all_endpoints() {
-    let registry = member();
-    let hosts = [member(), member()];
+test_each_server!(calls_are_spread_over_all_endpoints);
+async fn calls_are_spread_over_all_endpoints(server: &Path) {
+    let registry = member(server);
+    let hosts = [member(server), member(server)];
     let ids = [cluster_id(&hosts[0]).await, cluster_id(&hosts[1]).await];
     let client = client(&registry);
     let service = Endpoints::new(&client, "my/service").unwrap();
@@ -159,10 +158,10 @@ async fn calls_are_spread_over_all_endpoints() {
     until_answered(resolved.channel(), &[ids[1]].into()).await;
 }
 
-#[tokio::test]
-async fn the_last_known_endpoints_stay_while_the_registry_is_down() {
-    let mut registry = member();
-    let host = member();
+test_each_server!(the_last_known_endpoints_stay_while_the_registry_is_down);
+async fn the_last_known_endpoints_stay_while_the_registry_is_down(server: &Path) {
+    let mut registry = member(server);
+    let host = member(server);
     let id = cluster_id(&host).await;
     let client = client(&registry);
     let service = Endpoints::new(&client, "s").unwrap();
@@ -178,10 +177,10 @@ async fn the_last_known_endpoints_stay_while_the_registry_is_down() {
     until_known(&mut known, 2).await;
 }
 
-#[tokio::test]
-async fn a_host_that_dies_is_left_out_before_its_lease_ends() {
-    let registry = member();
-    let mut hosts = [member(), member()];
+test_each_server!(a_host_that_dies_is_left_out_before_its_lease_ends);
+async fn a_host_that_dies_is_left_out_before_its_lease_ends(server: &Path) {
+    let registry = member(server);
+    let mut hosts = [member(server), member(server)];
     let ids = [cluster_id(&hosts[0]).await, cluster_id(&hosts[1]).await];
     let client = client(&registry);
     let service = Endpoints::new(&client, "s").unwrap();
@@ -209,10 +208,10 @@ async fn a_host_that_dies_is_left_out_before_its_lease_ends() {
     until_answered(resolved.channel(), &ids.into()).await;
 }
 
-#[tokio::test]
-async fn pick_first_keeps_its_endpoint_until_it_is_lost() {
-    let registry = member();
-    let mut hosts = [member(), member()];
+test_each_server!(pick_first_keeps_its_endpoint_until_it_is_lost);
+async fn pick_first_keeps_its_endpoint_until_it_is_lost(server: &Path) {
+    let registry = member(server);
+    let mut hosts = [member(server), member(server)];
     let unused = Port::reserve();
     let ids = [cluster_id(&hosts[0]).await, cluster_id(&hosts[1]).await];
     let client = client(&registry);
@@ -243,9 +242,9 @@ async fn pick_first_keeps_its_endpoint_until_it_is_lost() {
     timeout(TIMEOUT, moving).await.expect("a removed endpoint is left");
 }
 
-#[tokio::test]
-async fn calls_fail_when_no_endpoint_can_be_reached_and_wait_when_there_is_none() {
-    let registry = member();
+test_each_server!(calls_fail_when_no_endpoint_can_be_reached_and_wait_when_there_is_none);
+async fn calls_fail_when_no_endpoint_can_be_reached_and_wait_when_there_is_none(server: &Path) {
+    let registry = member(server);
     let client = client(&registry);
     let service = Endpoints::new(&client, "s").unwrap();
     let unused = Port::reserve();
@@ -274,9 +273,9 @@ async fn calls_fail_when_no_endpoint_can_be_reached_and_wait_when_there_is_none(
     }
 }
 
-#[tokio::test]
-async fn endpoints_can_be_left_out() {
-    let registry = member();
+test_each_server!(endpoints_can_be_left_out);
+async fn endpoints_can_be_left_out(server: &Path) {
+    let registry = member(server);
     let client = client(&registry);
     let service = Endpoints::new(&client, "s").unwrap();
     let near = Endpoint { metadata: json!("near"), ..Endpoint::new(registry.endpoint()) };

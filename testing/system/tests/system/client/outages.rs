@@ -1,5 +1,6 @@
 //! Calls, watches and leases while members are down, hang or restart.
 
+use std::path::Path;
 use std::time::Duration;
 
 use retcd_api::error::RpcError;
@@ -7,9 +8,7 @@ use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, Watc
 use retcd_client::{Error, Watcher};
 use retcd_testkit::{Port, Relay};
 
-use crate::client::fixture::{TIMEOUT, also_with_etcd, client_of, member};
-
-also_with_etcd!();
+use crate::client::fixture::{TIMEOUT, client_of, member, test_each_server};
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {
     PutRequest { key: key.into(), value: value.into(), ..Default::default() }
@@ -27,9 +26,9 @@ async fn values(watcher: &mut Watcher, count: usize) -> Vec<String> {
     values
 }
 
-#[tokio::test]
-async fn dead_endpoints_do_not_matter_while_one_lives() {
-    let member = member();
+test_each_server!(dead_endpoints_do_not_matter_while_one_lives);
+async fn dead_endpoints_do_not_matter_while_one_lives(server: &Path) {
+    let member = member(server);
     let dead = Port::reserve();
     let client = client_of(&[dead.address(), member.endpoint()]);
     for _ in 0..4 {
@@ -40,9 +39,9 @@ async fn dead_endpoints_do_not_matter_while_one_lives() {
     assert_eq!(reply.kvs[0].version, 4, "each write was done once");
 }
 
-#[tokio::test]
-async fn calls_that_come_together_share_one_connection() {
-    let member = member();
+test_each_server!(calls_that_come_together_share_one_connection);
+async fn calls_that_come_together_share_one_connection(server: &Path) {
+    let member = member(server);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
     let mut calls = tokio::task::JoinSet::new();
@@ -56,9 +55,9 @@ async fn calls_that_come_together_share_one_connection() {
     assert_eq!(proxy.connections(), 1);
 }
 
-#[test]
-fn a_client_outlives_the_runtime_of_its_connection() {
-    let member = member();
+test_each_server!(blocking a_client_outlives_the_runtime_of_its_connection);
+fn a_client_outlives_the_runtime_of_its_connection(server: &Path) {
+    let member = member(server);
     let client = client_of(&[member.endpoint()]);
     for _ in 0..2 {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -66,9 +65,9 @@ fn a_client_outlives_the_runtime_of_its_connection() {
     }
 }
 
-#[tokio::test]
-async fn reads_wait_for_a_member_to_come_back() {
-    let mut member = member();
+test_each_server!(reads_wait_for_a_member_to_come_back);
+async fn reads_wait_for_a_member_to_come_back(server: &Path) {
+    let mut member = member(server);
     let client = client_of(&[member.endpoint()]);
     client.put(put("key", "value")).await.unwrap();
     member.crash_and_restart();
@@ -77,9 +76,9 @@ async fn reads_wait_for_a_member_to_come_back() {
     assert_eq!(reply.count, 1);
 }
 
-#[tokio::test]
-async fn a_member_that_hangs_costs_the_deadline() {
-    let mut member = member();
+test_each_server!(a_member_that_hangs_costs_the_deadline);
+async fn a_member_that_hangs_costs_the_deadline(server: &Path) {
+    let mut member = member(server);
     let client = client_of(&[member.endpoint()]);
     client.put(put("key", "value")).await.unwrap();
     member.process().pause();
@@ -96,9 +95,9 @@ async fn a_member_that_hangs_costs_the_deadline() {
     client.range(RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
 }
 
-#[tokio::test]
-async fn watches_survive_a_restart_without_loss_or_repetition() {
-    let mut member = member();
+test_each_server!(watches_survive_a_restart_without_loss_or_repetition);
+async fn watches_survive_a_restart_without_loss_or_repetition(server: &Path) {
+    let mut member = member(server);
     let client = client_of(&[member.endpoint()]);
     client.put(put("key", "1")).await.unwrap();
     let mut watcher = client.needing_leader().watcher();
@@ -115,9 +114,9 @@ async fn watches_survive_a_restart_without_loss_or_repetition() {
     assert_eq!(values(&mut watcher, 2).await, ["3", "4"]);
 }
 
-#[tokio::test]
-async fn watches_share_a_stream_until_they_are_canceled() {
-    let member = member();
+test_each_server!(watches_share_a_stream_until_they_are_canceled);
+async fn watches_share_a_stream_until_they_are_canceled(server: &Path) {
+    let member = member(server);
     let client = client_of(&[member.endpoint()]);
     let mut watcher = client.needing_leader().watcher();
     let history = |key: &'static str| WatchCreateRequest {
@@ -155,9 +154,9 @@ async fn watches_share_a_stream_until_they_are_canceled() {
     assert_eq!(reply.header.unwrap().revision, 5);
 }
 
-#[tokio::test]
-async fn leases_are_kept_alive_across_a_restart() {
-    let mut member = member();
+test_each_server!(leases_are_kept_alive_across_a_restart);
+async fn leases_are_kept_alive_across_a_restart(server: &Path) {
+    let mut member = member(server);
     let client = client_of(&[member.endpoint()]);
     let lease = client.grant_lease(Duration::from_secs(30)).await.unwrap();
     let mut renewals = client.lease_keep_alive(lease.id);

@@ -1,11 +1,11 @@
 //! Large ranges are read page by page.
 
+use std::path::Path;
+
 use retcd_api::error::RpcError;
 use retcd_client::{Client, Compact, Delete, Get, Put, RangePages, Txn};
 
-use crate::client::fixture::{also_with_etcd, client, member};
-
-also_with_etcd!();
+use crate::client::fixture::{client, member, test_each_server};
 
 /// Writes `p/0` to `p/9` with the value "old", and a key after them.
 async fn put_ten(client: &Client) {
@@ -24,9 +24,9 @@ async fn rest(pages: &mut RangePages) -> Vec<Vec<String>> {
     rest
 }
 
-#[tokio::test]
-async fn all_pages_show_the_revision_of_the_first() {
-    let member = member();
+test_each_server!(all_pages_show_the_revision_of_the_first);
+async fn all_pages_show_the_revision_of_the_first(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     put_ten(&client).await;
     // The sort order would need the whole range, so it does not count.
@@ -42,9 +42,9 @@ async fn all_pages_show_the_revision_of_the_first() {
     assert!(pages.next().await.unwrap().is_none(), "there is no page after the last");
 }
 
-#[tokio::test]
-async fn pages_at_the_newest_revisions_survive_a_compaction() {
-    let member = member();
+test_each_server!(pages_at_the_newest_revisions_survive_a_compaction);
+async fn pages_at_the_newest_revisions_survive_a_compaction(server: &Path) {
+    let member = member(server);
     let client = client(&member).namespaced("space/");
     put_ten(&client).await;
     let mut pinned = client.range_pages(Get::all().limit(9));

@@ -1,6 +1,7 @@
 //! Locks, barriers, queues, caches, namespaces, mirrors and watches against a real server.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -14,17 +15,15 @@ use retcd_client::{
 };
 use tokio::task::JoinSet;
 
-use crate::client::fixture::{also_with_etcd, client, in_time, member, until_count, value};
-
-also_with_etcd!();
+use crate::client::fixture::{client, in_time, member, test_each_server, until_count, value};
 
 async fn session(client: &Client) -> Session {
     Session::start(client).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_exclude_everybody_and_readers_only_writers() {
-    let member = member();
+test_each_server!(multi_thread writers_exclude_everybody_and_readers_only_writers);
+async fn writers_exclude_everybody_and_readers_only_writers(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     // Readers count up, writers set the sign.
     let inside: &'static AtomicI64 = Box::leak(Box::new(AtomicI64::new(0)));
@@ -57,9 +56,9 @@ async fn writers_exclude_everybody_and_readers_only_writers() {
     assert_eq!(client.range(Get::prefix("rw/")).await.unwrap().count, 0);
 }
 
-#[tokio::test]
-async fn readers_share_and_a_waiting_writer_comes_before_later_readers() {
-    let member = member();
+test_each_server!(readers_share_and_a_waiting_writer_comes_before_later_readers);
+async fn readers_share_and_a_waiting_writer_comes_before_later_readers(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let session = session(&client).await;
     let lock = RwMutex::new(&session, "rw");
@@ -85,9 +84,9 @@ async fn readers_share_and_a_waiting_writer_comes_before_later_readers() {
     late.unlock().await.unwrap();
 }
 
-#[tokio::test]
-async fn a_barrier_opens_for_as_many_as_it_waits_for() {
-    let member = member();
+test_each_server!(a_barrier_opens_for_as_many_as_it_waits_for);
+async fn a_barrier_opens_for_as_many_as_it_waits_for(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let barrier = async || {
         let session = session(&client).await;
@@ -119,9 +118,9 @@ async fn a_barrier_opens_for_as_many_as_it_waits_for() {
     assert_eq!(client.range(Get::prefix("b/")).await.unwrap().count, 0, "and it can be used again");
 }
 
-#[tokio::test]
-async fn a_barrier_does_not_wait_for_a_session_that_has_expired() {
-    let member = member();
+test_each_server!(a_barrier_does_not_wait_for_a_session_that_has_expired);
+async fn a_barrier_does_not_wait_for_a_session_that_has_expired(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let dying = Session::with_ttl(&client, 1).await.unwrap();
     let living = session(&client).await;
@@ -134,9 +133,9 @@ async fn a_barrier_does_not_wait_for_a_session_that_has_expired() {
     drop(one);
 }
 
-#[tokio::test]
-async fn a_queue_keeps_the_order_and_gives_each_item_once() {
-    let member = member();
+test_each_server!(a_queue_keeps_the_order_and_gives_each_item_once);
+async fn a_queue_keeps_the_order_and_gives_each_item_once(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let queue = Queue::new(&client, "q");
     for item in ["1", "2", "3"] {
@@ -164,9 +163,9 @@ async fn a_queue_keeps_the_order_and_gives_each_item_once() {
     assert_eq!(taken.iter().collect::<BTreeSet<_>>().len(), 20, "none twice");
 }
 
-#[tokio::test]
-async fn a_priority_queue_gives_the_most_urgent_first() {
-    let member = member();
+test_each_server!(a_priority_queue_gives_the_most_urgent_first);
+async fn a_priority_queue_gives_the_most_urgent_first(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let queue = PriorityQueue::new(&client, "q");
     let waiting = tokio::spawn({
@@ -186,9 +185,9 @@ async fn a_priority_queue_gives_the_most_urgent_first() {
     assert_eq!(error, Error::ForeignItem("q/00001/hello".into()));
 }
 
-#[tokio::test]
-async fn the_services_of_the_server_exclude_the_recipes() {
-    let member = member();
+test_each_server!(the_services_of_the_server_exclude_the_recipes);
+async fn the_services_of_the_server_exclude_the_recipes(server: &Path) {
+    let member = member(server);
     let client = client(&member).namespaced("ns/");
     let lease = client.grant_lease(Duration::from_secs(60)).await.unwrap().id;
     let locked = client.lock("m", lease).await.unwrap();
@@ -213,9 +212,9 @@ async fn the_services_of_the_server_exclude_the_recipes() {
     assert_eq!(late.rpc(), Some(&RpcError::ElectionNotLeader));
 }
 
-#[tokio::test]
-async fn a_namespaced_client_sees_only_its_own_keys() {
-    let member = member();
+test_each_server!(a_namespaced_client_sees_only_its_own_keys);
+async fn a_namespaced_client_sees_only_its_own_keys(server: &Path) {
+    let member = member(server);
     let outside = client(&member);
     let inside = outside.namespaced("a/").namespaced("b/");
     outside.put(Put::new("before", "")).await.unwrap();
@@ -255,9 +254,9 @@ async fn a_namespaced_client_sees_only_its_own_keys() {
     assert_eq!(outside.range(Get::all().keys_only()).await.unwrap().count, 3, "all others stay");
 }
 
-#[tokio::test]
-async fn a_mirror_has_all_keys_and_then_their_changes() {
-    let member = member();
+test_each_server!(a_mirror_has_all_keys_and_then_their_changes);
+async fn a_mirror_has_all_keys_and_then_their_changes(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     for batch in 0..25 {
         let mut txn = Txn::new();
@@ -286,9 +285,9 @@ async fn a_mirror_has_all_keys_and_then_their_changes() {
     assert_eq!(late.rpc(), Some(&RpcError::Compacted));
 }
 
-#[tokio::test]
-async fn a_cache_answers_from_memory_until_a_key_is_written() {
-    let member = member();
+test_each_server!(a_cache_answers_from_memory_until_a_key_is_written);
+async fn a_cache_answers_from_memory_until_a_key_is_written(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let one = Leasing::start(&client, "l/", 60).await.unwrap();
     let other = Leasing::start(&client, "l/", 60).await.unwrap();
@@ -321,9 +320,9 @@ async fn a_cache_answers_from_memory_until_a_key_is_written() {
     assert_eq!(client.range(Get::prefix("l/")).await.unwrap().count, 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cache_is_never_stale() {
-    let member = member();
+test_each_server!(multi_thread a_cache_is_never_stale);
+async fn a_cache_is_never_stale(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let last: &'static AtomicI64 = Box::leak(Box::new(AtomicI64::new(0)));
     let writer = Leasing::start(&client, "l/", 60).await.unwrap();
@@ -352,9 +351,9 @@ async fn a_cache_is_never_stale() {
     in_time("everybody sees the last one", tasks.join_all()).await;
 }
 
-#[tokio::test]
-async fn a_cache_has_no_keys_whose_lease_may_end() {
-    let member = member();
+test_each_server!(a_cache_has_no_keys_whose_lease_may_end);
+async fn a_cache_has_no_keys_whose_lease_may_end(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let cache = Leasing::start(&client, "l/", 60).await.unwrap();
     for is_own_write in [false, true] {
@@ -372,9 +371,9 @@ async fn a_cache_has_no_keys_whose_lease_may_end() {
     }
 }
 
-#[tokio::test]
-async fn a_read_that_was_given_up_blocks_no_writer() {
-    let member = member();
+test_each_server!(a_read_that_was_given_up_blocks_no_writer);
+async fn a_read_that_was_given_up_blocks_no_writer(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let reader = Leasing::start(&client, "l/", 60).await.unwrap();
     let writer = Leasing::start(&client, "l/", 60).await.unwrap();
@@ -386,9 +385,9 @@ async fn a_read_that_was_given_up_blocks_no_writer() {
     }
 }
 
-#[tokio::test]
-async fn a_slow_reader_loses_nothing_and_delays_nobody() {
-    let member = member();
+test_each_server!(a_slow_reader_loses_nothing_and_delays_nobody);
+async fn a_slow_reader_loses_nothing_and_delays_nobody(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let mut slow = client.watch(Watch::prefix("k")).await;
     let mut quick = client.watch(Watch::prefix("k")).await;
@@ -419,9 +418,9 @@ async fn a_slow_reader_loses_nothing_and_delays_nobody() {
     assert_eq!(revision, *revisions.last().unwrap());
 }
 
-#[tokio::test]
-async fn watches_of_one_client_end_independently() {
-    let member = member();
+test_each_server!(watches_of_one_client_end_independently);
+async fn watches_of_one_client_end_independently(server: &Path) {
+    let member = member(server);
     let client = client(&member);
     let first = client.put(Put::new("a", "1")).await.unwrap().header.unwrap().revision;
     client.put(Put::new("a", "2")).await.unwrap();

@@ -10,6 +10,7 @@ use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest};
 use retcd_client::concurrency::{self, Election, Mutex, Session};
 use retcd_client::naming::{self, Endpoint, Endpoints, Update};
 use retcd_client::{Client, Config, Error, Get, Leasing, Mirror, Put, Txn, compare, key};
+use retcd_testkit::server_binary;
 
 use crate::client::fixture::member;
 
@@ -49,7 +50,7 @@ fn reason_of_naming(error: naming::Error) -> String {
 
 #[tokio::test]
 async fn the_first_release_is_kept() {
-    let member = member();
+    let member = member(&server_binary());
     let config = Config { endpoints: vec![member.endpoint()], ..Config::default() };
     let client = Client::new(&config).unwrap().with_timeout(Duration::from_secs(60));
 

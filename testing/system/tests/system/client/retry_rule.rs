@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_client::{Client, Delete, Error, Get, Put, Txn, key};
-use retcd_testkit::{Relay, RelayMode, server_binary, skip};
+use retcd_testkit::{Relay, RelayMode, skip};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::client::fixture::{
-    also_with_etcd, client, client_of, in_time, member, until_count, value,
+    client, client_of, in_time, member, test_each_server, until_count, value,
 };
-
-also_with_etcd!();
 
 /// The number of times a key was written.
 async fn version(client: &Client, name: &str) -> i64 {
@@ -46,9 +44,9 @@ fn with_lost_answer<'a, T: 'a>(
     Box::pin(in_time("a call whose answer was lost must end", both))
 }
 
-#[tokio::test]
-async fn a_write_is_never_sent_twice() {
-    let member = member();
+test_each_server!(a_write_is_never_sent_twice);
+async fn a_write_is_never_sent_twice(server: &Path) {
+    let member = member(server);
     let direct = client(&member);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
@@ -74,9 +72,9 @@ async fn a_write_is_never_sent_twice() {
     assert_eq!(version(&client, "warm").await, 1);
 }
 
-#[tokio::test]
-async fn a_read_is_sent_again() {
-    let member = member();
+test_each_server!(a_read_is_sent_again);
+async fn a_read_is_sent_again(server: &Path) {
+    let member = member(server);
     let direct = client(&member);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
@@ -92,7 +90,7 @@ async fn a_read_is_sent_again() {
     let reply = with_lost_answer(&proxy, read, until_count(&direct, "b", 1)).await.unwrap();
     assert_eq!(reply.kvs[0].value, "1");
 
-    if dies_of_cancelled_transactions(&server_binary()) {
+    if dies_of_cancelled_transactions(server) {
         skip("this server ends when a transaction that only reads is cancelled");
         return;
     }
@@ -105,9 +103,9 @@ async fn a_read_is_sent_again() {
     assert_eq!(reply.responses.len(), 1);
 }
 
-#[tokio::test]
-async fn a_write_that_was_not_sent_waits_for_a_connection() {
-    let member = member();
+test_each_server!(a_write_that_was_not_sent_waits_for_a_connection);
+async fn a_write_that_was_not_sent_waits_for_a_connection(server: &Path) {
+    let member = member(server);
     let proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
     client.put(Put::new("a", "1")).await.unwrap();
@@ -126,9 +124,9 @@ async fn a_write_that_was_not_sent_waits_for_a_connection() {
     assert!(version(&client, "a").await <= last);
 }
 
-#[tokio::test]
-async fn errors_say_whether_a_write_may_have_happened() {
-    let member = member();
+test_each_server!(errors_say_whether_a_write_may_have_happened);
+async fn errors_say_whether_a_write_may_have_happened(server: &Path) {
+    let member = member(server);
     let direct = client(&member);
     let mut proxy = Relay::start(&member.endpoint()).await;
     let client = client_of(&[proxy.endpoint()]);
