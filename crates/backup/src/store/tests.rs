@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use retcd_testkit::{Authority, BucketFaults, BucketServer, Relay};
+use retcd_testkit::{Authority, BucketFaults, BucketServer, Relay, skip_without};
 use tempfile::TempDir;
 
 use super::*;
@@ -325,8 +325,9 @@ async fn a_private_authority_is_trusted_if_it_is_named() {
     store.put(OBJECT, vec![1]).await.unwrap();
 
     let distrusting = with(&server, &[("AWS_ENDPOINT_URL", &url)]);
-    // A machine without any authority cannot even try.
-    let Ok(store) = Store::open_bucket("s3://bucket/etcd", &distrusting) else { return };
+    let Ok(store) = Store::open_bucket("s3://bucket/etcd", &distrusting) else {
+        return skip_without("the system's CA certificates");
+    };
     let put = tokio::time::timeout(Duration::from_secs(60), store.put(OBJECT, vec![1])).await;
     let error = put.unwrap().unwrap_err().to_string();
     assert!(error.contains("invalid peer certificate"), "{error}");

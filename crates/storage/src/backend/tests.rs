@@ -577,7 +577,7 @@ fn more_reads_than_the_lock_file_has_slots_for_wait_for_each_other() {
 #[test]
 fn pages_of_a_scan_do_not_stay_resident() {
     if !Path::new("/proc/self/smaps").exists() {
-        retcd_testkit::skip("the system does not tell what is resident");
+        retcd_testkit::skip_without("/proc/self/smaps");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

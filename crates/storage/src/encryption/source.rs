@@ -211,7 +211,7 @@ mod tests {
         use retcd_testkit::wait::{ensure, until_blocking};
 
         if io::stdin().is_terminal() {
-            return;
+            return retcd_testkit::skip("at a terminal a command has no process group of its own");
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         run(&format!("sleep 60 >/dev/null & echo $! >{}; exit 1", file.path().display()))

@@ -10,7 +10,8 @@ use retcd_client::{Put, Txn};
 use retcd_testkit::fixture::{client, enable_auth_with, etcdctl};
 use retcd_testkit::wait::{Deadline, until_blocking};
 use retcd_testkit::{
-    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, binary, real_etcd, server_binary,
+    Cluster, Console, Member, MemberPlan, Plan, TIMEOUT, binary, previous_etcd, real_etcd,
+    server_binary,
 };
 use serde_json::{Value, json};
 
@@ -307,12 +308,8 @@ async fn the_keys_of_etcd_are_listed_as_those_of_retcd() {
 
 #[test]
 fn every_user_gets_an_overview_and_a_missing_login_is_named() {
-    // Only `.ci/run full` builds etcd 3.6, which gives its status only to root.
-    let previous = std::env::var_os("ETCD_PREVIOUS").map(std::path::PathBuf::from);
-    if previous.is_none() {
-        retcd_testkit::skip("its part with etcd 3.6 needs ETCD_PREVIOUS");
-    }
-    let others = [real_etcd(), previous].into_iter().flatten().map(|dir| dir.join("etcd"));
+    // etcd 3.6 gives its status only to root.
+    let others = [real_etcd(), previous_etcd()].into_iter().flatten().map(|dir| dir.join("etcd"));
     for server in std::iter::once(server_binary()).chain(others) {
         let member = Member::start(&server, &[]);
         let tool = etcdctl(&member.endpoint());

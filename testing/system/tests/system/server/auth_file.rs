@@ -3,6 +3,7 @@
 use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::{
     Cluster, Member, MemberPlan, Plan, Process, Server, TIMEOUT, Tool, binary, files_with, http,
+    skip,
 };
 use tempfile::TempDir;
 
@@ -54,7 +55,7 @@ fn a_member_has_its_users_from_the_first_call_on_and_keeps_later_changes() {
 #[tokio::test]
 async fn a_member_refuses_clients_until_it_has_replaced_the_users_of_an_open_cluster() {
     if !is_ours() {
-        return;
+        return skip("etcd has no auth file");
     }
     let (dir, flag) = auth_file(USERS);
     let mut cluster = Cluster::start(Plan::new(3)).await;

@@ -18,7 +18,7 @@ use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
 use retcd_testkit::wait::in_time;
 use retcd_testkit::{
     Authority, Cluster, Fault, GrpcProxy, LeaseKeeper, MemberPlan, Plan, Process, Server, TIMEOUT,
-    last_release, real_etcd, server_binary,
+    last_release, real_etcd, server_binary, skip,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -232,7 +232,7 @@ async fn responses_keep_their_order_when_some_leases_are_gone() {
 #[tokio::test]
 async fn an_expired_lease_is_not_reported_as_gone_before_its_revocation() {
     if !is_ours() {
-        return;
+        return skip("etcd does not guarantee this");
     }
     let mut cluster = start(Plan::new(3), 2).await;
     let leader = cluster.leader().await;
@@ -327,7 +327,7 @@ async fn a_slow_apply_delays_neither_heartbeats_nor_renewals() {
 #[test]
 fn a_lock_of_the_store_on_the_thread_of_the_heartbeats_is_found() {
     if !(is_ours() && cfg!(debug_assertions)) {
-        return;
+        return skip("only a debug build of retcd has injected bugs");
     }
     let server = Server::new("default");
     let mut command = server.single_member(&server_binary());
@@ -367,8 +367,12 @@ async fn lease_outlives_etcd_leader(plan: Plan) -> Result<(), String> {
 }
 
 fn led_by_etcd() -> Option<Plan> {
+    if !is_ours() {
+        skip("the followers must be retcd");
+        return None;
+    }
     let etcd = MemberPlan::of(&real_etcd()?.join("etcd"));
-    Some(Plan::of(vec![etcd, MemberPlan::new(), MemberPlan::new()])).filter(|_| is_ours())
+    Some(Plan::of(vec![etcd, MemberPlan::new(), MemberPlan::new()]))
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use retcd_api::v3electionpb::{
 };
 use retcd_client::{Client, Txn, compare};
 use retcd_testkit::fixture::assert_status;
+use retcd_testkit::skip;
 use retcd_testkit::wait::in_time;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Channel;
@@ -248,8 +249,7 @@ async fn a_cancelled_campaign_deletes_its_key() {
 #[tokio::test]
 async fn a_candidate_whose_lease_is_revoked_does_not_win() {
     if !is_ours() {
-        // In etcd it wins.
-        return;
+        return skip("in etcd such a candidate wins");
     }
     let fixture = Fixture::start().await;
     let mut elections = Elections::connect(&fixture).await;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Member, Port, Process, Server, Tool, binary, server_binary, skip,
+    CLUSTER_TIMEOUT, Member, Port, Process, Server, Tool, binary, server_binary, skip_without,
 };
 use tempfile::TempDir;
 
@@ -34,7 +34,7 @@ fn memory_mlock_locks_only_used_pages() {
             Process::spawn(server.single_member(&server_binary()).arg("--memory-mlock"));
         process.expect("--memory-mlock: this process may lock", CLUSTER_TIMEOUT);
         assert_eq!(process.wait(CLUSTER_TIMEOUT).code(), Some(1));
-        skip("this process may not lock memory");
+        skip_without("root, or no limit on locked memory");
         return;
     }
     let mut member = Member::start(&server_binary(), &["--memory-mlock"]);

@@ -11,9 +11,9 @@ use retcd_api::etcdserverpb::{
 use retcd_api::v3lockpb::lock_client::LockClient;
 use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use retcd_client::{Client, Txn, compare};
-use retcd_testkit::TIMEOUT;
 use retcd_testkit::fixture::assert_status;
 use retcd_testkit::wait::in_time;
+use retcd_testkit::{TIMEOUT, skip};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -136,8 +136,7 @@ async fn a_cancelled_waiter_does_not_release_the_lock() {
 #[tokio::test]
 async fn a_call_that_is_cancelled_at_once_leaves_no_key() {
     if !is_ours() {
-        // In etcd the key of such a call remains until its lease expires.
-        return;
+        return skip("in etcd the key of such a call remains until its lease expires");
     }
     let fixture = Fixture::start().await;
     let mut first = locks(&fixture).await;
@@ -230,8 +229,7 @@ async fn an_unknown_lease_is_refused() {
 #[tokio::test]
 async fn waiters_survive_a_compaction() {
     if !is_ours() {
-        // In etcd a call fails if the compaction happens between its read of the queue and its watch.
-        return;
+        return skip("in etcd a compaction between the read and the watch fails the call");
     }
     let fixture = Fixture::start().await;
     let mut locks = locks(&fixture).await;

@@ -4,7 +4,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use retcd_testkit::{binary, skip, skip_without};
+use retcd_testkit::{binary, skip_without};
 use tempfile::TempDir;
 
 /// Their stories are short, write little, and meet no known failure. Choose others when the generator changes.
@@ -30,11 +30,7 @@ fn expect_success(args: &[&str]) -> String {
     for lack in
         said.lines().filter_map(|line| line.strip_prefix("skipped: stories or steps that need "))
     {
-        if lack.starts_with("root") {
-            skip(format_args!("needs {lack}"));
-        } else {
-            skip_without(lack);
-        }
+        skip_without(lack);
     }
     let mut logs = Vec::new();
     for dir in output.path().read_dir().into_iter().flatten().flatten() {
@@ -67,6 +63,7 @@ fn kept_stories_pass() {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../lifecycle/stories").read_dir().unwrap();
     let paths = files.map(|file| file.unwrap().path()).filter(|path| path.is_file());
     let paths: Vec<_> = paths.map(|path| path.display().to_string()).collect();
+    assert!(!paths.is_empty());
     let args: Vec<_> = ["replay"].into_iter().chain(paths.iter().map(String::as_str)).collect();
     let said = expect_success(&args);
     assert!(!said.contains("steps skipped"), "each step of a kept story must apply: {said}");
