@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
 mod client;
+mod embedded;
 mod etcd_formats;
 mod etcdctl;
 mod etcdutl;

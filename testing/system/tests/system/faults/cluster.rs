@@ -17,7 +17,8 @@ use retcd_testkit::{
 };
 use tokio::sync::Semaphore;
 
-/// The number of clusters that run at the same time in this process.
+/// The number of clusters that run at the same time under `cargo test`. Under nextest each test is
+/// a process, and a test group sets the limit.
 static CLUSTERS: Semaphore = Semaphore::const_new(2);
 
 /// The number of acknowledged writes that shows that a cluster works.
