@@ -169,6 +169,7 @@ async fn etcdctl(release: &Path, etcd: &Etcd, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "system tier: needs etcd"]
 fn etcd_commits_with_this_transport_as_half_of_its_quorum() {
     let Some(release) = real_etcd() else { return };
     run(async {
@@ -307,6 +308,7 @@ impl Leader {
 }
 
 #[test]
+#[ignore = "system tier: needs etcd"]
 fn etcd_follows_a_leader_behind_this_transport() {
     let Some(release) = real_etcd() else { return };
     run(async {
@@ -385,6 +387,7 @@ async fn put_many(etcd: &Etcd) {
 }
 
 #[test]
+#[ignore = "system tier: needs etcd"]
 fn etcd_sends_its_database_to_a_member_that_lags() {
     let Some(release) = real_etcd() else { return };
     run(async {

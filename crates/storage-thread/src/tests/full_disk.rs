@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::{Destination, recover};
 
 #[test]
+#[ignore = "system tier: needs root"]
 fn a_full_disk_delays_commits_and_nothing_is_lost() {
     small_disk(64, |dir| {
         let mut member = Fixture::start(&full_batch(1000));
@@ -53,6 +54,7 @@ fn a_full_disk_delays_commits_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "system tier: needs root"]
 fn a_compaction_on_a_full_disk_makes_space() {
     small_disk(96, |dir| {
         let mut member = Fixture::start(&full_batch(2));
@@ -77,6 +79,7 @@ fn a_compaction_on_a_full_disk_makes_space() {
 }
 
 #[test]
+#[ignore = "system tier: needs root"]
 fn a_database_without_space_is_refused_and_leaves_no_file() {
     small_disk(16, |_| {
         let member_dir = MemberDir::new();

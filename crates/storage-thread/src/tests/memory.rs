@@ -7,7 +7,7 @@ use super::fixture::{Fixture, MemberDir, full_batch, incoming, record};
 
 /// Exports and imports 200 MB within 32 MB of memory.
 #[test]
-#[ignore = "writes 600 MB; for a release build"]
+#[ignore = "system tier: writes 600 MB, and measures the memory of its process"]
 fn memory_does_not_grow_with_the_database() {
     const RECORDS: i64 = 200_000;
     const GROWTH_MAX_BYTES: u64 = 32 << 20;

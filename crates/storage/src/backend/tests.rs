@@ -576,8 +576,8 @@ fn more_reads_than_the_lock_file_has_slots_for_wait_for_each_other() {
 
 #[test]
 fn pages_of_a_scan_do_not_stay_resident() {
-    if !Path::new("/proc/self/smaps").exists() {
-        retcd_testkit::skip_without("/proc/self/smaps");
+    if !cfg!(target_os = "linux") {
+        retcd_testkit::skip("only Linux has /proc/self/smaps");
         return;
     }
     let dir = tempfile::tempdir().unwrap();

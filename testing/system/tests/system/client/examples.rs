@@ -1,21 +1,15 @@
 //! Every example runs.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use retcd_testkit::{Member, Process};
+use retcd_testkit::{Member, Process, binary};
 
 use crate::client::fixture::{TIMEOUT, member, test_each_server};
 
-/// `target/<profile>/examples`, where cargo puts them before it runs tests.
-fn examples_dir() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(2).unwrap().join("examples")
-}
-
 /// What an example prints.
 fn run(name: &str, member: &Member) -> String {
-    let mut command = Command::new(examples_dir().join(name));
+    let mut command = Command::new(binary(&format!("examples/{name}")));
     let mut process = Process::spawn(command.env("ETCD_ENDPOINT", member.endpoint()));
     let status = process.wait(TIMEOUT);
     let errors = String::from_utf8(process.stderr()).unwrap();

@@ -190,6 +190,7 @@ async fn five_members_300_ms_apart_do_so_with_mutual_tls() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 async fn a_stream_that_renews_one_lease_at_a_time_is_found() {
     if is_ours() {
         let mut cluster = start(with_mutant(Plan::new(3), "RenewOneAtATime"), 50).await;
@@ -382,6 +383,7 @@ async fn a_lease_outlives_the_last_renewal_of_an_etcd_leader() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 async fn followers_that_replace_an_etcd_leader_early_are_found() {
     let Some(plan) = led_by_etcd() else { return };
     // The bug shows only if the old leader stays for long, which depends on the moment of the cut.
