@@ -10,7 +10,7 @@ use super::DWELL;
 use crate::run::Run;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::stop::{Outcome, Stop, require};
-use crate::story::{Choice, Comeback, File, Kind, Moment, Outage, Pick, Picks, Program};
+use crate::story::{Choice, Comeback, File, Kind, Moment, Outage, Pick, Picks};
 
 impl Run {
     pub(super) async fn fail(&mut self, host: Pick, by: Outage) -> Outcome {
