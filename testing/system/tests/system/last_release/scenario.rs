@@ -10,7 +10,7 @@
 //! | `GET url`, `POST url body` | records status, content type and body |
 //! | `STATUS url` | a GET whose body is not recorded |
 //! | `! step` | the step fails. Any other must succeed with the last release, so that a script cannot rot unnoticed |
-//! | `interrupt step` | ends the command with SIGTERM after its first line |
+//! | `interrupt step` | ends the command with SIGTERM after its first line on stdout |
 //! | `until REGEX` | repeats the next step until it ends as expected and its output matches |
 //! | `let NAME REGEX` | `{NAME}` and `{NAME:decimal}` stand for the ID that the first group finds in the last output, which is masked |
 //! | `mask REGEX => TEXT` | replaces what varies between runs, in this paragraph. Equal lines that end in `…` count as one |
@@ -26,7 +26,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use regex::bytes::Regex;
-use retcd_testkit::wait::Deadline;
+use retcd_testkit::wait::{Deadline, ensure, until_blocking};
 use retcd_testkit::{Process, TIMEOUT};
 
 use super::difference::{Line, Observation, regex};
@@ -189,9 +189,11 @@ impl Run<'_> {
             (method @ ("GET" | "STATUS" | "POST"), rest) => return http(method, rest),
             ("interrupt", line) => {
                 let mut process = Process::spawn(&mut self.command(line));
-                process.expect("", TIMEOUT);
+                until_blocking(TIMEOUT, || {
+                    ensure(!process.stdout().is_empty() || process.ended().is_some(), "no output")
+                });
                 // After an error it ends by itself.
-                if !process.stdout().is_empty() {
+                if process.ended().is_none() {
                     process.terminate();
                 }
                 release::finish(process)
