@@ -16,6 +16,7 @@ mod threads;
 
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, FutureExt};
 use retcd_audit_log::AccessLog;
 use retcd_config::Config;
 use retcd_net::Bound;
@@ -304,11 +305,12 @@ impl Member {
         }
     }
 
-    fn until_stop<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let stop = self.stop.clone();
-        self.services
-            .node
-            .failures
-            .critical(async move { stop.run_until_cancelled(task).await.unwrap_or_default() })
+    /// The result is boxed, so that tokio's task code is compiled once instead of once per task.
+    fn until_stop(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
+        let task = self.stop.clone().run_until_cancelled_owned(task.boxed());
+        self.services.node.failures.critical(task.map(drop)).boxed()
     }
 }

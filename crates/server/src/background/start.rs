@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::FutureExt;
 use retcd_config::{AutoCompaction, Config, Gate};
 use retcd_state_machine::Reader;
 use retcd_storage::encryption::Keys;
@@ -137,12 +137,7 @@ impl Tasks<'_> {
     }
 
     fn until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.boxed_until_stop(task.boxed());
-    }
-
-    fn boxed_until_stop(&self, task: BoxFuture<'static, ()>) {
-        let stop = self.stop.clone();
-        self.spawn(async move { stop.run_until_cancelled(task).await.unwrap_or_default() });
+        self.spawn(self.stop.clone().run_until_cancelled_owned(task.boxed()).map(drop));
     }
 }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::grpc::{Body, Metadata};
 use retcd_ports::calls::{Call, Requests};
@@ -76,7 +77,7 @@ async fn execute_traced(
 /// Calls the function of a unary method.
 ///
 /// The futures of rare or large methods are boxed: the largest unboxed one determines the size of every call's future,
-/// which is moved when HTTP/2 spawns the call.
+/// which is moved when HTTP/2 spawns the call. As trait objects they are not inlined here either.
 async fn unary(
     rpc: Rpc,
     services: &Services,
@@ -90,51 +91,51 @@ async fn unary(
         Rpc::Range => kv::range(services, metadata, message).await,
         Rpc::Txn => kv::txn(services, metadata, message).await,
         Rpc::DeleteRange => kv::delete_range(services, metadata, message).await,
-        Rpc::Compact => Box::pin(kv::compact(services, metadata, message)).await,
+        Rpc::Compact => kv::compact(services, metadata, message).boxed().await,
         Rpc::LeaseGrant => lease::grant(services, metadata, message).await,
         Rpc::LeaseRevoke => lease::revoke(services, metadata, message).await,
-        Rpc::LeaseTimeToLive => Box::pin(lease::time_to_live(services, metadata, message)).await,
-        Rpc::LeaseLeases => Box::pin(lease::leases(services, metadata)).await,
-        Rpc::MemberAdd => Box::pin(cluster::member_add(services, metadata, message)).await,
-        Rpc::AddObserver => Box::pin(cluster::add_observer(services, metadata, message)).await,
-        Rpc::JoinToken => Box::pin(admission::join_token(services, metadata, message)).await,
-        Rpc::Redundancy => Box::pin(inspection::redundancy(services, metadata)).await,
-        Rpc::Migration => Box::pin(migration::state(services, metadata)).await,
-        Rpc::Overview => Box::pin(overview::overview(services, metadata, message)).await,
-        Rpc::Kinds => Box::pin(inspection::kinds(services, metadata)).await,
-        Rpc::Search => Box::pin(inspection::search(services, metadata, message)).await,
-        Rpc::Decode => Box::pin(values::decode(services, metadata, message)).await,
-        Rpc::Limits => Box::pin(limits::list(services, metadata)).await,
-        Rpc::SetLimit => Box::pin(limits::set(services, metadata, message)).await,
-        Rpc::MemberRemove => Box::pin(cluster::member_remove(services, metadata, message)).await,
-        Rpc::MemberUpdate => Box::pin(cluster::member_update(services, metadata, message)).await,
-        Rpc::MemberList => Box::pin(cluster::member_list(services, metadata, message)).await,
-        Rpc::MemberPromote => Box::pin(cluster::member_promote(services, metadata, message)).await,
-        Rpc::Alarm => Box::pin(maintenance::alarm(services, metadata, message)).await,
+        Rpc::LeaseTimeToLive => lease::time_to_live(services, metadata, message).boxed().await,
+        Rpc::LeaseLeases => lease::leases(services, metadata).boxed().await,
+        Rpc::MemberAdd => cluster::member_add(services, metadata, message).boxed().await,
+        Rpc::AddObserver => cluster::add_observer(services, metadata, message).boxed().await,
+        Rpc::JoinToken => admission::join_token(services, metadata, message).boxed().await,
+        Rpc::Redundancy => inspection::redundancy(services, metadata).boxed().await,
+        Rpc::Migration => migration::state(services, metadata).boxed().await,
+        Rpc::Overview => overview::overview(services, metadata, message).boxed().await,
+        Rpc::Kinds => inspection::kinds(services, metadata).boxed().await,
+        Rpc::Search => inspection::search(services, metadata, message).boxed().await,
+        Rpc::Decode => values::decode(services, metadata, message).boxed().await,
+        Rpc::Limits => limits::list(services, metadata).boxed().await,
+        Rpc::SetLimit => limits::set(services, metadata, message).boxed().await,
+        Rpc::MemberRemove => cluster::member_remove(services, metadata, message).boxed().await,
+        Rpc::MemberUpdate => cluster::member_update(services, metadata, message).boxed().await,
+        Rpc::MemberList => cluster::member_list(services, metadata, message).boxed().await,
+        Rpc::MemberPromote => cluster::member_promote(services, metadata, message).boxed().await,
+        Rpc::Alarm => maintenance::alarm(services, metadata, message).boxed().await,
         Rpc::Status => maintenance::status(services, metadata).await,
-        Rpc::Hash => Box::pin(maintenance::hash(services, metadata)).await,
-        Rpc::HashKv => Box::pin(maintenance::hash_kv(services, metadata, message)).await,
-        Rpc::MoveLeader => Box::pin(maintenance::move_leader(services, metadata, message)).await,
+        Rpc::Hash => maintenance::hash(services, metadata).boxed().await,
+        Rpc::HashKv => maintenance::hash_kv(services, metadata, message).boxed().await,
+        Rpc::MoveLeader => maintenance::move_leader(services, metadata, message).boxed().await,
         Rpc::TransferLeadership => {
-            Box::pin(maintenance::transfer_leadership(services, metadata, message)).await
+            maintenance::transfer_leadership(services, metadata, message).boxed().await
         }
-        Rpc::Downgrade => Box::pin(maintenance::downgrade(services, metadata, message)).await,
-        Rpc::Defragment => Box::pin(maintenance::defragment(services, metadata)).await,
+        Rpc::Downgrade => maintenance::downgrade(services, metadata, message).boxed().await,
+        Rpc::Defragment => maintenance::defragment(services, metadata).boxed().await,
         Rpc::HealthCheck => services.health.check(&decode(message)?),
-        Rpc::Children => Box::pin(inspection::children(services, metadata, message)).await,
-        Rpc::Usage => Box::pin(inspection::usage(services, metadata, message)).await,
-        Rpc::History => Box::pin(inspection::history(services, metadata, message)).await,
-        Rpc::Locks => Box::pin(inspection::locks(services, metadata, message)).await,
-        Rpc::Members => Box::pin(inspection::members(services, metadata)).await,
-        Rpc::Load => Box::pin(inspection::load(services, metadata)).await,
+        Rpc::Children => inspection::children(services, metadata, message).boxed().await,
+        Rpc::Usage => inspection::usage(services, metadata, message).boxed().await,
+        Rpc::History => inspection::history(services, metadata, message).boxed().await,
+        Rpc::Locks => inspection::locks(services, metadata, message).boxed().await,
+        Rpc::Members => inspection::members(services, metadata).boxed().await,
+        Rpc::Load => inspection::load(services, metadata).boxed().await,
         Rpc::Rules => inspection::rules(services, metadata).await,
         Rpc::HealthList => Ok(services.health.list()),
-        Rpc::Lock => Box::pin(lock::lock(services, metadata, message)).await,
-        Rpc::Unlock => Box::pin(lock::unlock(services, metadata, message)).await,
-        Rpc::Campaign => Box::pin(election::campaign(services, metadata, message)).await,
-        Rpc::Proclaim => Box::pin(election::proclaim(services, metadata, message)).await,
-        Rpc::Leader => Box::pin(election::leader(services, metadata, message)).await,
-        Rpc::Resign => Box::pin(election::resign(services, metadata, message)).await,
+        Rpc::Lock => lock::lock(services, metadata, message).boxed().await,
+        Rpc::Unlock => lock::unlock(services, metadata, message).boxed().await,
+        Rpc::Campaign => election::campaign(services, metadata, message).boxed().await,
+        Rpc::Proclaim => election::proclaim(services, metadata, message).boxed().await,
+        Rpc::Leader => election::leader(services, metadata, message).boxed().await,
+        Rpc::Resign => election::resign(services, metadata, message).boxed().await,
         Rpc::AuthEnable
         | Rpc::AuthDisable
         | Rpc::AuthStatus
@@ -151,9 +152,7 @@ async fn unary(
         | Rpc::RoleList
         | Rpc::RoleDelete
         | Rpc::RoleGrantPermission
-        | Rpc::RoleRevokePermission => {
-            Box::pin(auth::unary(rpc, services, metadata, message)).await
-        }
+        | Rpc::RoleRevokePermission => auth::unary(rpc, services, metadata, message).boxed().await,
         Rpc::RangeStream
         | Rpc::Watch
         | Rpc::LeaseKeepAlive
