@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the system tier: this package's tests, and the unit tests marked `#[ignore]`.
+# Runs the system tier: this package's tests, those of two test tools, and all ignored unit tests.
 # usage: testing/system/run.sh
 #
 # First gets the releases of etcd and retcd that the tests compare with. A test that lacks a program
@@ -13,6 +13,7 @@ cd "$(dirname "$0")/../.."
 programs=$(interop/programs.sh)
 eval "$programs"
 workspace=(--workspace --locked --features system)
+targets=(--test system --bin etcd-bench --bin etcd-lifecycle)
 cargo build "${workspace[@]}" --all-targets
 SKIPPED_TESTS=$(mktemp)
 trap 'rm "$SKIPPED_TESTS"' EXIT
@@ -21,12 +22,12 @@ export SKIPPED_TESTS PROGRAMS_ARE_BUILT=1
 code=0
 if provide cargo-nextest=0.9.132 cargo-nextest; then
   cargo nextest run "${workspace[@]}" --lib --run-ignored only || code=1
-  cargo nextest run "${workspace[@]}" --test system || code=1
+  cargo nextest run "${workspace[@]}" "${targets[@]}" || code=1
 else
   echo "running the same tests with cargo test, which takes longer" >&2
   # One of them measures the memory of its process.
   cargo test "${workspace[@]}" --lib --no-fail-fast -- --ignored --test-threads 1 || code=1
-  cargo test "${workspace[@]}" --test system || code=1
+  cargo test "${workspace[@]}" --no-fail-fast "${targets[@]}" || code=1
 fi
 if [ -s "$SKIPPED_TESTS" ]; then
   printf '\nThese tests count as passed above, but did not run, or ran only in part:\n'

@@ -70,6 +70,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 8, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "system tier: compresses several large databases"]
     fn no_copy_is_larger_than_its_source(
         phases in prop::collection::vec((0..5_u8, 100..MANY), 1..4),
         dropped_step in 2..50_usize,
