@@ -146,7 +146,8 @@ impl Response {
 /// curl is not installed, or the body is not text.
 pub fn curl(url: &str, args: &[&str]) -> Result<Response, String> {
     // `--include` would append trailers to the body.
-    let output = curl_command(args).args(["--dump-header", "/dev/stderr", url]).output();
+    let output =
+        curl_command(args).args(["--show-error", "--dump-header", "/dev/stderr", url]).output();
     let output = output.expect("curl is installed");
     if !output.status.success() {
         return Err(format!("curl {args:?} {url}: {}", String::from_utf8_lossy(&output.stderr)));
@@ -158,7 +159,7 @@ pub fn curl(url: &str, args: &[&str]) -> Result<Response, String> {
 /// A curl command with a time limit, and without a proxy or a progress meter.
 pub fn curl_command(args: &[&str]) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--noproxy", "*"]);
+    command.args(["--silent", "--noproxy", "*"]);
     command.args(["--max-time", &CLUSTER_TIMEOUT.as_secs().to_string()]).args(args);
     command
 }
