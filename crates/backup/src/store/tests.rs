@@ -312,6 +312,7 @@ async fn proxies_are_used_by_the_usual_variables() {
 }
 
 #[tokio::test]
+#[ignore = "system tier: needs the system's CA certificates"]
 async fn a_private_authority_is_trusted_if_it_is_named() {
     let authority = Authority::new();
     authority.sign("store", &["127.0.0.1"]);

@@ -47,8 +47,8 @@ impl Client {
     }
 
     /// Makes a call and returns its response.
-    fn call(&mut self, path: &str, body: &Value) -> Value {
-        self.send(path, &body.to_string());
+    fn call(&mut self, path: &str, body: &str) -> Value {
+        self.send(path, body);
         let head = self.head();
         let length = head.iter().find_map(|field| field.strip_prefix("Content-Length: "));
         let length = length.and_then(|length| length.parse().ok()).expect("a length");
@@ -76,8 +76,9 @@ impl Watch {
     /// The next response.
     fn next(&mut self) -> Value {
         loop {
-            if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.text.drain(..=end).collect();
+            if let Some(end) = memchr::memchr(b'\n', &self.text) {
+                let rest = self.text.split_off(end + 1);
+                let line = std::mem::replace(&mut self.text, rest);
                 let mut line: Value = serde_json::from_slice(&line).expect("lines are JSON");
                 return line["result"].take();
             }
@@ -119,7 +120,7 @@ fn a_slow_watch_delays_no_other_and_loses_no_event() {
     let mut slow = Watch::open(&member, &all);
     let mut others = [Watch::open(&member, &all), Watch::open(&member, &json!({"key": "aw=="}))];
     let mut writer = Client::connect(&member);
-    let put = json!({"key": "aw==", "value": "AAAA".repeat(VALUE_BYTES / 3)});
+    let put = json!({"key": "aw==", "value": "AAAA".repeat(VALUE_BYTES / 3)}).to_string();
     let (mut before, mut most) = (0, 0);
     for revision in 2..PUTS + 2 {
         let begun = Instant::now();
@@ -169,7 +170,7 @@ fn an_idle_watch_needs_little_memory() {
     let each = (anonymous_bytes(&mut member).saturating_sub(before)) / WATCHES;
     assert!(each <= 20_000, "{each} bytes for each watch");
     assert!(before > empty, "the measurement sees the watches");
-    let put = json!({"key": format!("{:04}", 2 * WATCHES - 1)});
+    let put = json!({"key": format!("{:04}", 2 * WATCHES - 1)}).to_string();
     Client::connect(&member).call("/v3/kv/put", &put);
     let last = watches.last_mut().expect("they are open");
     assert_eq!(last.revisions(), [2]);
