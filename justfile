@@ -55,7 +55,7 @@ client-cost:
 # Tests whole lifetimes of clusters against a release build: `just lifecycle run --for 10m`. docs/internals/lifecycle.md is the manual.
 lifecycle *ARGS:
     cargo build --release --locked --bins
-    eval "$(interop/programs.sh all)" && target/release/etcd-lifecycle {{ARGS}}
+    programs=$(interop/programs.sh all) && eval "$programs" && target/release/etcd-lifecycle {{ARGS}}
 
 # Runs one simulated cluster and prints its trace.
 sim SEED:

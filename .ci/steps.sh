@@ -33,9 +33,15 @@ finish() {
   [ "$code" = 0 ] || { echo "== $1 failed with exit code $code"; exit 1; }
 }
 
+# Stops the current step and all jobs, and prints the jobs' output, which may show another failure.
 stop_jobs() {
-  local pid
-  for pid in "${jobs[@]}"; do kill -- "-$pid" 2>/dev/null || true; done
+  local job
+  for job in "${!jobs[@]}"; do
+    kill -- "-${jobs[$job]}" 2>/dev/null || true
+    printf '\n== Output of the job %s so far\n' "$job"
+    cat "$logs/$job"
+  done
+  pkill -P $$ 2>/dev/null || true
 }
 
 # record begin|end ID [NAME]: adds an event for `print_times`.

@@ -12,6 +12,7 @@
 # fails the script if CI is set.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
+[[ $* =~ ^(all)?$ ]] || { echo "usage: $0 [all]" >&2; exit 2; }
 # shellcheck source=packaging/cache.sh
 . packaging/cache.sh
 is_complete=true
@@ -20,10 +21,10 @@ is_complete=true
 program() {
   local entry
   [ -z "${!1:-}" ] || return 0
-  if entry=$(cached "${@:3}"); then
+  if entry=$(cached "${@:3}") && [ -e "$entry/$2" ]; then
     printf 'export %s=%q\n' "$1" "$entry/$2"
   else
-    echo "$3 is unavailable, so $1 is not set" >&2
+    echo "$3 is unavailable, so $1 is not set${entry:+; delete the damaged $entry}" >&2
     is_complete=false
   fi
 }
@@ -47,6 +48,7 @@ distribution=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release 2>/dev/null)
 package() { program "$1" "usr/bin/$3" "$2-$distribution" unpack_package "$2"; }
 
 build_retcd() ( # COMMIT DIRECTORY
+  git cat-file -e "$1" || { echo "this clone lacks the last release; run git fetch --unshallow"; exit 1; }
   echo "building retcd ${1:0:7}"
   mkdir "$2"/{source,bin} && git archive "$1" | tar x -C "$2/source" && cd "$2/source" &&
     CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 \

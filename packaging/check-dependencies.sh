@@ -13,5 +13,6 @@ cargo-deny --locked --workspace check licenses sources
 if report=$(GIT_TERMINAL_PROMPT=0 timeout 20 cargo-deny fetch db 2>&1); then
   cargo-deny --locked --workspace check --disable-fetch advisories
 else
-  echo "skipped: advisories, because RustSec's database cannot be fetched: ${report:-no answer within 20 seconds}"
+  echo "${report:-no answer within 20 seconds}"
+  echo "skipped: advisories, because RustSec's database cannot be fetched" | tee -a "${SKIPPED_TESTS:-/dev/null}"
 fi

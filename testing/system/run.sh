@@ -15,9 +15,9 @@ eval "$programs"
 workspace=(--workspace --locked --features system)
 targets=(--test system --bin etcd-bench --bin etcd-lifecycle)
 cargo build "${workspace[@]}" --all-targets
-SKIPPED_TESTS=$(mktemp)
-trap 'rm "$SKIPPED_TESTS"' EXIT
-export SKIPPED_TESTS PROGRAMS_ARE_BUILT=1
+scratch=$(mktemp)
+trap 'rm "$scratch"; pkill -P $$ 2>/dev/null || true' EXIT
+export SKIPPED_TESTS=${SKIPPED_TESTS:-$scratch} PROGRAMS_ARE_BUILT=1
 
 code=0
 if provide cargo-nextest=0.9.132 cargo-nextest; then
@@ -30,7 +30,7 @@ else
   cargo test "${workspace[@]}" --no-fail-fast "${targets[@]}" || code=1
 fi
 if [ -s "$SKIPPED_TESTS" ]; then
-  printf '\nThese tests count as passed above, but did not run, or ran only in part:\n'
+  printf '\nSkipped, in whole or in part; the runner counts such tests as passed:\n'
   sort -u "$SKIPPED_TESTS"
 fi
 exit $code
