@@ -145,9 +145,10 @@ impl Response {
 /// # Panics
 /// curl is not installed, or the body is not text.
 pub fn curl(url: &str, args: &[&str]) -> Result<Response, String> {
+    let mut command = curl_command(&["--show-error", "--max-time"]);
+    command.arg(CLUSTER_TIMEOUT.as_secs().to_string()).args(args);
     // `--include` would append trailers to the body.
-    let output =
-        curl_command(args).args(["--show-error", "--dump-header", "/dev/stderr", url]).output();
+    let output = command.args(["--dump-header", "/dev/stderr", url]).output();
     let output = output.expect("curl is installed");
     if !output.status.success() {
         return Err(format!("curl {args:?} {url}: {}", String::from_utf8_lossy(&output.stderr)));
@@ -156,11 +157,10 @@ pub fn curl(url: &str, args: &[&str]) -> Result<Response, String> {
     Ok(Response { body: String::from_utf8(output.stdout).expect("the body is text"), ..head })
 }
 
-/// A curl command with a time limit, and without a proxy or a progress meter.
+/// A curl command without a proxy, output buffering or a time limit, as streams need it.
 pub fn curl_command(args: &[&str]) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--noproxy", "*"]);
-    command.args(["--max-time", &CLUSTER_TIMEOUT.as_secs().to_string()]).args(args);
+    command.args(["--silent", "--no-buffer", "--noproxy", "*"]).args(args);
     command
 }
 

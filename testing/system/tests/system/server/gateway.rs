@@ -47,7 +47,7 @@ fn call(member: &Member, path: &str, body: &Value) -> Value {
 
 /// Starts a curl that prints each line of a stream when it arrives.
 fn open_stream(member: &Member, path: &str, args: &[&str]) -> Process {
-    Process::spawn(http::curl_command(args).arg("--no-buffer").arg(url(member, path)))
+    Process::spawn(http::curl_command(args).arg(url(member, path)))
 }
 
 /// The next line of a stream.
