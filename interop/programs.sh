@@ -56,7 +56,7 @@ build_retcd() ( # COMMIT DIRECTORY
   mkdir "$2"/{source,bin} && git archive "$1" | tar x -C "$2/source" && cd "$2/source" &&
     CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 \
       cargo build --quiet --locked --target-dir target --package retcd-etcd \
-      --config=profile.dev.package.{bcrypt,blowfish,crc32c}.opt-level=1 &&
+      --config=profile.dev.package.{bcrypt,blowfish,crc32c}.opt-level=2 &&
     mv target/debug/{etcd,etcdctl,etcdutl} ../bin && cd .. && rm -r source
 )
 
