@@ -45,16 +45,9 @@ fn expect_success(args: &[&str]) -> String {
 
 #[test]
 fn fixed_seeds_pass() {
-    std::thread::scope(|scope| {
-        for seed in SEEDS {
-            let seed = format!("--seed={seed}");
-            let run = move || expect_success(&["run", "--stories=1", "--shrink-for=0s", &seed]);
-            std::thread::Builder::new()
-                .name("fixed_seeds_pass".to_owned())
-                .spawn_scoped(scope, run)
-                .unwrap();
-        }
-    });
+    for seed in SEEDS {
+        expect_success(&["run", "--stories=1", "--shrink-for=0s", &format!("--seed={seed}")]);
+    }
 }
 
 #[test]
