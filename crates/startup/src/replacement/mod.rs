@@ -7,7 +7,8 @@
 //! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
 //! in the data directory stores the plan until the member has caught up; after a crash at any step the next start resumes it.
 //!
-//! Damage is detected elsewhere, and reported through [`damage`](retcd_storage_thread::damage). This module only sees its description.
+//! Damage is detected elsewhere, and reported through [`damage`].
+//! This module only sees its description.
 
 mod before_start;
 mod history;
