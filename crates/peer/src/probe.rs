@@ -55,7 +55,7 @@ enum Error {
 
 struct Measured {
     round_trip: Duration,
-    /// The absolute offset between the peer's clock and the local clock.
+    /// A lower bound of the offset between the peer's clock and the local clock.
     drift: Duration,
 }
 
@@ -113,9 +113,16 @@ async fn probe(
     }
     let health: Health = serde_json::from_slice(answer.body()).map_err(|_| Error::Unreadable)?;
     let theirs = time::parse_rfc3339(&health.now).filter(|_| health.ok).ok_or(Error::Unreadable)?;
-    let ours = sent_at + round_trip / 2;
-    let drift = theirs.duration_since(ours).unwrap_or_else(|behind| behind.duration());
-    Ok(Measured { round_trip, drift })
+    Ok(Measured { round_trip, drift: minimum_drift(sent_at, round_trip, theirs) })
+}
+
+/// The peer may have read its clock at any time during the round trip, for example after a pause.
+/// Only the distance from that interval proves a drift.
+fn minimum_drift(sent_at: SystemTime, round_trip: Duration, theirs: SystemTime) -> Duration {
+    match theirs.duration_since(sent_at) {
+        Ok(ahead) => ahead.saturating_sub(round_trip),
+        Err(behind) => behind.duration(),
+    }
 }
 
 /// Records the result of a probe. Returns whether a warning was logged.
@@ -149,5 +156,17 @@ fn note(peer: &Peer, measured: Result<Measured, Error>, may_warn: bool) -> bool 
             }
             may_warn
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_time_outside_the_round_trip_is_a_drift() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let drift = |theirs| minimum_drift(at(100), Duration::from_secs(4), at(theirs)).as_secs();
+        assert_eq!([97, 100, 102, 104, 106].map(drift), [3, 0, 0, 0, 2]);
     }
 }
