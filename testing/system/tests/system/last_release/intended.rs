@@ -1,5 +1,6 @@
-//! The intended differences from the last release. An entry is for the correction of a wrong or unsafe result, which also
-//! stands in the changelog, or for a list that may grow. An entry that no longer applies fails its test, so every release empties the table.
+//! The intended differences from the last release. An entry is for the correction of a wrong or
+//! unsafe result, which also stands in the changelog, or for a list that may grow. An entry that no
+//! longer applies fails its test, so every release empties the table.
 
 /// The test that observes a difference.
 #[derive(Clone, Copy, PartialEq, Eq)]
