@@ -40,7 +40,7 @@ async fn initial_corrupt_check_prevents_the_start() {
 async fn the_periodic_check_raises_an_alarm() {
     let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
     let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
-    expect_alarm(&mut cluster, corrupt).await;
+    expect_alarm(&mut cluster, corrupt, &[]).await;
 }
 
 #[tokio::test]
@@ -49,7 +49,7 @@ async fn a_mixed_cluster_raises_the_alarm_without_a_flag() {
     let ours = MemberPlan::of(&server_binary()).with_args(&["--self-heal=false"]);
     let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, ours])).await;
     corrupt(&mut cluster, 2).await;
-    expect_alarm(&mut cluster, 2).await;
+    expect_alarm(&mut cluster, 2, &[]).await;
 }
 
 /// Once at its start, and once by the alarm of the leader.
@@ -83,7 +83,9 @@ async fn the_compact_hash_check_raises_an_alarm() {
     let now = kv.range(RangeRequest { key: "k".into(), ..Default::default() }).await.unwrap();
     let revision = now.into_inner().header.unwrap().revision;
     kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
-    expect_alarm(&mut cluster, corrupt).await;
+    // The healthy follower has no comparable hash while it compacts. A check at that moment finds
+    // no majority, and raises an alarm for the member ID 0.
+    expect_alarm(&mut cluster, corrupt, &[0]).await;
 }
 
 #[tokio::test]
@@ -149,11 +151,15 @@ pub(crate) fn change_value(database: &Path) {
     backend.commit(&Batch { records, ..Batch::default() }).unwrap();
 }
 
-/// Waits for an alarm of this member only, after which writes are refused.
-async fn expect_alarm(cluster: &mut Cluster, corrupt: usize) {
+/// Waits for an alarm of this member, after which writes are refused. Any other alarm must have one
+/// of the `tolerated_ids`.
+async fn expect_alarm(cluster: &mut Cluster, corrupt: usize, tolerated_ids: &[u64]) {
     let leader = cluster.leader().await;
     let expected = AlarmMember { member_id: cluster.id(corrupt), alarm: AlarmType::Corrupt as i32 };
-    cluster.until("an alarm", async |it| alarms(it, leader).await == [expected]).await;
+    cluster.until("an alarm", async |it| alarms(it, leader).await.contains(&expected)).await;
+    let mut raised = alarms(cluster, leader).await;
+    raised.retain(|alarm| !tolerated_ids.contains(&alarm.member_id));
+    assert_eq!(raised, [expected]);
     let mut kv = KvClient::new(cluster.channel(leader));
     let put = PutRequest { key: "k".into(), ..Default::default() };
     assert_eq!(kv.put(put).await.unwrap_err().message(), "etcdserver: corrupt cluster");
