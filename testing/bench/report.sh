@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures every figure of docs/reference/performance.md. Run it on an idle host.
+# Measures the servers' figures in docs/reference/performance.md. Run it on an idle host.
 # usage: [PROGRAMS=target/release] testing/bench/report.sh PATH-OF-ETCD
 set -euo pipefail
 etcd=${1:?usage: testing/bench/report.sh PATH-OF-ETCD} programs=${PROGRAMS:-target/release}

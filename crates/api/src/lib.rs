@@ -118,6 +118,11 @@ pub const ETCD_VERSION: &str = "3.7.4";
 pub const CLUSTER_VERSION: &str = "3.7.0";
 /// The API version that goes with [`ETCD_VERSION`].
 pub const API_VERSION: &str = "3.7";
+/// The service name for which a member's gRPC health check confirms that it can serve linearizable
+/// calls. etcd members return `NotFound`.
+pub const QUORUM_SERVICE: &str = "retcd.quorum";
+/// The cancel reason of a watch whose history the cluster no longer has.
+pub const RESTORED_REASON: &str = "the cluster was restored or replaced";
 /// The release of this project.
 pub const RETCD_VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -1,6 +1,5 @@
 //! Attempts of a call: deadline, login, and what is sent again after a failure.
 
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,34 +10,60 @@ use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tokio::time::Instant;
 
-use crate::balancer::Connection;
-use crate::channel::Channel;
+use crate::backoff::{BACKOFF, jittered};
+use crate::balancer::{Pick, Route};
 use crate::error::{Failure, internal};
-use crate::http2::{Call, FRAME_BYTES, First, Metadata, Payload, Reading, Request};
-use crate::identity::{Credentials, User, is_about_token};
+use crate::http2::{
+    Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
+};
+use crate::identity::{Credentials, Identity, User, is_about_token};
 use crate::responses::Responses;
-use crate::{Client, ConnectFailureKind, Error};
+use crate::{Client, Error};
 
 /// Answers of `Unavailable` after which a call fails; as in etcd's client.
 const UNAVAILABLE_MAX: usize = 100;
-/// Pause before a call is repeated, plus or minus a tenth, so that many clients do not repeat at once.
-pub(crate) const BACKOFF: Duration = Duration::from_millis(25);
-/// Pause once every endpoint has refused the connection.
-const UNCONNECTED_BACKOFF: Duration = Duration::from_millis(250);
-
-/// Whether a call may be repeated.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retry {
-    /// Idempotent: repeated also when the answer was lost.
-    Repeatable,
-    /// Repeated only while the request certainly was not sent: it might have been applied.
-    Once,
-}
-
-/// Repeats of a call that was refused because users or roles have changed meanwhile (`AuthOldRevision`).
+/// Lost attempts after which a read stays at its member. The read itself may stall members.
+const FAILOVERS_MAX: usize = 3;
+/// Retries of a call that was refused because users or roles have changed (`AuthOldRevision`).
 const REPEATS_MAX: usize = 10;
 /// Logins of one call after which a refused token is an error.
 const LOGINS_MAX: usize = 3;
+
+const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+/// The repeatable methods that go through Raft.
+const PROPOSALS: [&str; 3] =
+    [AUTHENTICATE, "/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseRevoke"];
+
+/// When a call is retried. Every call is if its request was certainly not sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// Not otherwise: the request might have been applied.
+    Once,
+    /// Also after `NoLeader`, which a member returns for a KV write only before it proposes it.
+    Write,
+    /// Also after a lost response or `Unavailable`.
+    Idempotent,
+    /// Also while the call is still pending at an unhealthy member, which may run it much later.
+    Repeatable,
+    /// As `Repeatable`, for a stream whose reader reopens it whenever it breaks.
+    Watch,
+}
+
+/// The connection and the options of one attempt.
+pub(crate) struct Attempt {
+    pub(crate) connection: Arc<Connection>,
+    /// See [`Route::position`].
+    pub(crate) position: usize,
+    failover: Failover,
+    needs_leader: bool,
+}
+
+impl Attempt {
+    /// An attempt on this very connection.
+    pub(crate) fn pinned(connection: Arc<Connection>) -> Self {
+        Attempt { connection, position: 0, failover: Failover::Never, needs_leader: false }
+    }
+}
 
 impl Client {
     /// Calls the method at `path` until there is an answer, or none can be expected.
@@ -59,16 +84,24 @@ impl Client {
         message: &dyn Payload,
     ) -> Result<Bytes, Error> {
         self.check_size(message.size() - FRAME_BYTES)?;
-        let reading = Reading::Whole { size_max: self.response_bytes_max };
-        let send = |channel: Channel| {
-            let metadata = self.metadata(self.timeout);
-            async move {
-                let metadata = &metadata;
-                let request = Request { path, metadata, message, is_complete: true, reading };
-                channel.open(request).await?.end().await
-            }
+        self.attempt(retry, None, |attempt| self.send(attempt, path, message)).await
+    }
+
+    /// Makes one attempt of a unary call.
+    pub(crate) async fn send(
+        &self,
+        attempt: Attempt,
+        path: &'static str,
+        message: &dyn Payload,
+    ) -> Result<Bytes, Failure> {
+        let metadata = &self.metadata(&attempt, self.timeout);
+        let failover = match attempt.failover {
+            Failover::UntilAnswered if PROPOSALS.contains(&path) => Failover::Proposal,
+            failover => failover,
         };
-        self.attempt(retry, send).await
+        let reading = Reading::Whole { size_max: self.response_bytes_max };
+        let request = Request { path, metadata, message, is_complete: true, reading, failover };
+        attempt.connection.open(request).await?.end().await
     }
 
     /// Calls a method whose answer is a stream, once the server has begun to answer.
@@ -93,54 +126,45 @@ impl Client {
         reading: Reading,
     ) -> Result<Call, Error> {
         self.check_size(message.size() - FRAME_BYTES)?;
-        let send = |channel: Channel| {
-            let metadata = self.metadata(timeout);
-            async move {
-                let metadata = &metadata;
-                let request = Request { path, metadata, message, is_complete: true, reading };
-                let call = channel.open(request).await?;
-                call.head().await?;
-                Ok(call)
-            }
+        let send = |attempt: Attempt| async move {
+            let (metadata, failover) = (&self.metadata(&attempt, timeout), attempt.failover);
+            let request = Request { path, metadata, message, is_complete: true, reading, failover };
+            let call = attempt.connection.open(request).await?;
+            call.head().await?;
+            Ok(call)
         };
-        self.attempt(retry, send).await
+        self.attempt(retry, None, send).await
     }
 
-    /// Opens a stream in both directions, which begins with these requests. Returns once the server has begun to answer.
-    /// There is no deadline: streams outlive the call that opens them.
-    pub(crate) async fn exchange_streams<Req: Message, Resp: Message + Default>(
-        &self,
-        path: &'static str,
-        first: &[Req],
-    ) -> Result<Responses<Resp>, Error> {
-        self.attempt(Retry::Repeatable, |channel| self.open_streams(channel, path, first)).await
-    }
-
-    /// Makes one attempt to open a stream in both directions.
+    /// Makes one attempt to open a bidirectional stream with these first requests. Returns once the
+    /// server has sent its headers. The stream has no deadline.
     pub(crate) async fn open_streams<Req: Message, Resp: Message + Default>(
         &self,
-        channel: Channel,
+        attempt: &Attempt,
         path: &'static str,
         first: &[Req],
     ) -> Result<Responses<Resp>, Failure> {
-        let (metadata, message) = (&self.metadata(None), &First(first));
+        let (metadata, failover) = (&self.metadata(attempt, None), attempt.failover);
+        let message = &First(first);
         let reading = Reading::Messages { size_max: self.response_bytes_max };
-        let request = Request { path, metadata, message, is_complete: false, reading };
-        let call = channel.open(request).await?;
+        let request = Request { path, metadata, message, is_complete: false, reading, failover };
+        let call = attempt.connection.open(request).await?;
         call.head().await?;
         Ok(Responses::new(call))
     }
 
-    /// Makes attempts until one succeeds, may not be repeated, or the time limit is over.
-    pub(crate) async fn attempt<Resp, Attempt>(
+    /// Makes attempts until one succeeds, may not be retried, or the timeout expires. The first one
+    /// prefers the endpoint at `position`, by default the next in turn.
+    pub(crate) async fn attempt<Resp, Sending>(
         &self,
         retry: Retry,
-        mut send: impl FnMut(Channel) -> Attempt,
+        position: Option<usize>,
+        mut send: impl FnMut(Attempt) -> Sending,
     ) -> Result<Resp, Error>
     where
-        Attempt: Future<Output = Result<Resp, Failure>>,
+        Sending: Future<Output = Result<Resp, Failure>>,
     {
-        let mut progress = Progress::default();
+        let mut progress = Progress::at(position.unwrap_or_else(|| self.balancer.next_position()));
         let answered = {
             // Pinned here instead of moved: these futures have kilobytes.
             let work = pin!(async {
@@ -175,15 +199,15 @@ impl Client {
     }
 
     /// Makes attempts as a user, with another token when the cluster wants one.
-    async fn attempts_as<Resp, Attempt>(
+    async fn attempts_as<Resp, Sending>(
         &self,
         user: &User,
         retry: Retry,
-        send: &mut impl FnMut(Channel) -> Attempt,
+        send: &mut impl FnMut(Attempt) -> Sending,
         progress: &mut Progress,
     ) -> Result<Resp, Error>
     where
-        Attempt: Future<Output = Result<Resp, Failure>>,
+        Sending: Future<Output = Result<Resp, Failure>>,
     {
         if user.logins() == 0 {
             self.log_in(user, 0, progress).await?;
@@ -194,9 +218,8 @@ impl Client {
             match self.attempts(retry, send, progress).await {
                 Err(error) if is_about_token(&error) && logins < LOGINS_MAX => {
                     logins += 1;
+                    tracing::debug!(%error, "logging in again");
                     self.log_in(user, seen, progress).await?;
-                    // Members may refuse each other's tokens, but not their own.
-                    self.balancer.repeat_pick();
                 }
                 answered => return answered,
             }
@@ -212,13 +235,9 @@ impl Client {
         let Credentials { name, password } = user.credentials.clone();
         let message = &AuthenticateRequest { name, password };
         self.check_size(message.encoded_len())?;
-        let reading = Reading::Whole { size_max: self.response_bytes_max };
-        let metadata = &Metadata::default();
-        let mut send = |channel: Channel| async move {
-            let path = "/etcdserverpb.Auth/Authenticate";
-            let request = Request { path, metadata, message, is_complete: true, reading };
-            channel.open(request).await?.end().await
-        };
+        let identity = Arc::new(Identity::Anonymous);
+        let anonymous = Client { identity, needs_leader: false, ..self.without_timeout() };
+        let mut send = |attempt| anonymous.send(attempt, AUTHENTICATE, message);
         let reply = self.attempts(Retry::Repeatable, &mut send, progress).await;
         match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
             Ok(reply) => user.logged_in(Some(&reply.token)),
@@ -241,91 +260,110 @@ impl Client {
         let Some(user) = self.identity.user() else {
             return Ok(());
         };
-        let mut progress = Progress::default();
+        let mut progress = Progress::at(self.balancer.next_position());
         let login = within(self.timeout, self.log_in(user, user.logins(), &mut progress)).await;
         login.unwrap_or_else(|| Err(progress.deadline_exceeded()))
     }
 
-    async fn attempts<Resp, Attempt>(
+    async fn attempts<Resp, Sending>(
         &self,
         retry: Retry,
-        send: &mut impl FnMut(Channel) -> Attempt,
+        send: &mut impl FnMut(Attempt) -> Sending,
         progress: &mut Progress,
     ) -> Result<Resp, Error>
     where
-        Attempt: Future<Output = Result<Resp, Failure>>,
+        Sending: Future<Output = Result<Resp, Failure>>,
     {
-        let (mut refused, mut unavailable, mut learners) = (0, 0, 0);
-        let mut unusable = Vec::new();
-        let started = self.unconnected_max().map(|_| Instant::now());
-        let is_over = || started.map(|started| started.elapsed()) > self.unconnected_max();
+        let (mut lost, mut unavailable, mut skipped) = (0, 0, 0);
         loop {
-            let connection = self.balancer.pick();
-            progress.pending = Some(connection.clone());
-            let answered = send(connection.channel()).await;
-            progress.pending = None;
-            if !matches!(answered, Err(Failure::Unconnected(_))) {
-                self.balancer.record_connection();
-            }
-            let failure = match answered {
-                Ok(response) => {
-                    connection.record(true);
-                    return Ok(response);
+            let route = match self.balancer.pick_healthy(progress.position) {
+                Some(route) => route,
+                None => Box::pin(self.wait_for_route(retry, progress)).await?,
+            };
+            // A login and its call use the same member: members may refuse each other's tokens.
+            progress.position = route.position;
+            let failover = match retry {
+                Retry::Watch => Failover::Watch,
+                Retry::Repeatable if lost < FAILOVERS_MAX => Failover::UntilAnswered,
+                Retry::Once | Retry::Write | Retry::Idempotent | Retry::Repeatable => {
+                    Failover::Never
                 }
+            };
+            // A member without a leader would otherwise hold the write until its timeout.
+            let needs_leader = retry == Retry::Write && route.has_fallback;
+            let (connection, position) = (route.connection.clone(), route.position);
+            let answered = send(Attempt { connection, position, failover, needs_leader }).await;
+            self.balancer.record_connection();
+            let failure = match answered {
+                Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            connection.record(failure.is_fault_of_request());
-            match failure {
-                Failure::Unconnected(_) if is_over() && self.reach_timeout.is_some() => {
-                    return Err(failure.into());
-                }
-                Failure::Unconnected(ref reason) => {
-                    refused += 1;
+            route.record(&failure);
+            let is_idempotent = !matches!(retry, Retry::Once | Retry::Write);
+            match &failure {
+                Failure::Unconnected(_) | Failure::Unsent(_) => {
                     progress.last_attempt = Some(failure.to_string());
-                    if is_over() || self.gives_up(&mut unusable, connection, reason) {
-                        return Err(std::mem::take(progress).deadline_exceeded());
-                    }
-                    if refused % self.balancer.len() == 0 {
-                        tokio::time::sleep(UNCONNECTED_BACKOFF).await;
-                    }
                 }
-                Failure::Unsent(_) => {
-                    progress.last_attempt = Some(failure.to_string());
-                    tokio::time::sleep(jittered(BACKOFF)).await;
-                }
-                // A learner refuses most calls. The members that vote do not.
                 Failure::Answered(RpcError::NotSupportedForLearner)
-                    if learners + 1 < self.balancer.len() =>
+                    if skipped < self.balancer.len() && self.balancer.len() > 1 =>
                 {
-                    learners += 1;
+                    skipped += 1;
                 }
-                failure => {
-                    let is_repeatable = retry == Retry::Repeatable && is_unavailable(&failure);
-                    if !is_repeatable || unavailable == UNAVAILABLE_MAX {
-                        return Err(failure.into());
-                    }
-                    unavailable += 1;
-                    tokio::time::sleep(jittered(BACKOFF)).await;
-                }
+                _ if unavailable == UNAVAILABLE_MAX => return Err(failure.into()),
+                Failure::Answered(RpcError::NoLeader) if needs_leader => unavailable += 1,
+                _ if is_idempotent && is_unavailable(&failure) => unavailable += 1,
+                Failure::Lost(_) | Failure::Answered(_) => return Err(failure.into()),
+            }
+            tracing::debug!(endpoint = route.endpoint(), error = %failure, "retrying a call");
+            lost += usize::from(matches!(failure, Failure::Lost(_)));
+            progress.position += 1;
+            progress.retries += 1;
+            if progress.retries >= self.balancer.len() {
+                tokio::time::sleep(jittered(BACKOFF)).await;
             }
         }
     }
 
-    /// Notes an endpoint that has failed for a permanent reason. Returns whether all have, in a client that fails fast.
-    fn gives_up(
+    /// Waits for a connection, unless the client's settings say to give up.
+    async fn wait_for_route(&self, retry: Retry, progress: &mut Progress) -> Result<Route, Error> {
+        let (started, mut changes) = (Instant::now(), self.balancer.changes());
+        loop {
+            // Most of the timeout is left for the write itself.
+            let is_patient = self.timeout.is_none_or(|timeout| started.elapsed() < timeout / 4);
+            let holds_write = retry == Retry::Write && is_patient;
+            let wake_up = match self.balancer.pick(progress.position, holds_write) {
+                Pick::Route(route) => return Ok(route),
+                Pick::Wait(wake_up) => wake_up,
+            };
+            if let Some(outage) = self.balancer.outage(started) {
+                let is_over = self.unconnected_max().is_some_and(|max| started.elapsed() > max);
+                let is_over = is_over && outage.is_confirmed;
+                if is_over && self.reach_timeout.is_some() {
+                    return Err(outage.failure.into());
+                }
+                progress.last_attempt = Some(outage.failure.to_string());
+                let fails_fast = self.balancer.fails_fast && !self.balancer.has_connected();
+                if is_over || fails_fast && outage.is_permanent {
+                    return Err(progress.deadline_exceeded());
+                }
+            }
+            let pause = wake_up.map(|time| time.saturating_duration_since(Instant::now()));
+            let patience = self.timeout.filter(|_| holds_write);
+            let patience = patience.map(|timeout| (timeout / 4).saturating_sub(started.elapsed()));
+            within(pause.into_iter().chain(patience).min(), changes.changed()).await;
+        }
+    }
+
+    /// Applies the client's timeout to work that consists of several calls.
+    pub(crate) async fn in_time<T>(
         &self,
-        unusable: &mut Vec<Arc<Connection>>,
-        failed: Arc<Connection>,
-        reason: &str,
-    ) -> bool {
-        if !self.balancer.fails_fast || self.balancer.has_connected() {
-            return false;
-        }
-        unusable.retain(|other| !Arc::ptr_eq(other, &failed));
-        if ConnectFailureKind::of(reason).is_permanent() {
-            unusable.push(failed);
-        }
-        unusable.len() >= self.balancer.len()
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        within(self.timeout, work).await.unwrap_or_else(|| {
+            let outage = self.balancer.outage(Instant::now());
+            let last_attempt = outage.map(|outage| outage.failure.to_string());
+            Err(Error::DeadlineExceeded { last_attempt })
+        })
     }
 
     /// How long a call looks for an endpoint that can be reached; `None` for as long as its own time lasts.
@@ -335,8 +373,13 @@ impl Client {
     }
 
     /// What a request says besides its message.
-    fn metadata(&self, timeout: Option<Duration>) -> Metadata {
-        Metadata { token: self.identity.token(), needs_leader: self.needs_leader, timeout }
+    fn metadata(&self, attempt: &Attempt, timeout: Option<Duration>) -> Metadata {
+        Metadata {
+            token: self.identity.token(),
+            needs_leader: self.needs_leader || attempt.needs_leader,
+            timeout,
+            custom: self.custom_metadata.clone(),
+        }
     }
 
     /// Refuses requests that are too large.
@@ -355,22 +398,22 @@ pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Failure>
     T::decode(message).map_err(|error| internal(&format!("the answer cannot be decoded: {error}")))
 }
 
-/// What a call has tried so far, for the error when its time is over.
-#[derive(Default)]
+/// The state of a call across its attempts and logins.
 struct Progress {
-    /// Why the attempts so far have failed.
+    /// The endpoint that the next attempt prefers.
+    position: usize,
+    retries: usize,
+    /// Why the request could not be sent so far.
     last_attempt: Option<String>,
-    /// The endpoint that has not answered yet.
-    pending: Option<Arc<Connection>>,
 }
 
 impl Progress {
-    /// The error of a call whose time is over. An endpoint that has not answered by then counts as failed.
-    fn deadline_exceeded(self) -> Error {
-        if let Some(connection) = self.pending {
-            connection.record(false);
-        }
-        Error::DeadlineExceeded { last_attempt: self.last_attempt }
+    fn at(position: usize) -> Self {
+        Progress { position, retries: 0, last_attempt: None }
+    }
+
+    fn deadline_exceeded(&mut self) -> Error {
+        Error::DeadlineExceeded { last_attempt: self.last_attempt.take() }
     }
 }
 
@@ -388,15 +431,9 @@ pub(crate) async fn within<T>(
     work: impl Future<Output = T>,
 ) -> Option<T> {
     match timeout {
-        Some(timeout) => tokio::time::timeout_at(Instant::now() + timeout, work).await.ok(),
+        Some(timeout) => tokio::time::timeout(timeout, work).await.ok(),
         None => Some(work.await),
     }
-}
-
-/// `pause` plus or minus up to a tenth. Each `RandomState` hashes differently, which is random enough here.
-pub(crate) fn jittered(pause: Duration) -> Duration {
-    let percent = 90 + RandomState::new().build_hasher().finish() % 21;
-    pause * u32::try_from(percent).expect("a percentage is small") / 100
 }
 
 #[cfg(test)]
@@ -407,21 +444,18 @@ mod tests {
     use super::*;
     use crate::Config;
 
-    #[test]
-    fn jitter_stays_within_a_tenth() {
-        for _ in 0..200 {
-            let pause = jittered(BACKOFF);
-            assert!(pause >= BACKOFF * 9 / 10 && pause <= BACKOFF * 11 / 10, "{pause:?}");
-        }
-    }
-
     #[tokio::test]
     async fn a_call_is_repeated_when_the_auth_revision_is_old() {
-        let client = Client::new(&Config::default()).unwrap();
+        let client = Client::builder(["member:1"]).dial_with(|_| {
+            let (near, far) = tokio::io::duplex(1024);
+            tokio::spawn(async { h2::server::handshake(far).await.unwrap().accept().await });
+            Some(async { Ok(near) })
+        });
+        let client = client.build().unwrap();
         let calls_until = async |changes: usize| {
             let mut calls = 0;
             let result = client
-                .attempt(Retry::Once, |_| {
+                .attempt(Retry::Once, None, |_| {
                     calls += 1;
                     let old = Failure::Answered(RpcError::AuthOldRevision);
                     let answer = if calls > changes { Ok(()) } else { Err(old) };

@@ -1,7 +1,8 @@
 //! A prefix in memory: a map to read from, and a stream of its changes.
 //!
 //! A task copies the keys and follows them. Readers take what is there; nobody waits for the cluster. When history that the
-//! task has missed is compacted, it reads all keys again and reports the differences.
+//! task has missed is compacted, or the cluster is restored, it reads all keys again and reports
+//! the differences.
 //!
 //! A stream of changes keeps the names of the keys that have changed since it was read, each once, and looks their values up
 //! when it is read: a slow reader sees fewer changes, never a wrong last one, and costs no more than those names.
@@ -22,7 +23,10 @@ use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
 use tokio::sync::{mpsc, watch};
 
-use crate::{Client, Error, IntoBytes, Mirror};
+use crate::balancer::Balancer;
+use crate::hub::Slot;
+use crate::watch::progress::is_reliable;
+use crate::{Client, Error, IntoBytes, Mirror, ResponseHeader, Watch};
 
 /// Pause after an error that no other endpoint could help with, such as a permission that was taken away.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -71,6 +75,9 @@ struct State {
     last_reader: u64,
     /// Why the keys cannot be followed at the moment.
     error: Option<Error>,
+    /// The current watch.
+    slot: Arc<Slot>,
+    balancer: Weak<Balancer>,
 }
 
 /// What a stream of changes has not read yet.
@@ -86,7 +93,11 @@ impl CachedMirror {
     pub async fn start(client: &Client, prefix: impl IntoBytes) -> Result<Self, Error> {
         let prefix = prefix.into_bytes();
         let (kvs, mirror) = read(client, &prefix).await?;
-        let state = Mutex::new(State { kvs, ..State::default() });
+        let state = Mutex::new(State {
+            kvs,
+            balancer: Arc::downgrade(&client.balancer),
+            ..State::default()
+        });
         let (questions, asked) = mpsc::channel(1);
         let revision = watch::Sender::new(mirror.revision());
         let shared = Arc::new(Shared { state, revision, questions });
@@ -95,7 +106,7 @@ impl CachedMirror {
             prefix,
             shared: Arc::downgrade(&shared),
             asked,
-            tells_progress: None,
+            is_progress_reliable: None,
         };
         tokio::spawn(follower.run(mirror));
         Ok(CachedMirror { shared })
@@ -146,15 +157,28 @@ impl CachedMirror {
     pub async fn reached(&self, revision: i64) {
         let mut shown = self.shared.revision.subscribe();
         // A revision that changes no key here is known only from the cluster's answer, and the member that gives it may lag.
-        while *shown.borrow_and_update() < revision {
-            // One question at a time is enough.
-            let _ = self.shared.questions.try_send(());
+        loop {
+            // Until its watch has resumed, the mirror may show a history that a restore has undone.
+            let is_resuming = self.shared.lock().is_resuming();
+            if *shown.borrow_and_update() < revision {
+                // One question at a time is enough.
+                let _ = self.shared.questions.try_send(());
+            } else if !is_resuming {
+                return;
+            }
             let _ = tokio::time::timeout(QUESTION_PAUSE, shown.changed()).await;
         }
     }
 
-    /// Why the keys cannot be followed at the moment, for instance a permission that was taken away. A cluster that cannot
-    /// be reached is no error: the keys stay as they were, and follow once it is back.
+    /// Whether the mirror has a watch at a member that is not known to be unhealthy. If not, its
+    /// keys may be stale. This is also false for a moment after the start and during a failover.
+    pub fn is_following(&self) -> bool {
+        let state = self.shared.lock();
+        state.is_connected() && state.slot.is_live()
+    }
+
+    /// Why the cluster refuses the mirror's watch, for instance a revoked permission, or `NoLeader`.
+    /// An unreachable cluster is no error; see [`Self::is_following`]. The mirror keeps trying.
     pub fn error(&self) -> Option<Error> {
         self.shared.lock().error.clone()
     }
@@ -260,7 +284,8 @@ impl Shared {
             state.set(key, Some(kv));
         }
         drop(state);
-        self.show(revision);
+        // After a restore this is lower than before.
+        self.revision.send_replace(revision);
     }
 
     fn show(&self, revision: i64) {
@@ -273,6 +298,14 @@ impl Shared {
 }
 
 impl State {
+    fn is_connected(&self) -> bool {
+        self.error.is_none() && self.balancer.upgrade().is_some_and(|it| it.has_healthy_endpoint())
+    }
+
+    fn is_resuming(&self) -> bool {
+        self.is_connected() && !self.slot.is_live()
+    }
+
     fn set(&mut self, key: Bytes, kv: Option<KeyValue>) {
         for reader in self.readers.values_mut() {
             if reader.queued.insert(key.clone()) {
@@ -314,42 +347,56 @@ struct Follower {
     prefix: Bytes,
     shared: Weak<Shared>,
     asked: mpsc::Receiver<()>,
-    /// See [`tells_progress`]; `None` until the first question.
-    tells_progress: Option<bool>,
+    /// See [`is_reliable`]; `None` until the first question.
+    is_progress_reliable: Option<bool>,
 }
 
 impl Follower {
     /// Runs until nobody reads the keys any more.
-    async fn run(mut self, mut mirror: Mirror) {
+    async fn run(mut self, mut mirror: Mirror) -> Option<()> {
         while let Some(error) = self.follow(&mirror).await {
-            let is_compacted = error == Error::Rpc(RpcError::Compacted);
-            let mut error = (!is_compacted).then_some(error);
+            if error != Error::Rpc(RpcError::Compacted) {
+                self.report(error).await?;
+                continue;
+            }
             let (kvs, next) = loop {
-                if error.is_some() {
-                    let Some(shared) = self.shared.upgrade() else { return };
-                    shared.lock().error = error;
-                    drop(shared);
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
                 match read(&self.client, &self.prefix).await {
                     Ok(read) => break read,
-                    Err(reason) => error = Some(reason),
+                    Err(error) => self.report(error).await?,
                 }
             };
-            let Some(shared) = self.shared.upgrade() else { return };
-            shared.replace(kvs, next.revision());
+            self.shared.upgrade()?.replace(kvs, next.revision());
             mirror = next;
         }
+        None
+    }
+
+    /// Publishes an error and pauses. Returns `None` if the mirror was dropped.
+    async fn report(&self, error: Error) -> Option<()> {
+        if self.shared.upgrade()?.lock().error.replace(error.clone()).is_none() {
+            tracing::warn!(prefix = ?self.prefix, %error, "the mirror cannot follow its keys");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Some(())
     }
 
     /// Applies changes until the watch ends, and returns why it did; `None` when nobody reads any more.
     async fn follow(&mut self, mirror: &Mirror) -> Option<Error> {
-        let mut changes = mirror.changes().await;
+        let revision = *self.shared.upgrade()?.revision.borrow();
+        let (watch, header) =
+            (Watch::prefix(&self.prefix), ResponseHeader { revision, ..mirror.header });
+        let mut changes = self.client.needing_leader().watch_after(watch, &header);
+        let (slot, mut is_created) = (changes.slot.clone(), false);
+        self.shared.upgrade()?.lock().slot = slot.clone();
         loop {
             tokio::select! {
+                Ok(_) = poll_fn(|context| slot.poll_created(context)), if !is_created => {
+                    is_created = true;
+                    self.shared.upgrade()?.lock().error = None;
+                }
                 answer = changes.next_or_progress() => match answer {
                     // Others, who share the stream, may have asked.
-                    Ok(reply) if reply.events.is_empty() && self.tells_progress != Some(true) => {}
+                    Ok(reply) if reply.events.is_empty() && self.is_progress_reliable != Some(true) => {}
                     Ok(reply) => self.shared.upgrade()?.apply(reply),
                     Err(error) => return Some(error),
                 },
@@ -367,23 +414,11 @@ impl Follower {
 
     /// Whether the watch can tell how far it is. If not, or if that is not known, all keys have to be read.
     async fn asks_for_progress(&mut self) -> bool {
-        if self.tells_progress.is_none() {
+        if self.is_progress_reliable.is_none() {
             let status = self.client.status().await;
-            self.tells_progress = status.ok().map(|status| tells_progress(&status.version));
+            self.is_progress_reliable = is_reliable(status);
         }
-        self.tells_progress == Some(true)
-    }
-}
-
-/// Whether progress, when this release of etcd is asked for it, is never ahead of events that are still to come. That was
-/// fixed in 3.4.31 and 3.5.13.
-fn tells_progress(version: &str) -> bool {
-    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0_u32));
-    let mut next = || numbers.next().unwrap_or(0);
-    match (next(), next(), next()) {
-        (3, 4, patch) => patch >= 31,
-        (3, 5, patch) => patch >= 13,
-        (major, minor, _) => (major, minor) >= (3, 6),
+        self.is_progress_reliable == Some(true)
     }
 }
 
@@ -415,16 +450,6 @@ mod tests {
         assert_eq!(second.kv.unwrap().value, "3");
         assert_eq!(mirror.with_prefix("").len(), 2);
         assert_eq!(mirror.get("c").unwrap().value, "1");
-    }
-
-    #[test]
-    fn old_releases_are_not_asked_for_progress() {
-        for version in ["3.4.31", "3.5.13", "3.6.0", "3.7.4", "4.0.0"] {
-            assert!(tells_progress(version), "{version}");
-        }
-        for version in ["3.3.27", "3.4.23", "3.5.1", "3.5.12", "3.5.13-rc.0", ""] {
-            assert!(!tells_progress(version), "{version}");
-        }
     }
 
     #[test]

@@ -6,14 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::Error;
 use crate::balancer::Balancer;
 use crate::dial::{Io, OwnDial};
+use crate::http2::CustomMetadata;
 use crate::hub::Hubs;
 use crate::identity::{Credentials, Identity};
 use crate::ordering::Order;
 use crate::renewals::Renewals;
 use crate::tls::Tls;
+use crate::{Error, RpcError};
 
 /// How to reach a cluster. The defaults are those of etcdctl. [`Builder`] knows further settings.
 ///
@@ -91,6 +92,7 @@ pub struct Client {
     /// How long calls without a time limit wait for the first connection.
     pub(crate) connect_timeout: Duration,
     pub(crate) needs_leader: bool,
+    pub(crate) custom_metadata: CustomMetadata,
     pub(crate) request_bytes_max: usize,
     pub(crate) response_bytes_max: usize,
     /// The prefix of all keys; see [`Client::namespaced`].
@@ -198,8 +200,6 @@ impl Builder {
     /// unknown authority. They get the error that they would have got at their deadline. Once the client has had a connection, they
     /// wait as usual: a certificate may be about to be replaced.
     ///
-    /// A connection without TLS then takes one more round trip, in which the server shows that it speaks HTTP/2.
-    ///
     /// ```no_run
     /// let client = retcd_client::Client::builder(["https://10.0.0.1:2379"]).fail_fast().build();
     /// ```
@@ -285,6 +285,7 @@ impl Builder {
             reach_timeout: None,
             connect_timeout: self.connect_timeout,
             needs_leader: self.needs_leader,
+            custom_metadata: None,
             request_bytes_max: or_default(self.config.request_bytes_max, REQUEST_BYTES_MAX)
                 .min(u32::MAX as usize),
             response_bytes_max: or_default(self.config.response_bytes_max, RESPONSE_BYTES_MAX),
@@ -363,6 +364,11 @@ impl Client {
     #[must_use]
     pub fn needing_leader(&self) -> Self {
         Client { needs_leader: true, ..self.clone() }
+    }
+
+    /// Whether a stream is opened again after this error.
+    pub(crate) fn reopens_after(&self, error: &Error) -> bool {
+        error.is_transient() && !(self.needs_leader && *error == Error::Rpc(RpcError::NoLeader))
     }
 }
 

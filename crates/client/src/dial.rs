@@ -71,8 +71,8 @@ pub(crate) struct Dialer {
 }
 
 impl Address {
-    /// Reads `host:port`, `http://host:port`, `https://host:port`, `unix:path` or `unixs:path`. A path behind a host is
-    /// passed over, as in etcd's client.
+    /// Reads `host:port`, `http://host:port`, `https://host:port`, `unix:path` or `unixs:path`.
+    /// As in etcd's client, a missing host means this host, and a path after the host is ignored.
     ///
     /// # Errors
     /// [`Error::BadEndpoint`] for anything else.
@@ -104,7 +104,9 @@ impl Address {
             return Err(bad());
         }
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        let authority: Authority = authority.parse().map_err(|_| bad())?;
+        let is_port = authority.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+        let host = if is_port { "localhost" } else { "" };
+        let authority: Authority = format!("{host}{authority}").parse().map_err(|_| bad())?;
         if authority.host().is_empty() || authority.as_str().contains('@') {
             return Err(bad());
         }
@@ -135,21 +137,24 @@ impl Dialer {
     /// Prepares to dial `address`, encrypted by `tls` if the address wants or allows it.
     ///
     /// # Errors
-    /// [`Error::BadTls`] when encryption is needed and cannot work.
+    /// [`Error::BadTls`] if the address needs TLS and the library is built without it.
     pub(crate) fn new(
         address: Address,
         tls: Option<&Arc<Tls>>,
         timeout: Duration,
     ) -> Result<Self, Error> {
         let tls = if address.is_encrypted(tls) {
-            let tls = tls.map_or_else(Tls::of_system, |tls| Ok(tls.clone()))?;
-            tls.check(address.host())?;
-            Some(tls)
+            Some(tls.map_or_else(Tls::of_system, |tls| Ok(tls.clone()))?)
         } else {
             None
         };
         let timeout = if timeout.is_zero() { TIMEOUT_DEFAULT } else { timeout };
         Ok(Dialer { address, tls, timeout, own: None, fails_fast: false })
+    }
+
+    /// Reads the TLS files, and checks that a certificate can name the host.
+    pub(crate) fn check_tls(&self) -> Result<(), Error> {
+        self.tls.as_ref().map_or(Ok(()), |tls| tls.check(self.address.host()))
     }
 
     pub(crate) fn with_own(self, own: Option<&OwnDial>, endpoint: &str) -> Self {
@@ -247,12 +252,16 @@ mod tests {
 
     #[test]
     fn endpoints_need_an_address() {
-        for bad in ["", "ftp://127.0.0.1:1", "http://[::1", "unix:", "http://", "a b:1", "u@h:1"] {
+        for bad in
+            ["", ":", "ftp://127.0.0.1:1", "http://[::1", "unix:", "http://", "a b:1", "u@h:1"]
+        {
             assert!(Address::parse(bad).is_err(), "{bad:?} must be refused");
         }
         for good in [
             "127.0.0.1:2379",
             "localhost:2379",
+            ":2379",
+            "https://:2379",
             "http://[::1]:2379",
             "https://127.0.0.1:1/",
             "http://127.0.0.1:1/v3?x",

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::attempts::Retry;
 use crate::http2::{Call, Encoded, Reading};
+use crate::lock::OBSERVE;
 use crate::{Client, Error};
 
 impl Client {
@@ -28,7 +29,11 @@ impl Client {
         request: &[u8],
         is_repeatable: bool,
     ) -> Result<Bytes, Error> {
-        let retry = if is_repeatable { Retry::Repeatable } else { Retry::Once };
+        let retry = match path.strip_prefix("/etcdserverpb.KV/") {
+            _ if is_repeatable => Retry::Repeatable,
+            Some("Put" | "DeleteRange" | "Txn") => Retry::Write,
+            Some(_) | None => Retry::Once,
+        };
         self.exchange(retry, path, &Encoded(request)).await
     }
 
@@ -39,7 +44,9 @@ impl Client {
         request: &[u8],
     ) -> Result<EncodedStream, Error> {
         let message = &Encoded(request);
-        let call = self.begin(Retry::Repeatable, path, message, self.timeout, Reading::Pieces);
+        // An observer at a member that is cut off would stay silent.
+        let retry = if path == OBSERVE { Retry::Watch } else { Retry::Repeatable };
+        let call = self.begin(retry, path, message, self.timeout, Reading::Pieces);
         Ok(EncodedStream(Some(call.await?)))
     }
 }

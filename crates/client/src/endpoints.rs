@@ -2,7 +2,21 @@
 
 use std::time::Duration;
 
+use crate::task::Task;
 use crate::{Client, Consistency, Error};
+
+/// The shortest interval of a periodic sync.
+const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The timeout of one periodic sync; as in etcd's client.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Keeps a client's endpoints current until it is dropped; see [`Client::sync_endpoints_every`].
+#[derive(Debug)]
+#[non_exhaustive]
+#[must_use = "the sync stops when this is dropped"]
+pub struct EndpointSync {
+    _task: Task<()>,
+}
 
 impl Client {
     /// The endpoints that requests go to.
@@ -46,6 +60,31 @@ impl Client {
         let voters =
             members.into_iter().filter(|member| !member.name.is_empty() && !member.is_learner);
         self.set_endpoints(voters.flat_map(|member| member.client_ur_ls))
+    }
+
+    /// Calls [`Self::sync_endpoints`] in the background after each `interval`, which is at least
+    /// 100 ms. A failure is logged and keeps the endpoints. Must run inside a tokio runtime.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) {
+    /// let _sync = client.sync_endpoints_every(std::time::Duration::from_secs(60));
+    /// # }
+    /// ```
+    pub fn sync_endpoints_every(&self, interval: Duration) -> EndpointSync {
+        let client = self.with_timeout(SYNC_TIMEOUT);
+        let task = Task::spawn(async move {
+            loop {
+                tokio::time::sleep(interval.max(SYNC_INTERVAL_MIN)).await;
+                let known = client.endpoints();
+                if let Err(error) = client.sync_endpoints().await {
+                    tracing::warn!(%error, "could not get the endpoints of the cluster");
+                } else if client.endpoints() != known {
+                    let endpoints = client.endpoints().join(",");
+                    tracing::info!(endpoints, "the endpoints of the cluster have changed");
+                }
+            }
+        });
+        EndpointSync { _task: task }
     }
 
     /// The same client, whose calls end with [`Error::ConnectionLost`] when no endpoint could be connected to for this

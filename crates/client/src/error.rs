@@ -125,15 +125,20 @@ impl Error {
         }
     }
 
-    /// Whether a stream should be opened again after this error. A lost leader ends streams of clients that [need
-    /// one](crate::Client::needing_leader).
+    /// Whether another member, or the same one a little later, may not return this error.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Error::Rpc(error) => {
-                let is_transient = matches!(error.code(), Code::Unavailable | Code::Internal);
-                is_transient && *error != RpcError::NoLeader
-            }
-            Error::ConnectionLost(_) => true,
+            // etcd returns these with other codes during an election or a shutdown.
+            Error::Rpc(
+                RpcError::NotPrimaryLessor
+                | RpcError::ProposalDropped
+                | RpcError::RaftStopped
+                | RpcError::Canceled
+                | RpcError::ContextCanceled
+                | RpcError::ContextDeadlineExceeded,
+            )
+            | Error::ConnectionLost(_) => true,
+            Error::Rpc(error) => matches!(error.code(), Code::Unavailable | Code::Internal),
             Error::DeadlineExceeded { .. }
             | Error::WatchRefused(_)
             | Error::BadEndpoint(_)
@@ -238,20 +243,6 @@ impl fmt::Display for Failure {
     }
 }
 
-impl Failure {
-    /// Whether the endpoint works, so that another one would fail as well.
-    pub(crate) fn is_fault_of_request(&self) -> bool {
-        match self {
-            Failure::Unconnected(_)
-            | Failure::Lost(_)
-            | Failure::Answered(RpcError::NotSupportedForLearner) => false,
-            Failure::Answered(error) => error.code() != Code::Unavailable,
-            // The endpoint had closed the connection in an orderly way before.
-            Failure::Unsent(_) => true,
-        }
-    }
-}
-
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         match failure {
@@ -266,6 +257,13 @@ impl From<Failure> for Error {
 /// Reads an answer. Like etcd's clients this trusts the text first: proxies and old servers differ in codes.
 pub(crate) fn rpc_error(code: Code, text: String) -> RpcError {
     RpcError::from_message(&text).unwrap_or_else(|| RpcError::other(code, text))
+}
+
+/// Parses an error in the format of grpc-go, in which members write why they refuse a watch.
+pub(crate) fn parse_status(reason: &str) -> Option<RpcError> {
+    let (name, text) = reason.strip_prefix("rpc error: code = ")?.split_once(" desc = ")?;
+    let code = (1..=16).map(Code::from_number).find(|code| code.to_string() == name)?;
+    Some(rpc_error(code, text.to_owned()))
 }
 
 /// The error for an HTTP status other than 200, as gRPC maps them.
@@ -368,8 +366,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_leader_ends_streams_and_a_lost_server_does_not() {
-        assert!(!Error::Rpc(RpcError::NoLeader).is_transient());
+    fn errors_of_one_member_are_transient() {
+        assert!(Error::Rpc(RpcError::NoLeader).is_transient());
         assert!(Error::Rpc(RpcError::Stopped).is_transient());
         assert!(Error::ConnectionLost(String::new()).is_transient());
         assert!(!Error::Rpc(RpcError::PermissionDenied).is_transient());

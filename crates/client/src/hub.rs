@@ -15,17 +15,22 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use retcd_api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use retcd_api::etcdserverpb::WatchResponse;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
-use crate::watch::Report;
+use crate::error::parse_status;
+use crate::watch::{Report, Start};
 use crate::{Client, Error, Watcher, is_progress_notify};
 
 /// Answers that wait for the reader of one watch.
 const ANSWERS_MAX: usize = 64;
 /// Events that wait for the reader of one watch. One answer may exceed it: revisions are not cut.
 const EVENTS_MAX: usize = 8192;
+/// The least time between progress requests, per watch: each notification goes to all watches.
+const PROGRESS_SPACING: Duration = Duration::from_micros(100);
 
 /// The streams of a client: one for watches that end when the leader is lost, and one for those that do not.
 #[derive(Debug, Default)]
@@ -36,7 +41,7 @@ pub(crate) struct Hubs {
 
 #[derive(Debug)]
 pub(crate) enum Command {
-    Create(WatchCreateRequest, Arc<Slot>),
+    Create(Start, Arc<Slot>),
     /// The reader has caught up.
     Resume(Arc<Slot>),
     /// The subscription was dropped.
@@ -60,10 +65,14 @@ struct State {
     end: Option<Error>,
     /// Of the compaction that ended the watch; 0 for other ends.
     compact_revision: i64,
+    was_restored: bool,
+    /// See [`Watcher::state`].
+    is_live: bool,
+    next_revision: i64,
     /// The id of the watch; 0 while it has none.
     id: i64,
     /// The request that resumes the watch, if it was cancelled because the queue was full.
-    resume: Option<Box<WatchCreateRequest>>,
+    resume: Option<Box<Start>>,
     /// The revision at which the server began to watch; 0 until it has confirmed the watch.
     created: i64,
     /// The reader, while it waits.
@@ -91,7 +100,9 @@ impl Hubs {
         *hub = Some(sender.downgrade());
         // The task handles keys without namespaces; each subscription has its own.
         let watcher = client.without_timeout().without_namespace().watcher();
-        tokio::spawn(Hub { watcher, commands: receiver, slots: HashMap::new() }.run());
+        let hub =
+            Hub { watcher, commands: receiver, slots: HashMap::new(), is_progress_due: false };
+        tokio::spawn(hub.run());
         sender
     }
 }
@@ -101,11 +112,19 @@ struct Hub {
     watcher: Watcher,
     commands: mpsc::UnboundedReceiver<Command>,
     slots: HashMap<i64, Arc<Slot>>,
+    is_progress_due: bool,
 }
 
 impl Hub {
     async fn run(mut self) {
+        let mut next_progress = Instant::now();
         loop {
+            if self.is_progress_due && Instant::now() >= next_progress {
+                let watches = u32::try_from(self.slots.len()).unwrap_or(u32::MAX);
+                next_progress = Instant::now() + PROGRESS_SPACING * watches;
+                self.is_progress_due = false;
+                self.watcher.send_progress_request();
+            }
             tokio::select! {
                 // First the commands: a stream that is opened after them creates all watches at once.
                 biased;
@@ -113,9 +132,11 @@ impl Hub {
                     Some(command) => self.execute(command),
                     None => return,
                 },
+                () = async { sleep_until(next_progress).await }, if self.is_progress_due => {}
                 report = self.watcher.next_report() => match report {
                     Ok(Report::Created(reply)) => self.created(&reply),
                     Ok(Report::Answer(reply)) => self.deliver(reply),
+                    Ok(Report::State) => self.slots.values().for_each(|slot| self.update(slot)),
                     // The watcher has given up and dropped all watches.
                     Err(error) => {
                         for (_, slot) in self.slots.drain() {
@@ -142,18 +163,24 @@ impl Hub {
                     self.watcher.end(id);
                 }
             }
-            Command::Progress => self.watcher.send_progress_request(),
+            Command::Progress => self.is_progress_due = true,
         }
     }
 
-    fn create(&mut self, request: WatchCreateRequest, slot: Arc<Slot>) {
+    fn create(&mut self, request: Start, slot: Arc<Slot>) {
         let id = self.watcher.begin(request);
         slot.lock().id = id;
         self.slots.insert(id, slot);
     }
 
+    fn update(&self, slot: &Slot) {
+        let mut state = slot.lock();
+        (state.is_live, state.next_revision) = self.watcher.state(state.id).unwrap_or_default();
+    }
+
     fn created(&mut self, reply: &WatchResponse) {
         if let Some(slot) = self.slots.get(&reply.watch_id) {
+            self.update(slot);
             let mut state = slot.lock();
             if state.created == 0 {
                 // etcd's `grpc-proxy` names none.
@@ -177,7 +204,8 @@ impl Hub {
         if let Some(error) = crate::cancellation(&reply) {
             if let Some(slot) = self.slots.remove(&id) {
                 slot.lock().compact_revision = reply.compact_revision;
-                slot.end(error);
+                slot.lock().was_restored = reply.cancel_reason == retcd_api::RESTORED_REASON;
+                slot.end(parse_status(&reply.cancel_reason).map_or(error, Error::Rpc));
             }
             return;
         }
@@ -232,7 +260,7 @@ impl Slot {
 
     fn end(&self, error: Error) {
         let mut state = self.lock();
-        state.end = Some(error);
+        (state.end, state.is_live) = (Some(error), false);
         state.wake_reader();
     }
 
@@ -250,6 +278,19 @@ impl Slot {
             (Some(error), _) => Poll::Ready(Err(error.clone())),
             (None, _) => state.wait(context),
         }
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.lock().is_live
+    }
+
+    pub(crate) fn was_restored(&self) -> bool {
+        self.lock().was_restored
+    }
+
+    pub(crate) fn progress_revision(&self) -> i64 {
+        let state = self.lock();
+        if state.answers.is_empty() { (state.next_revision - 1).max(0) } else { 0 }
     }
 
     pub(crate) fn compact_revision(&self) -> i64 {

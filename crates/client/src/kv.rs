@@ -84,7 +84,7 @@ impl Client {
         let mut request = request.into();
         request.add_namespace(&self.namespace)?;
         let mut reply: PutResponse =
-            self.unary(Retry::Once, "/etcdserverpb.KV/Put", &request).await?;
+            self.unary(Retry::Write, "/etcdserverpb.KV/Put", &request).await?;
         self.record_write(reply.header.as_ref());
         reply.remove_namespace(&self.namespace);
         Ok(reply)
@@ -108,7 +108,7 @@ impl Client {
         let mut request = request.into();
         request.add_namespace(&self.namespace)?;
         let mut reply: DeleteRangeResponse =
-            self.unary(Retry::Once, "/etcdserverpb.KV/DeleteRange", &request).await?;
+            self.unary(Retry::Write, "/etcdserverpb.KV/DeleteRange", &request).await?;
         self.record_write(reply.header.as_ref());
         reply.remove_namespace(&self.namespace);
         Ok(reply)
@@ -131,7 +131,7 @@ impl Client {
         let mut request = request.into();
         request.add_namespace(&self.namespace)?;
         let is_read_only = txn::is_read_only(&request);
-        let retry = if is_read_only { Retry::Repeatable } else { Retry::Once };
+        let retry = if is_read_only { Retry::Repeatable } else { Retry::Write };
         let send = || self.unary(retry, "/etcdserverpb.KV/Txn", &request);
         let mut reply = if is_read_only {
             self.in_order(send, |reply: &TxnResponse| reply.header.as_ref()).await?

@@ -1,11 +1,15 @@
 //! Notice of a lost leader.
 
+use std::sync::Arc;
+
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{WatchRequest, WatchResponse};
 
 use crate::Client;
-use crate::attempts::{BACKOFF, jittered};
+use crate::attempts::Retry;
+use crate::backoff::{BACKOFF, jittered};
 use crate::error::Failure;
+use crate::identity::Identity;
 use crate::watch::WATCH;
 
 impl Client {
@@ -20,20 +24,20 @@ impl Client {
     /// # }
     /// ```
     pub async fn leader_lost(&self) {
-        let client = self.needing_leader();
-        loop {
-            let connection = client.balancer.pick();
+        // A login would need a leader.
+        let identity = Arc::new(Identity::Anonymous);
+        let client = &Client { identity, ..self.needing_leader().without_timeout() };
+        let wait = |attempt| async move {
             // The request has no end: the member would end the stream with it.
             let nothing: &[WatchRequest] = &[];
-            let opened = client.open_streams(connection.channel(), WATCH, nothing).await;
-            let failure = match opened {
-                Ok(mut replies) => replies.message().await.map(|_: Option<WatchResponse>| ()).err(),
-                Err(failure) => Some(failure),
-            };
-            if let Some(Failure::Answered(RpcError::NoLeader)) = failure {
-                return;
+            let stream =
+                async { client.open_streams(&attempt, WATCH, nothing).await?.message().await };
+            match stream.await {
+                Err(Failure::Answered(RpcError::NoLeader)) => Ok(true),
+                ended => ended.map(|_: Option<WatchResponse>| false),
             }
-            connection.record(failure.is_some_and(|failure| failure.is_fault_of_request()));
+        };
+        while client.attempt(Retry::Watch, None, wait).await != Ok(true) {
             tokio::time::sleep(jittered(BACKOFF)).await;
         }
     }

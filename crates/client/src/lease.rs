@@ -14,7 +14,7 @@ use retcd_api::etcdserverpb::{
 };
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::attempts::{Retry, within};
+use crate::attempts::Retry;
 use crate::identity::is_about_token;
 use crate::namespace::RemoveNamespace;
 use crate::renewals::Renewing;
@@ -23,7 +23,7 @@ use crate::{Client, Error, LeaseId, Ttl};
 /// How long the first answer may take. Until it comes the lease's time to live is unknown.
 const FIRST_ANSWER: Duration = Duration::from_secs(5);
 /// Pause before a renewal is repeated whose stream broke off.
-const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+const REPEAT_PAUSE: Duration = Duration::from_millis(250);
 
 impl Client {
     /// Grants a lease with this time to live, as a `Duration` or in seconds. Keys under it are deleted when it ends, unless
@@ -72,7 +72,9 @@ impl Client {
 
     pub(crate) async fn grant(&self, ttl: Ttl, id: LeaseId) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl: ttl.seconds, id: id.0 };
-        self.unary(Retry::Repeatable, "/etcdserverpb.Lease/LeaseGrant", &request).await
+        // A late duplicate could recreate a lease with a chosen ID after its revocation.
+        let retry = if id.0 == 0 { Retry::Repeatable } else { Retry::Idempotent };
+        self.unary(retry, "/etcdserverpb.Lease/LeaseGrant", &request).await
     }
 
     /// Ends a lease and deletes its keys.
@@ -141,9 +143,7 @@ impl Client {
         &self,
         id: impl Into<LeaseId>,
     ) -> Result<LeaseKeepAliveResponse, Error> {
-        within(self.timeout, self.renew_once(id.into().0))
-            .await
-            .unwrap_or(Err(Error::DeadlineExceeded { last_attempt: None }))
+        self.in_time(self.renew_once(id.into().0)).await
     }
 
     async fn renew_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
@@ -151,7 +151,7 @@ impl Client {
             match self.lease_renew(id).await {
                 Ok(reply) if reply.ttl > 0 => return Ok(reply),
                 Ok(_) => return Err(Error::Rpc(RpcError::LeaseNotFound)),
-                Err(error) if error.is_transient() => tokio::time::sleep(REPEAT_PAUSE).await,
+                Err(error) if self.reopens_after(&error) => tokio::time::sleep(REPEAT_PAUSE).await,
                 Err(error) => return Err(error),
             }
         }
@@ -217,6 +217,18 @@ impl KeepAlive {
         poll_fn(|context| self.poll_renewal(context)).await
     }
 
+    /// Waits for the first response until this time, at which the granted lease may expire.
+    #[cfg(feature = "concurrency")]
+    pub(crate) fn granted_until(&mut self, time: Instant) {
+        self.expires = self.expires.max(time);
+    }
+
+    /// Sends the next renewal no later than this time.
+    #[cfg(feature = "concurrency")]
+    pub(crate) fn renew_by(&mut self, time: Instant) {
+        self.due = self.due.min(time);
+    }
+
     fn poll_renewal(
         &mut self,
         context: &mut Context<'_>,
@@ -235,11 +247,16 @@ impl KeepAlive {
             match answer {
                 Poll::Pending => return Poll::Ready(Ok(None)),
                 Poll::Ready(Ok(reply)) => return Poll::Ready(Ok(self.accept(reply, sent))),
-                // The next stream begins with another token.
-                Poll::Ready(Err(error)) if error.is_transient() || self.is_about_token(&error) => {
+                Poll::Ready(Err(error)) => {
                     self.due = Instant::now() + REPEAT_PAUSE;
+                    // The next stream starts with another token.
+                    if !self.client.reopens_after(&error) && !self.is_about_token(&error) {
+                        return Poll::Ready(Err(error));
+                    }
+                    if Instant::now() >= self.expires {
+                        return Poll::Ready(Ok(None));
+                    }
                 }
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             }
         }
     }
@@ -272,7 +289,7 @@ impl KeepAlive {
         let now = Instant::now();
         self.expires = now + ttl;
         self.certain_until = sent + ttl;
-        self.due = now + ttl / 3;
+        self.due = sent + ttl / 3;
         Some(reply)
     }
 }

@@ -33,19 +33,22 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::concurrency::Session;
+use crate::concurrency::{Session, next_event};
 use crate::{
-    Client, Condition, Delete, Error, Get, IntoBytes, Put, Ttl, Txn, Watch, key, namespace,
+    Client, Condition, Delete, Error, Get, IntoBytes, Put, RpcError, Ttl, Txn, Watch, key,
+    namespace,
 };
 
 /// The value that asks an owner to delete its leasing key.
 const REVOKE: &str = "REVOKE";
 /// How long a key is not cached again after it was revoked, so that its writer comes first; as in Go.
 const REVOKED_PAUSE: Duration = Duration::from_secs(2);
-/// Pause before the deletion of a leasing key is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Acquiring a key is a write, which cannot leave a member that hangs. After this time the key is
+/// also read without it.
+const ACQUIRE_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Reads and writes keys, and caches what it has read until another client writes it. Clones share the cache.
 ///
@@ -67,6 +70,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone)]
 pub struct Leasing {
     shared: Arc<Shared>,
+    /// Closes with the last clone. The tasks of the owned keys then give them up.
+    clones: watch::Sender<()>,
 }
 
 #[derive(Debug)]
@@ -117,7 +122,7 @@ impl Leasing {
             session: tokio::sync::Mutex::new(session),
             entries: Mutex::default(),
         };
-        Ok(Leasing { shared: Arc::new(shared) })
+        Ok(Leasing { shared: Arc::new(shared), clones: watch::Sender::new(()) })
     }
 
     /// Reads one key: from memory if it is cached, else from the cluster, after which it is cached if no other client
@@ -217,9 +222,19 @@ impl Leasing {
 
     /// Reads a key and tries to own it. A task does so to the end, even if the caller goes.
     async fn acquire(&self, name: Bytes) -> Result<RangeResponse, Error> {
-        let cache = self.clone();
+        let (cache, get, client) = (self.clone(), Get::key(name.clone()), &self.shared.client);
         let acquired = tokio::spawn(async move { cache.acquire_in_one_step(name).await });
-        acquired.await.unwrap_or_else(|_| Err(unexpected()))
+        let read = async {
+            tokio::time::sleep(ACQUIRE_PATIENCE).await;
+            client.range(get).await
+        };
+        let first = async {
+            tokio::select! {
+                acquired = acquired => acquired.unwrap_or_else(|_| Err(unexpected())),
+                read = read => read,
+            }
+        };
+        client.in_time(Box::pin(first)).await
     }
 
     async fn acquire_in_one_step(&self, name: Bytes) -> Result<RangeResponse, Error> {
@@ -235,9 +250,14 @@ impl Leasing {
             .put(Put::new(leasing_key, "").lease(session.lease()))
             .otherwise()
             .range(Get::key(name.clone()));
-        let reply = match self.shared.client.txn(txn).await {
+        // Writers wait for a leasing key whose response is outstanding, so the TTL limits that.
+        let ttl = Duration::from_secs(self.shared.ttl.seconds.unsigned_abs().max(1));
+        let client = self.shared.client.with_timeout(self.shared.client.timeout.unwrap_or(ttl));
+        let reply = match client.txn(txn).await {
             Ok(reply) => reply,
-            Err(error) if error.may_have_happened() => {
+            Err(error)
+                if error.may_have_happened() || error.rpc() == Some(&RpcError::LeaseNotFound) =>
+            {
                 tokio::spawn(async move { session.close().await });
                 return self.shared.client.range(Get::key(name)).await;
             }
@@ -260,12 +280,15 @@ impl Leasing {
         let kv = read.kvs.first().cloned();
         let owned = Owned { session: session.clone(), created, kv, header, writers: 0 };
         self.shared.lock().insert(name.clone(), Entry::Owned(owned));
-        let shared = self.shared.clone();
+        session.depends_on(&name, Some(header));
+        let (shared, mut clones) = (self.shared.clone(), self.clones.subscribe());
         tokio::spawn(async move {
             tokio::select! {
-                () = shared.wait_until_revoked(&name, created) => shared.rescind(&name, created).await,
-                () = session.done() => shared.forget(&name, created),
+                () = shared.wait_until_revoked(&name, &header) => {}
+                _ = clones.changed() => {}
+                () = session.done() => return shared.forget(&name, created),
             }
+            Box::pin(shared.rescind(&session, &name, created)).await;
         });
     }
 
@@ -348,9 +371,8 @@ impl Shared {
     }
 
     /// Waits until another client revokes the key, or the watch that would show it fails.
-    async fn wait_until_revoked(&self, name: &Bytes, created: i64) {
-        let watch = Watch::key(self.leasing_key(name)).from_revision(created + 1);
-        let mut changes = self.client.watch(watch).await;
+    async fn wait_until_revoked(&self, name: &Bytes, created: &ResponseHeader) {
+        let mut changes = self.client.watch_after(Watch::key(self.leasing_key(name)), created);
         while let Ok(reply) = changes.next().await {
             let is_over = reply.events.iter().any(|event| {
                 let is_revoke = event.kv.as_ref().is_some_and(|kv| kv.value == REVOKE);
@@ -363,18 +385,17 @@ impl Shared {
     }
 
     /// Drops a key from the cache, and then deletes its leasing key, in this order.
-    async fn rescind(&self, name: &Bytes, created: i64) {
+    async fn rescind(&self, session: &Session, name: &Bytes, created: i64) {
         self.forget(name, created);
         let leasing_key = self.leasing_key(name);
         let is_this = key(leasing_key.clone()).create_revision_is(created);
         let request =
             Txn::new().when(is_this).delete_range(Delete::key(leasing_key)).into_request();
         // May be repeated: the condition holds for this very leasing key only.
-        while let Err(error) = self.client.txn(request.clone()).await {
-            if !error.may_have_happened() {
-                return;
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
+        match session.requests().until_answered(request).await {
+            Ok(reply) => session.depends_on(name, reply.header),
+            // Writers would wait for this leasing key as long as its lease lives.
+            Err(_) => drop(session.close().await),
         }
     }
 
@@ -401,13 +422,7 @@ impl Shared {
         if !reply.succeeded {
             return Ok(());
         }
-        let revision = reply.header.map_or(0, |header| header.revision);
-        let watch = Watch::key(leasing_key).from_revision(revision + 1).no_put();
-        match self.client.watch(watch).await.next().await {
-            // The deletion may be in the compacted history. The caller reads again.
-            Ok(_) | Err(Error::Rpc(retcd_api::error::RpcError::Compacted)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        next_event(&self.client, Watch::key(leasing_key).no_put(), reply.header).await
     }
 }
 
@@ -444,31 +459,29 @@ impl Writing {
 
 impl Drop for Writing {
     fn drop(&mut self) {
-        let is_known = {
-            let mut entries = self.shared.lock();
-            let Some(Entry::Owned(owned)) = entries.get_mut(&self.name) else { return };
-            if owned.created != self.created {
-                return;
+        let mut entries = self.shared.lock();
+        let Some(Entry::Owned(owned)) = entries.get_mut(&self.name) else { return };
+        if owned.created != self.created {
+            return;
+        }
+        match std::mem::replace(&mut self.outcome, Outcome::Refused) {
+            // Answers of several writes may come in any order.
+            Outcome::Written(Some((kv, header))) if header.revision > owned.header.revision => {
+                owned.session.depends_on(&self.name, Some(header));
+                (owned.kv, owned.header, owned.writers) = (kv, header, owned.writers - 1);
             }
-            owned.writers -= 1;
-            match std::mem::replace(&mut self.outcome, Outcome::Refused) {
-                Outcome::Written(Some((kv, header))) => {
-                    // Answers of several writes may come in any order.
-                    if header.revision > owned.header.revision {
-                        (owned.kv, owned.header) = (kv, header);
-                    }
-                    true
+            Outcome::Written(Some(_)) | Outcome::Refused => owned.writers -= 1,
+            // The write stays counted, so that no read gets the old value before it is dropped.
+            Outcome::Written(None) | Outcome::Lost | Outcome::Unknown => {
+                let session = owned.session.clone();
+                drop(entries);
+                self.shared.forget(&self.name, self.created);
+                let (shared, name, created) =
+                    (self.shared.clone(), self.name.clone(), self.created);
+                // Without a runtime there is no client either, and the lease ends by itself.
+                if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+                    runtime.spawn(async move { shared.rescind(&session, &name, created).await });
                 }
-                Outcome::Refused => true,
-                Outcome::Written(None) | Outcome::Lost | Outcome::Unknown => false,
-            }
-        };
-        if !is_known {
-            self.shared.forget(&self.name, self.created);
-            let (shared, name, created) = (self.shared.clone(), self.name.clone(), self.created);
-            // Without a runtime there is no client either, and the lease ends by itself.
-            if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-                runtime.spawn(async move { shared.rescind(&name, created).await });
             }
         }
     }
@@ -527,7 +540,7 @@ fn written_ranges(request: &TxnRequest) -> Vec<(Bytes, Bytes)> {
 
 fn unexpected() -> Error {
     let text = "the answer does not fit the request".to_owned();
-    Error::Rpc(retcd_api::error::RpcError::other(retcd_api::error::Code::Internal, text))
+    Error::Rpc(RpcError::other(retcd_api::error::Code::Internal, text))
 }
 
 #[cfg(test)]

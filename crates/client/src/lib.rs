@@ -9,17 +9,15 @@
 //!                │
 //!             attempts             deadline, authentication, size limit, retries
 //!                │
-//!             balancer             which endpoint gets the next attempt
-//!                │
-//!             channel              the connection to one endpoint
+//!             balancer             connections, their health, and which one gets the next attempt
 //!                │
 //!              http2               frames, windows, streams
 //!                │
 //!            dial  tls             TCP or unix sockets, encryption
 //! ```
 //!
-//! A [`Client`] is cheap to clone; clones share the connections. Every call goes to one endpoint, round robin, and
-//! endpoints that have just failed are tried last.
+//! A [`Client`] is cheap to clone; clones share the connections. Calls go round robin to the
+//! healthy endpoints. Reads and streams leave a member that hangs or is cut off.
 //!
 //! What is repeated after a failure follows etcd's own client: a request that certainly never left this process may
 //! always be sent to the next endpoint; a read may also be repeated when its response was lost or `Unavailable`; a
@@ -66,11 +64,11 @@
 
 mod attempts;
 mod auth;
+mod backoff;
 mod balancer;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod cached_mirror;
-mod channel;
 mod client;
 mod cluster;
 #[cfg(feature = "concurrency")]
@@ -80,6 +78,7 @@ mod dial;
 mod encoded;
 mod endpoints;
 mod error;
+mod history;
 mod http2;
 mod hub;
 mod identity;
@@ -95,6 +94,7 @@ mod lease_id;
 mod leasing;
 mod lock;
 mod maintenance;
+mod metadata;
 mod mirror;
 mod namespace;
 #[cfg(feature = "naming")]
@@ -107,6 +107,7 @@ mod request;
 mod responses;
 mod running;
 mod subscription;
+mod task;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(not(feature = "tls"))]
@@ -114,13 +115,13 @@ mod tls;
 mod tls;
 mod txn;
 mod watch;
-mod watch_ids;
 
 pub use cached_mirror::{CachedMirror, MirrorChange, MirrorChanges};
 pub use client::{Builder, Client, Config};
 pub use cluster::{Consistency, Suffrage};
 pub use connect_failure::{ConnectFailure, ConnectFailureKind};
 pub use encoded::EncodedStream;
+pub use endpoints::EndpointSync;
 pub use error::Error;
 pub use inspection::Inspection;
 pub use into_bytes::IntoBytes;

@@ -19,8 +19,9 @@ use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRespon
 use crate::attempts::Retry;
 use crate::responses::Responses;
 use crate::running::Running;
-use crate::{Client, Error, IntoBytes, LeaseId, namespace};
+use crate::{Client, Error, IntoBytes, KeyValue, LeaseId, namespace};
 
+pub(crate) const OBSERVE: &str = "/v3electionpb.Election/Observe";
 /// Pause before a broken stream is opened again.
 const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
@@ -64,7 +65,7 @@ impl Client {
     /// ```
     pub async fn unlock(&self, key: impl IntoBytes) -> Result<UnlockResponse, Error> {
         let request = UnlockRequest { key: self.with_namespace(&key.into_bytes()) };
-        self.unary(Retry::Repeatable, "/v3lockpb.Lock/Unlock", &request).await
+        self.unary(Retry::Idempotent, "/v3lockpb.Lock/Unlock", &request).await
     }
 
     /// Stands for the election `name` with `value`, and waits until the lease has won.
@@ -155,7 +156,7 @@ impl Client {
             replies: None,
             opening: Running::nothing(),
             pause: Duration::ZERO,
-            last_revision: 0,
+            last: None,
         }
     }
 
@@ -187,8 +188,9 @@ pub struct LeaderStream {
     opening: Running<Result<Responses<LeaderResponse>, Error>>,
     /// Before the next stream is opened.
     pause: Duration,
-    /// The newest revision that was returned: a new stream begins with the present leader, who may be known already.
-    last_revision: i64,
+    /// The last leader that was returned. A new stream starts with the current one, which may be
+    /// the same, or an older one after a restore.
+    last: Option<KeyValue>,
 }
 
 impl LeaderStream {
@@ -205,9 +207,8 @@ impl LeaderStream {
         loop {
             match ready!(self.receive(context)) {
                 Ok(mut reply) => {
-                    let revision = reply.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-                    if revision > self.last_revision {
-                        self.last_revision = revision;
+                    if reply.kv.is_some() && reply.kv != self.last {
+                        self.last.clone_from(&reply.kv);
                         strip_leader(&self.client.namespace, &mut reply);
                         return Poll::Ready(Ok(reply));
                     }
@@ -215,7 +216,7 @@ impl LeaderStream {
                 Err(error) => {
                     self.replies = None;
                     self.pause = REOPEN_PAUSE;
-                    if !error.is_transient() {
+                    if !self.client.reopens_after(&error) {
                         return Poll::Ready(Err(error));
                     }
                 }
@@ -232,8 +233,7 @@ impl LeaderStream {
                 let (client, request) = (client.clone(), request.clone());
                 async move {
                     tokio::time::sleep(pause).await;
-                    let path = "/v3electionpb.Election/Observe";
-                    client.responses(Retry::Repeatable, path, &request).await
+                    client.responses(Retry::Watch, OBSERVE, &request).await
                 }
             });
             self.replies.insert(ready!(opened)?)

@@ -34,7 +34,7 @@ impl Client {
     /// ```
     pub async fn set_limit(&self, limit: Limit) -> Result<SetLimitResponse, Error> {
         let request = SetLimitRequest { limit: Some(limit) };
-        self.unary(Retry::Repeatable, "/retcdpb.Operations/SetLimit", &request).await
+        self.unary(Retry::Idempotent, "/retcdpb.Operations/SetLimit", &request).await
     }
 
     /// The status of the member: version, size of the database, leader, indexes.

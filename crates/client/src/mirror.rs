@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Client, Error, Get, IntoBytes, RangePages, Subscription, Watch};
+use crate::{Client, Error, Get, IntoBytes, RangePages, ResponseHeader, Subscription, Watch};
 
 /// All keys with a prefix: first as they are at some revision, then every change since.
 ///
@@ -27,16 +27,18 @@ use crate::{Client, Error, Get, IntoBytes, RangePages, Subscription, Watch};
 pub struct Mirror {
     client: Client,
     prefix: Bytes,
-    revision: i64,
+    /// The revision of the base, and its cluster if that is known.
+    pub(crate) header: ResponseHeader,
 }
 
 impl Mirror {
     /// The keys with `prefix` as they are now; an empty prefix means all keys.
     pub async fn new(client: &Client, prefix: impl IntoBytes) -> Result<Self, Error> {
-        // Any answer has the revision in its header; this one is small.
-        let reply = client.range(Get::key("\0").count_only()).await?;
-        let revision = reply.header.map_or(0, |header| header.revision);
-        Ok(Self::at(client, prefix, revision))
+        // The user may have permission only for the prefix.
+        let prefix = prefix.into_bytes();
+        let first_key = if prefix.is_empty() { Bytes::from_static(b"\0") } else { prefix.clone() };
+        let reply = client.range(Get::key(first_key).count_only()).await?;
+        Ok(Mirror { client: client.clone(), prefix, header: reply.header.unwrap_or_default() })
     }
 
     /// The keys with `prefix` as they were at `revision`, for instance where an earlier mirror has stopped.
@@ -51,23 +53,25 @@ impl Mirror {
     /// # }
     /// ```
     pub fn at(client: &Client, prefix: impl IntoBytes, revision: i64) -> Self {
-        Mirror { client: client.clone(), prefix: prefix.into_bytes(), revision }
+        let header = ResponseHeader { revision, ..ResponseHeader::default() };
+        Mirror { client: client.clone(), prefix: prefix.into_bytes(), header }
     }
 
     /// The revision of the base. Changes begin after it.
     pub fn revision(&self) -> i64 {
-        self.revision
+        self.header.revision
     }
 
     /// The keys at the revision of the mirror, page by page in key order.
     pub fn base(&self) -> RangePages {
-        self.client.range_pages(Get::prefix(self.prefix.clone()).at(self.revision))
+        self.client.range_pages(Get::prefix(self.prefix.clone()).at(self.header.revision))
     }
 
     /// What has changed since, in order, without end.
+    #[allow(clippy::unused_async, reason = "the signature is released")]
     pub async fn changes(&self) -> Subscription {
-        let watch = Watch::prefix(self.prefix.clone()).from_revision(self.revision + 1);
-        self.client.watch(watch).await
+        let watch = Watch::prefix(self.prefix.clone()).from_revision(self.header.revision + 1);
+        self.client.watch_after(watch, &self.header)
     }
 }
 

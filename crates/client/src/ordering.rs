@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use retcd_api::etcdserverpb::ResponseHeader;
 
-use crate::attempts::{BACKOFF, jittered};
+use crate::backoff::{BACKOFF, jittered};
 use crate::{Client, Error};
 
 /// Rounds over all endpoints before a call gives up; as in etcd's client.

@@ -2,6 +2,10 @@
 //!
 //! Servers answer the requests of a stream one after the other. So there are a few streams: each lease always uses the
 //! same one, and a renewal waits for few others. A stream is opened by its first request and closes when nobody uses it.
+//!
+//! When a response is late, the waiting renewals are repeated on a new stream to another member.
+//! The first stream that responds is kept and the others are closed. So a response always belongs
+//! to a request that was sent after the renewal began.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -10,16 +14,24 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
+use crate::attempts::{Attempt, Retry};
+use crate::error::Failure;
+use crate::identity::is_about_token;
 use crate::responses::Responses;
-use crate::{Client, Error};
+use crate::{Client, Error, RpcError};
 
 /// Streams for each kind of client.
 const STREAMS: usize = 4;
 /// A stream without requests closes after this time.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// A stream that gives no answer for this long is given up, so that the next one goes to another endpoint.
+/// The interval at which late renewals are repeated. The first request stays open, so a distant
+/// cluster only gets duplicates.
+const REPEAT_AFTER: Duration = Duration::from_millis(400);
+/// Renewals fail when no member has responded for this long.
 const STALLED_MAX: Duration = Duration::from_secs(5);
 
 /// The streams of a client: some that end when the leader is lost, and some that do not.
@@ -27,6 +39,8 @@ const STALLED_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Renewals {
     with_leader: [Mutex<Option<mpsc::UnboundedSender<Renewal>>>; STREAMS],
     without_leader: [Mutex<Option<mpsc::UnboundedSender<Renewal>>>; STREAMS],
+    /// Signals that a stream has broken.
+    pub(crate) breaks: watch::Sender<()>,
 }
 
 /// A request, and who waits for its answer.
@@ -57,7 +71,7 @@ impl Client {
     /// # Errors
     /// As [`Self::lease_renew`].
     pub async fn lease_renew_alone(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-        open(self, id).await?.message().await?.ok_or_else(ended)
+        Ok(open(self.clone(), None, vec![LeaseKeepAliveRequest { id }]).await?.first)
     }
 
     /// As [`Self::lease_renew`], with a type that has a name.
@@ -78,7 +92,7 @@ impl Client {
             let _ = requests.send(renewal);
             // Without the streams, which would otherwise keep themselves open.
             let client = Client { renewals: Arc::default(), ..self.without_timeout() };
-            tokio::spawn(async move { serve(&client, receiver).await });
+            tokio::spawn(Lane::new(client, self.renewals.breaks.clone()).run(receiver));
             *stream = Some(requests);
         }
         Renewing(answered)
@@ -98,73 +112,165 @@ impl Future for Renewing {
     }
 }
 
-/// Answers renewals over one stream, until that ends or is idle.
-async fn serve(client: &Client, mut renewals: mpsc::UnboundedReceiver<Renewal>) {
-    let mut waiting = VecDeque::new();
-    let error = exchange(client, &mut renewals, &mut waiting).await.err().unwrap_or_else(ended);
-    renewals.close();
-    while let Ok(renewal) = renewals.try_recv() {
-        waiting.push_back(renewal);
-    }
-    for Renewal { answer, .. } in waiting {
-        // A caller that waits no more is no failure.
-        let _ = answer.send(Err(error.clone()));
-    }
+/// The task behind one shared stream.
+struct Lane {
+    client: Client,
+    breaks: watch::Sender<()>,
+    /// The unanswered renewals, oldest first. `stream` has got them all.
+    waiting: VecDeque<Renewal>,
+    stream: Option<Responses<LeaseKeepAliveResponse>>,
+    /// New streams that race with `stream`. Each has got a prefix of `waiting`.
+    racing: JoinSet<Result<Opened, Error>>,
+    /// The endpoint of the newest stream.
+    position: usize,
+    /// The time of the last response, or of the first request after it.
+    since: Instant,
+    next_repeat: Instant,
 }
 
-async fn exchange(
-    client: &Client,
-    renewals: &mut mpsc::UnboundedReceiver<Renewal>,
-    waiting: &mut VecDeque<Renewal>,
-) -> Result<(), Error> {
-    let Some(first) = renewals.recv().await else { return Ok(()) };
-    let id = first.id;
-    waiting.push_back(first);
-    let opened = tokio::time::timeout(STALLED_MAX, open(client, id)).await;
-    let mut replies = opened.unwrap_or_else(|_| Err(stalled()))?;
-    loop {
-        let limit = if waiting.is_empty() { IDLE_MAX } else { STALLED_MAX };
-        tokio::select! {
-            reply = replies.message() => {
-                let reply = reply?.ok_or_else(ended)?;
-                let answered = waiting.iter().position(|renewal| renewal.id == reply.id);
-                if let Some(Renewal { answer, .. }) = answered.and_then(|at| waiting.remove(at)) {
-                    let _ = answer.send(Ok(reply));
-                }
-                if waiting.is_empty() && renewals.is_closed() && renewals.is_empty() {
-                    return Ok(());
-                }
-            }
-            renewal = renewals.recv(), if !renewals.is_closed() || !renewals.is_empty() => {
-                let Some(renewal) = renewal else {
-                    if waiting.is_empty() {
-                        return Ok(());
-                    }
-                    continue;
-                };
-                replies.send(&LeaseKeepAliveRequest { id: renewal.id });
-                waiting.push_back(renewal);
-            }
-            () = tokio::time::sleep(limit) => {
-                if !waiting.is_empty() {
-                    return Err(stalled());
-                }
-                // What comes now opens another stream.
-                renewals.close();
-                if renewals.is_empty() {
-                    return Ok(());
-                }
+/// A stream that has responded.
+struct Opened {
+    stream: Responses<LeaseKeepAliveResponse>,
+    position: usize,
+    /// The number of requests that it has got.
+    sent: usize,
+    first: LeaseKeepAliveResponse,
+}
+
+impl Lane {
+    fn new(client: Client, breaks: watch::Sender<()>) -> Self {
+        let (waiting, stream, racing) = Default::default();
+        let (position, now) = (client.balancer.next_position(), Instant::now());
+        Lane { client, breaks, waiting, stream, racing, position, since: now, next_repeat: now }
+    }
+
+    /// Runs until the lane is idle, or the client is dropped and all renewals are answered.
+    async fn run(mut self, mut renewals: mpsc::UnboundedReceiver<Renewal>) {
+        let mut is_open = true;
+        while is_open || !self.waiting.is_empty() {
+            let is_idle = self.waiting.is_empty();
+            let wake_up = if is_idle { self.since + IDLE_MAX } else { self.next_repeat };
+            let response = async { Some(self.stream.as_mut()?.message().await) };
+            tokio::select! {
+                biased;
+                Some(response) = response => match response {
+                    Ok(Some(response)) => self.respond(response),
+                    Ok(None) => self.broken(&ended()),
+                    Err(failure) => self.broken(&failure.into()),
+                },
+                Some(Ok(opened)) = self.racing.join_next() => match opened {
+                    Ok(opened) => self.adopt(opened),
+                    Err(error) if self.client.reopens_after(&error) && self.is_pending() => {}
+                    Err(error) => self.fail(&error),
+                },
+                () = sleep_until(wake_up), if !is_idle => self.repeat(),
+                renewal = renewals.recv(), if is_open => match renewal {
+                    Some(renewal) => self.send(renewal),
+                    None => is_open = false,
+                },
+                // A later renewal starts another lane.
+                () = sleep_until(wake_up), if is_idle => renewals.close(),
             }
         }
     }
+
+    fn is_pending(&self) -> bool {
+        self.stream.is_some() || !self.racing.is_empty()
+    }
+
+    fn send(&mut self, renewal: Renewal) {
+        if self.waiting.is_empty() {
+            self.restart_timers();
+        }
+        if let Some(stream) = &self.stream {
+            stream.send(&LeaseKeepAliveRequest { id: renewal.id });
+        }
+        self.waiting.push_back(renewal);
+        if !self.is_pending() {
+            self.race();
+        }
+    }
+
+    fn respond(&mut self, response: LeaseKeepAliveResponse) {
+        let answered = self.waiting.iter().position(|renewal| renewal.id == response.id);
+        if let Some(Renewal { answer, .. }) = answered.and_then(|at| self.waiting.remove(at)) {
+            // The caller may have stopped waiting.
+            let _ = answer.send(Ok(response));
+        }
+        if !self.racing.is_empty() {
+            self.racing = JoinSet::new();
+        }
+        self.restart_timers();
+    }
+
+    fn adopt(&mut self, opened: Opened) {
+        for renewal in self.waiting.iter().skip(opened.sent) {
+            opened.stream.send(&LeaseKeepAliveRequest { id: renewal.id });
+        }
+        (self.stream, self.position) = (Some(opened.stream), opened.position);
+        self.respond(opened.first);
+    }
+
+    /// Opens a new stream, which also shows whether the error persists, and for which lease.
+    fn broken(&mut self, error: &Error) {
+        tracing::debug!(%error, "keep-alive stream ended");
+        self.stream = None;
+        if !is_about_token(error) {
+            self.position += 1;
+            self.breaks.send_replace(());
+        }
+        self.race();
+    }
+
+    fn repeat(&mut self) {
+        if self.since.elapsed() >= STALLED_MAX {
+            return self.fail(&stalled());
+        }
+        tracing::debug!(leases = self.waiting.len(), "repeating late lease renewals");
+        self.position += 1;
+        self.race();
+    }
+
+    /// Fails the waiting renewals. A denied permission concerns only the oldest one.
+    fn fail(&mut self, error: &Error) {
+        (self.stream, self.racing) = (None, JoinSet::new());
+        let is_denied = *error == Error::Rpc(RpcError::PermissionDenied);
+        let count = self.waiting.len().min(if is_denied { 1 } else { usize::MAX });
+        for Renewal { answer, .. } in self.waiting.drain(..count) {
+            let _ = answer.send(Err(error.clone()));
+        }
+        self.restart_timers();
+        self.race();
+    }
+
+    fn race(&mut self) {
+        if !self.waiting.is_empty() {
+            let requests = self.waiting.iter().map(|it| LeaseKeepAliveRequest { id: it.id });
+            self.racing.spawn(open(self.client.clone(), Some(self.position), requests.collect()));
+            self.next_repeat = Instant::now() + REPEAT_AFTER;
+        }
+    }
+
+    fn restart_timers(&mut self) {
+        self.since = Instant::now();
+        self.next_repeat = self.since + REPEAT_AFTER;
+    }
 }
 
-/// Opens the stream with a first request, because servers send no headers before their first answer.
-async fn open(client: &Client, id: i64) -> Result<Responses<LeaseKeepAliveResponse>, Error> {
-    // As in etcd's client: servers check the token only when a stream begins.
-    client.log_in_now().await?;
-    let path = "/etcdserverpb.Lease/LeaseKeepAlive";
-    client.exchange_streams(path, &[LeaseKeepAliveRequest { id }]).await
+/// Opens a stream with these requests, and waits for the first response.
+async fn open(
+    client: Client,
+    position: Option<usize>,
+    requests: Vec<LeaseKeepAliveRequest>,
+) -> Result<Opened, Error> {
+    let (client, requests) = (&client, &requests);
+    let send = |attempt: Attempt| async move {
+        let path = "/etcdserverpb.Lease/LeaseKeepAlive";
+        let mut stream = client.open_streams(&attempt, path, requests).await?;
+        let first = stream.message().await?.ok_or_else(|| Failure::Lost("EOF".to_owned()))?;
+        Ok(Opened { stream, position: attempt.position, sent: requests.len(), first })
+    };
+    client.attempt(Retry::Repeatable, position, send).await
 }
 
 fn ended() -> Error {

@@ -11,10 +11,12 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_core::Stream;
-use retcd_api::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use retcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
+use crate::history::Seen;
 use crate::hub::{Command, Slot, Taken};
+use crate::watch::Start;
 use crate::{Client, Error, namespace};
 
 /// A single watch, which resumes after a lost connection without missing or repeating events. Ends when it is dropped.
@@ -22,7 +24,7 @@ use crate::{Client, Error, namespace};
 /// A slow reader does not hold up others and costs a bounded amount of memory: see [`Self::next`].
 #[derive(Debug)]
 pub struct Subscription {
-    slot: Arc<Slot>,
+    pub(crate) slot: Arc<Slot>,
     commands: mpsc::UnboundedSender<Command>,
     namespace: Bytes,
     has_ended: bool,
@@ -53,12 +55,28 @@ impl Client {
 
     /// As [`Self::watch`], which never waits.
     pub(crate) fn subscribe(&self, request: impl Into<WatchCreateRequest>) -> Subscription {
+        self.watch_after(request, &ResponseHeader::default())
+    }
+
+    /// Watches the changes after the read or write that returned `header`, or from the request's
+    /// own start revision. Unlike [`Self::watch`], it also notices a
+    /// [restore](Subscription::was_restored) before the watch is created. Must run inside a tokio
+    /// runtime.
+    pub fn watch_after(
+        &self,
+        request: impl Into<WatchCreateRequest>,
+        header: &ResponseHeader,
+    ) -> Subscription {
         let mut request = request.into();
+        if request.start_revision == 0 && header.revision > 0 {
+            request.start_revision = header.revision + 1;
+        }
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
         let commands = self.hubs.commands(self);
         let slot = Arc::<Slot>::default();
         // Fails only when the runtime of the task has ended.
-        let _ = commands.send(Command::Create(request, slot.clone()));
+        let _ =
+            commands.send(Command::Create(Start { request, seen: Seen::of(header) }, slot.clone()));
         Subscription { slot, commands, namespace: self.namespace.clone(), has_ended: false }
     }
 }
@@ -129,6 +147,18 @@ impl Subscription {
     /// After the error `Compacted`: the revision of the compaction. A watch from there on would succeed. 0 before.
     pub fn compact_revision(&self) -> i64 {
         self.slot.compact_revision()
+    }
+
+    /// After the error `Compacted`: whether the cause was a new cluster ID or a revision that went
+    /// back. Revisions from before the error then mean nothing.
+    pub fn was_restored(&self) -> bool {
+        self.slot.was_restored()
+    }
+
+    /// A revision up to which all events have been returned; 0 if none is known. It also advances
+    /// while the watched keys do not change, and may lag behind the last event.
+    pub fn progress_revision(&self) -> i64 {
+        self.slot.progress_revision()
     }
 
     /// Requests a progress notification. It comes once no watch on this stream lags behind.

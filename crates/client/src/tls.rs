@@ -7,7 +7,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use retcd_api::certificates::{Authorities, ServerVerifier, certified_key, handshake_error};
+use retcd_api::certificates::{
+    Authorities, ServerVerifier, certified_key, handshake_error, read_file,
+};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::crypto::CryptoProvider;
@@ -178,7 +180,7 @@ impl Tls {
 impl Pem {
     fn read(&self) -> Result<Vec<u8>, Error> {
         match self {
-            Pem::File(path) => std::fs::read(path)
+            Pem::File(path) => read_file(path)
                 .map_err(|error| Error::BadTls(format!("open {}: {error}", path.display()))),
             Pem::Text(text) => Ok(text.clone()),
         }
@@ -188,9 +190,10 @@ impl Pem {
         let text = self.read()?;
         let certificates = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
         match certificates {
-            Ok(certificates) if certificates.is_empty() => {
-                Err(Error::BadTls(format!("no certificate in {self:?}")))
-            }
+            Ok(certificates) if certificates.is_empty() => Err(Error::BadTls(match self {
+                Pem::File(path) => format!("no certificate in {}", path.display()),
+                Pem::Text(_) => format!("no certificate in {self:?}"),
+            })),
             Ok(certificates) => Ok(certificates),
             Err(error) => Err(bad("certificate", error)),
         }

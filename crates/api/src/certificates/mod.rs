@@ -2,7 +2,7 @@
 //!
 //! The client library and the member judge by the same rules, which are those of Go: [`Authorities::verify`] looks for a
 //! chain (`chain.rs`). [`ServerVerifier`] is for servers that are dialled; how a member verifies its clients stands in the
-//! crate `net`. All use the cryptography of [`provider()`]. There is no IO here but the look at the system's authorities,
+//! crate `net`. All use the cryptography of [`provider()`]. The only IO here is reading certificate files,
 //! so that the client library stays light.
 
 mod authorities;
@@ -10,6 +10,7 @@ mod certificate;
 mod chain;
 mod constraints;
 pub mod der;
+mod files;
 mod go_errors;
 mod identity;
 mod names;
@@ -26,6 +27,8 @@ pub mod version1;
 
 pub use authorities::Authorities;
 pub use certificate::{Certificate, Purpose};
+#[doc(hidden)]
+pub use files::read_file;
 #[doc(hidden)]
 pub use go_errors::{handshake_error, other_host};
 pub use identity::certified_key;

@@ -1,11 +1,10 @@
 //! A double barrier: a known number of processes enter together and leave together.
 
 use bytes::Bytes;
-use retcd_api::mvccpb::KeyValue;
 
-use super::lock_queue::{LockQueue, QueuedKey, wait_deleted};
-use super::{Error, Session};
-use crate::{Delete, Get, Put, Txn, Watch};
+use super::lock_queue::{LockQueue, QueuedKey};
+use super::{Error, Session, next_event};
+use crate::{Delete, Get, Put, RangeResponse, Txn, Watch};
 
 /// A barrier for a known number of processes, as in Go's package `recipes`.
 ///
@@ -51,7 +50,7 @@ impl DoubleBarrier {
     /// [`Error::TooManyClients`] when they have entered already, [`Error::SessionExpired`] when the session ends while
     /// waiting.
     pub async fn enter(&self) -> Result<Entered, Error> {
-        if self.waiters().await?.len() >= self.count {
+        if self.waiters().await?.kvs.len() >= self.count {
             return Err(Error::TooManyClients);
         }
         let queue = LockQueue::unique(&self.session, &format!("{}/waiters", self.name));
@@ -59,15 +58,18 @@ impl DoubleBarrier {
         let entered = Entered { barrier: self.clone(), key };
         let own = entered.key.create_revision();
         let last =
-            self.waiters().await?.get(self.count.wrapping_sub(1)).map(|kv| kv.create_revision);
+            self.waiters().await?.kvs.get(self.count.wrapping_sub(1)).map(|kv| kv.create_revision);
         match last {
             Some(last) if own > last => {
                 entered.key.release().await?;
                 Err(Error::TooManyClients)
             }
             Some(last) if own == last => {
-                self.session.client().put(Put::new(self.ready_key(), "")).await?;
-                Ok(entered)
+                // The condition keeps a late duplicate from opening a later round.
+                let open =
+                    Txn::new().when(entered.key.exists()).put(Put::new(self.ready_key(), ""));
+                let is_open = self.session.requests().until_answered(open.into()).await?.succeeded;
+                if is_open { Ok(entered) } else { Err(Error::SessionExpired) }
             }
             Some(_) | None => {
                 tokio::select! {
@@ -80,9 +82,9 @@ impl DoubleBarrier {
     }
 
     /// The keys of all who have entered, oldest first.
-    async fn waiters(&self) -> Result<Vec<KeyValue>, Error> {
+    async fn waiters(&self) -> Result<RangeResponse, Error> {
         let waiters = Get::prefix(format!("{}/waiters", self.name)).oldest_first();
-        Ok(self.session.client().range(waiters).await?.kvs)
+        Ok(self.session.client().range(waiters).await?)
     }
 
     async fn until_ready(&self, since: i64) -> Result<(), Error> {
@@ -131,7 +133,7 @@ impl Entered {
         let own_name = key.name().clone();
         let mut key = Some(key);
         loop {
-            let waiters = barrier.waiters().await?;
+            let RangeResponse { kvs: waiters, header, .. } = barrier.waiters().await?;
             let (Some(first), Some(last)) = (waiters.first(), waiters.last()) else {
                 return Ok(());
             };
@@ -145,11 +147,12 @@ impl Entered {
             } else {
                 let Some(key) = key.take() else { return Ok(()) };
                 let ready = Delete::key(barrier.ready_key());
-                client.txn(Txn::new().when(key.exists()).delete_range(ready)).await?;
+                let close = Txn::new().when(key.exists()).delete_range(ready);
+                barrier.session.requests().until_answered(close.into()).await?;
                 key.release().await?;
                 return Ok(());
             };
-            wait_deleted(client, next.key.clone(), next.mod_revision + 1).await?;
+            next_event(client, Watch::key(next.key.clone()).no_put(), header).await?;
         }
     }
 }

@@ -47,12 +47,18 @@ pub struct Leadership {
 impl Election {
     /// The election `name`.
     pub fn new(session: &Session, name: &str) -> Self {
+        Self::from_bytes(session, name.as_bytes())
+    }
+
+    /// As [`Self::new`], for a name that need not be UTF-8.
+    pub fn from_bytes(session: &Session, name: &[u8]) -> Self {
         Election { queue: LockQueue::new(session, name) }
     }
 
     /// Stands for election with `value` and waits to be elected. Dropping the future withdraws.
     ///
     /// A session stands once: a second campaign of it replaces the value and keeps the place in the queue.
+    /// The session leads until its last [`Leadership`] is dropped or resigns.
     ///
     /// # Errors
     /// [`Error::SessionExpired`] when the session ends while waiting.
@@ -71,6 +77,8 @@ impl Election {
 
     /// Resumes a leadership by its key and the revision at which that was created, for instance after a restart during
     /// which the lease stayed alive. Sends no request: [`Leadership::proclaim`] fails if the leadership has ended.
+    ///
+    /// Resigning the result deletes that key, also if the session has another [`Leadership`] of it.
     pub fn resume(&self, key: impl IntoBytes, create_revision: i64) -> Leadership {
         Leadership { key: self.queue.resume(key.into_bytes(), create_revision) }
     }
@@ -94,7 +102,7 @@ impl Election {
             reading: Running::nothing(),
             has_leader: false,
             unread: VecDeque::new(),
-            last_revision: 0,
+            last: None,
         }
     }
 }
@@ -131,7 +139,8 @@ impl Leadership {
 
 /// The leaders of an election, one after the other.
 ///
-/// Each answer is newer than the one before. Values that were replaced quickly may be left out; the newest never is.
+/// Each answer is newer than the one before, except after a restore. Values that were replaced
+/// quickly may be left out; the newest never is.
 #[derive(Debug)]
 pub struct Observer {
     client: Client,
@@ -141,8 +150,8 @@ pub struct Observer {
     reading: Running<Result<RangeResponse, crate::Error>>,
     has_leader: bool,
     unread: VecDeque<KeyValue>,
-    /// The newest revision that was handed out or is about to be.
-    last_revision: i64,
+    /// The last leader that was returned or is in `unread`.
+    last: Option<KeyValue>,
 }
 
 impl Observer {
@@ -181,16 +190,18 @@ impl Observer {
 
     /// Begins to watch from where the leader was read.
     fn follow(&mut self, reply: RangeResponse) {
-        let start_revision = reply.header.map_or(0, |header| header.revision) + 1;
+        let header = reply.header.unwrap_or_default();
         let leader = reply.kvs.into_iter().next();
         let watch = match &leader {
             Some(kv) => Watch::key(kv.key.clone()),
             None => Watch::prefix(self.prefix.clone()),
         };
-        self.subscription = Some(self.client.subscribe(watch.from_revision(start_revision)));
+        self.subscription = Some(self.client.watch_after(watch, &header));
         self.has_leader = leader.is_some();
-        self.unread.extend(leader.filter(|kv| kv.mod_revision > self.last_revision));
-        self.last_revision = self.unread.back().map_or(self.last_revision, |kv| kv.mod_revision);
+        if leader.is_some() && leader != self.last {
+            self.unread.extend(leader.clone());
+            self.last = leader;
+        }
     }
 
     fn apply(&mut self, reply: WatchResponse) {
@@ -202,7 +213,7 @@ impl Observer {
                 return;
             }
             if let Some(kv) = event.kv.filter(|_| self.has_leader) {
-                self.last_revision = kv.mod_revision;
+                self.last = Some(kv.clone());
                 self.unread.push_back(kv);
             }
         }

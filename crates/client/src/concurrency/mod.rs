@@ -5,6 +5,8 @@
 //!       \       |         |        /              reads, then one guarded transaction
 //!               lock_queue                        keys under a prefix, the oldest first
 //!                   │
+//!               key_owner                         puts and deletes the key that a session's tasks share
+//!                   │
 //!                session                          a lease that is kept alive in the background
 //! ```
 //!
@@ -25,11 +27,13 @@ use retcd_api::error::RpcError;
 
 mod barrier;
 mod election;
+mod key_owner;
 mod lock_queue;
 mod mutex;
 mod queue;
 #[doc(hidden)]
 pub mod queue_requests;
+mod requests;
 mod rw_mutex;
 mod session;
 mod stm;
@@ -38,6 +42,7 @@ pub use barrier::{DoubleBarrier, Entered};
 pub use election::{Election, Leadership, Observer};
 pub use mutex::{Locked, Mutex};
 pub use queue::{PriorityQueue, Queue};
+pub(crate) use requests::next_event;
 pub use rw_mutex::RwMutex;
 pub use session::{SESSION_TTL, Session};
 pub use stm::{Committed, Isolation, Stm, transact};

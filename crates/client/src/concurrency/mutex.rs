@@ -1,11 +1,9 @@
 //! A lock across processes.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use retcd_api::etcdserverpb::Compare;
 
-use super::lock_queue::{LockQueue, QueuedKey};
+use super::lock_queue::{Joined, LockQueue, QueuedKey};
 use super::{Error, Session};
 
 /// A named lock, as in Go's `concurrency.Mutex`.
@@ -35,12 +33,17 @@ pub struct Mutex {
 #[derive(Debug)]
 #[must_use = "the mutex is released when this is dropped"]
 pub struct Locked {
-    key: Arc<QueuedKey>,
+    key: QueuedKey,
 }
 
 impl Mutex {
     /// The mutex `name`. Names are prefixes of keys: a waiter for `a` also waits for the owners of `a/b`.
     pub fn new(session: &Session, name: &str) -> Self {
+        Self::from_bytes(session, name.as_bytes())
+    }
+
+    /// As [`Self::new`], for a name that need not be UTF-8.
+    pub fn from_bytes(session: &Session, name: &[u8]) -> Self {
         Mutex { queue: LockQueue::new(session, name) }
     }
 
@@ -49,7 +52,7 @@ impl Mutex {
     /// # Errors
     /// [`Error::SessionExpired`] when the session ends while waiting.
     pub async fn lock(&self) -> Result<Locked, Error> {
-        let (key, is_first) = self.join().await?;
+        let Joined { key, is_first, .. } = self.queue.join(Bytes::new()).await?;
         if !is_first {
             key.wait_until_first().await?;
         }
@@ -61,32 +64,17 @@ impl Mutex {
     /// # Errors
     /// [`Error::Locked`] when it is not.
     pub async fn try_lock(&self) -> Result<Locked, Error> {
-        let (key, is_first) = self.join().await?;
+        let Joined { key, is_first, .. } = self.queue.join(Bytes::new()).await?;
         if is_first {
             return Ok(Locked::new(key));
         }
-        if let Some(key) = Arc::into_inner(key) {
-            key.release().await?;
-        }
+        key.release().await?;
         Err(Error::Locked)
-    }
-
-    /// The session's key in the queue, and whether it is the first.
-    async fn join(&self) -> Result<(Arc<QueuedKey>, bool), Error> {
-        let session = self.queue.session();
-        loop {
-            let removals = session.removals();
-            let joined = self.queue.join(Bytes::new()).await?;
-            let is_first = joined.is_first;
-            if let Some(key) = session.share(self.queue.prefix(), joined, removals) {
-                return Ok((key, is_first));
-            }
-        }
     }
 }
 
 impl Locked {
-    pub(super) fn new(key: Arc<QueuedKey>) -> Self {
+    pub(super) fn new(key: QueuedKey) -> Self {
         Locked { key }
     }
 
@@ -112,10 +100,6 @@ impl Locked {
     /// [`Error::SessionExpired`] when it had been lost before. After any other error the release is tried on in the
     /// background.
     pub async fn unlock(self) -> Result<(), Error> {
-        let was_held = match Arc::try_unwrap(self.key) {
-            Ok(key) => key.release().await?,
-            Err(shared) => shared.is_queued().await?,
-        };
-        if was_held { Ok(()) } else { Err(Error::SessionExpired) }
+        if self.key.release().await? { Ok(()) } else { Err(Error::SessionExpired) }
     }
 }

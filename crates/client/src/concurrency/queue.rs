@@ -1,18 +1,18 @@
 //! Queues of work items between processes: first in, first out, or by priority.
 //!
 //! An item is a key, taken by deleting it. Each item is delivered at most once: it is lost when the answer to its
-//! deletion is lost, or the call is dropped meanwhile.
+//! deletion is lost. An item whose `dequeue` is dropped during the deletion is enqueued again.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use retcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use retcd_api::mvccpb::KeyValue;
+use tokio::sync::oneshot;
 
-use super::Error;
+use super::{Error, next_event};
 use crate::{Client, Delete, Get, IntoBytes, Put, Txn, Watch, key};
 
 /// A queue whose items come out in the order in which they went in, as in Go's package `recipes`.
@@ -60,12 +60,14 @@ impl Queue {
     pub async fn dequeue(&self) -> Result<Bytes, Error> {
         let prefix = format!("{}/", self.name);
         let first = Get::prefix(prefix.clone()).sorted_by(SortTarget::Mod, SortOrder::Ascend);
-        take_first(&self.client, prefix, first).await
+        let queue = self.clone();
+        let put_back = |kv: KeyValue| async move { queue.enqueue(kv.value).await };
+        take_first(&self.client, prefix, first, put_back).await
     }
 }
 
 /// A queue whose items come out by priority, lowest number first, and in order within one priority; as in Go's package
-/// `recipes`.
+/// `recipes`. Producers also need permission for the prefix `__<name>/`, which has the counters.
 ///
 /// ```no_run
 /// # async fn example(client: retcd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -127,7 +129,13 @@ impl PriorityQueue {
     pub async fn dequeue(&self) -> Result<Bytes, Error> {
         let prefix = format!("{}/", self.name);
         let first = Get::prefix(prefix.clone()).sorted_by(SortTarget::Key, SortOrder::Ascend);
-        take_first(&self.client, prefix, first).await
+        let queue = self.clone();
+        let put_back = |kv: KeyValue| async move {
+            let priority =
+                String::from_utf8_lossy(&kv.key).rsplit('/').nth(1).and_then(|it| it.parse().ok());
+            queue.enqueue(kv.value, priority.unwrap_or(0)).await
+        };
+        take_first(&self.client, prefix, first, put_back).await
     }
 }
 
@@ -139,23 +147,43 @@ fn number(kv: &KeyValue) -> Result<u64, Error> {
 }
 
 /// Takes the item that `first` finds, and waits for one below `prefix` if there is none.
-async fn take_first(client: &Client, prefix: String, first: Get) -> Result<Bytes, Error> {
+async fn take_first<F>(
+    client: &Client,
+    prefix: String,
+    first: Get,
+    put_back: impl FnOnce(KeyValue) -> F + Clone + Send + 'static,
+) -> Result<Bytes, Error>
+where
+    F: Future<Output = Result<(), Error>> + Send,
+{
     let first = RangeRequest::from(first.limit(1));
     loop {
         let reply = client.range(first.clone()).await?;
         let Some(kv) = reply.kvs.into_iter().next() else {
-            let revision = reply.header.map_or(0, |header| header.revision);
-            let watch = Watch::prefix(prefix.clone()).from_revision(revision + 1).no_delete();
-            match client.watch(watch).await.next().await {
-                // The events are compacted; the keys can still be read.
-                Ok(_) | Err(crate::Error::Rpc(RpcError::Compacted)) => continue,
-                Err(error) => return Err(error.into()),
-            }
+            next_event(client, Watch::prefix(&prefix).no_delete(), reply.header).await?;
+            continue;
         };
         let is_unchanged = key(kv.key.clone()).mod_revision_is(kv.mod_revision);
-        let take = Txn::new().when(is_unchanged).delete_range(Delete::key(kv.key));
-        if client.txn(take).await?.succeeded {
-            return Ok(kv.value);
+        let take = Txn::new().when(is_unchanged).delete_range(Delete::key(&kv.key));
+        let (client, put_back, item) = (client.clone(), put_back.clone(), kv.value.clone());
+        let ((sender, taken), (receipt, received)) = (oneshot::channel(), oneshot::channel());
+        tokio::spawn(async move {
+            let outcome = client.txn(take).await.map(|reply| reply.succeeded);
+            let _ = sender.send(outcome.clone());
+            if received.await.is_ok() {
+                return;
+            }
+            let key = kv.key.clone();
+            let returned = async move { if outcome? { put_back(kv).await } else { Ok(()) } };
+            if let Err(error) = Box::pin(returned).await {
+                tracing::warn!(?key, %error, "the item of a cancelled dequeue may be lost");
+            }
+        });
+        let shut_down = |_| crate::Error::ConnectionLost("the runtime has shut down".to_owned());
+        let outcome = taken.await.map_err(shut_down)?;
+        let _ = receipt.send(());
+        if outcome? {
+            return Ok(item);
         }
     }
 }

@@ -202,7 +202,7 @@ fn is_overload(error: &Error) -> bool {
 
 /// The key of a lease, whose id is written as Go's `%x` does: no padding, and a minus sign where Rust would print two's
 /// complement.
-fn key_of(prefix: &Bytes, lease: i64) -> Bytes {
+pub(super) fn key_of(prefix: &Bytes, lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     let mut key = prefix.to_vec();
     key.extend_from_slice(format!("{sign}{:x}", lease.unsigned_abs()).as_bytes());

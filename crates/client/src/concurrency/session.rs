@@ -4,22 +4,30 @@
 //! clone of the session (every lock and leadership holds one) is dropped; the lease of a dropped session ends by itself
 //! once its time to live is over.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::lock_queue::{Joined, QueuedKey};
-use crate::{Client, Error, KeepAlive, LeaseId, Ttl};
+use super::key_owner::KeyOwners;
+use super::requests::Requests;
+use crate::history::Seen;
+use crate::{Client, Error, KeepAlive, LeaseId, ResponseHeader, Ttl, namespace};
 
 /// Default time to live of a session's lease in seconds; as in etcd's Go package.
 pub const SESSION_TTL: i64 = 60;
+/// A renewal starts at least this long before the lease may expire: the longest time for two
+/// elections with default settings.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(4);
+/// The margin does not make renewals more frequent than this.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(900);
+/// The longest that a check for a restore delays the next renewal.
+const RESTORE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A lease, kept alive in the background. Clones share it.
 ///
@@ -46,22 +54,22 @@ pub struct Session {
 struct Shared {
     client: Client,
     lease: i64,
-    /// Until when the lease exists for certain. Closed when the renewing task has ended.
-    alive: watch::Receiver<Instant>,
+    liveness: Liveness,
     renewing: AbortHandle,
     runtime: Handle,
-    /// How many keys in lock queues are being put or deleted right now.
-    changes: watch::Sender<usize>,
-    queue_keys: Mutex<SharedKeys>,
+    key_owners: KeyOwners,
+    history: Arc<History>,
 }
 
-/// The keys in lock queues that all tasks of a session use together.
+/// Until when a session's lease exists for certain. The channel closes when the session ends.
+/// Unlike a [`Session`], this does not keep the lease alive.
+#[derive(Debug, Clone)]
+pub(super) struct Liveness(watch::Receiver<Instant>);
+
+/// The newest write of a session's recipes, and its key. A restore that undoes this write may have
+/// removed a held lock or revived a released one, so it ends the session.
 #[derive(Debug, Default)]
-struct SharedKeys {
-    /// By the prefix of the queue: the key's create revision, and its users.
-    keys: HashMap<Bytes, (i64, Weak<QueuedKey>)>,
-    removals: u64,
-}
+struct History(Mutex<(Seen, Bytes)>);
 
 impl Drop for Shared {
     fn drop(&mut self) {
@@ -92,17 +100,23 @@ impl Session {
     /// Begins to renew a lease that exists for certain until then.
     fn renewing(client: &Client, lease: i64, certain_until: Instant) -> Self {
         // The time to live decides when the lease is lost, not the timeout of single calls.
-        let renewals = client.without_timeout().lease_keep_alive(lease);
-        let (sender, alive) = watch::channel(certain_until);
-        let renewing = tokio::spawn(renew(renewals, sender)).abort_handle();
+        let patient = Client { needs_leader: false, ..client.without_timeout() };
+        let mut renewals = patient.lease_keep_alive(lease);
+        renewals.granted_until(certain_until);
+        let ((sender, alive), history) = (watch::channel(certain_until), Arc::<History>::default());
+        let checked = history.clone();
+        let renewing = tokio::spawn(async move {
+            let reason = renew(&patient, renewals, &sender, &checked).await;
+            tracing::warn!(lease = format_args!("{lease:x}"), reason, "session lost");
+        });
         let shared = Shared {
             client: client.clone(),
             lease,
-            alive,
-            renewing,
+            liveness: Liveness(alive),
+            renewing: renewing.abort_handle(),
             runtime: Handle::current(),
-            changes: watch::Sender::new(0),
-            queue_keys: Mutex::default(),
+            key_owners: KeyOwners::default(),
+            history,
         };
         Session { shared: Arc::new(shared) }
     }
@@ -119,20 +133,19 @@ impl Session {
 
     /// Waits until the session is over: closed, or its lease lost.
     pub fn done(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut alive = self.shared.alive.clone();
-        async move { while alive.changed().await.is_ok() {} }
+        self.liveness().done()
     }
 
     /// Whether the session is over.
     pub fn is_done(&self) -> bool {
-        self.shared.alive.has_changed().is_err()
+        self.shared.liveness.is_done()
     }
 
     /// Whether the lease exists for certain at this moment. Unlike [`Self::is_done`] this is right also in a process
     /// that was paused: it compares the clock with the last renewal. `false` when renewals are late, and for a lease from
     /// elsewhere before the first one.
     pub fn is_certain(&self) -> bool {
-        !self.is_done() && Instant::now() < *self.shared.alive.borrow()
+        !self.is_done() && Instant::now() < *self.shared.liveness.0.borrow()
     }
 
     /// Ends the session and revokes its lease, which deletes the keys under it. Clones are closed as well.
@@ -153,61 +166,25 @@ impl Session {
         self.done().await;
     }
 
-    /// Counts a key in a lock queue as being put or deleted until the returned value is dropped.
-    pub(super) fn begin_change(&self) -> Change {
-        self.shared.changes.send_modify(|count| *count += 1);
-        Change { session: self.clone() }
-    }
-
-    /// Waits until no key in a lock queue is being put or deleted. A key that is put while an older one of the same
-    /// name is still being deleted would be deleted, too.
-    pub(super) async fn settled(&self) {
-        let mut changes = self.shared.changes.subscribe();
-        // Cannot fail, since the session owns the sender.
-        let _ = changes.wait_for(|count| *count == 0).await;
-    }
-
-    /// How many keys in lock queues this session has begun to delete.
-    pub(super) fn removals(&self) -> u64 {
-        self.shared_keys().removals
-    }
-
-    /// The session begins to delete a key, which has no user any more.
-    pub(super) fn begin_removal(&self) -> Change {
-        let change = self.begin_change();
-        let mut shared = self.shared_keys();
-        shared.removals += 1;
-        shared.keys.retain(|_, (_, users)| users.strong_count() > 0);
-        change
-    }
-
-    /// Shares a key that was put or found just now with the other tasks of this session, so that it is deleted after its
-    /// last user.
-    ///
-    /// `None` if it was there before, and may be the one that a former user is deleting. `removals`: those before the key
-    /// was looked for.
-    pub(super) fn share(
-        &self,
-        prefix: &Bytes,
-        joined: Joined,
-        removals: u64,
-    ) -> Option<Arc<QueuedKey>> {
-        let Joined { key, earlier_value, .. } = joined;
-        let created = key.create_revision();
-        let mut shared = self.shared_keys();
-        let known = shared.keys.get(prefix).filter(|(known, _)| *known == created);
-        let users = known.map(|(_, users)| users.upgrade());
-        if users.is_some() || earlier_value.is_some() && shared.removals != removals {
-            key.leave_to_others();
-            return users.flatten();
+    /// Records a write of `key` that a recipe relies on; see [`History`].
+    pub(crate) fn depends_on(&self, key: &[u8], header: Option<ResponseHeader>) {
+        if let Some(header) = header {
+            let (seen, newest_key) = &mut *self.shared.history.lock();
+            seen.advance(&header);
+            *newest_key = namespace::joined(&self.client().namespace, key);
         }
-        let key = Arc::new(key);
-        shared.keys.insert(prefix.clone(), (created, Arc::downgrade(&key)));
-        Some(key)
     }
 
-    fn shared_keys(&self) -> MutexGuard<'_, SharedKeys> {
-        self.shared.queue_keys.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn requests(&self) -> Requests {
+        Requests::new(self.client(), self.liveness())
+    }
+
+    pub(super) fn liveness(&self) -> Liveness {
+        self.shared.liveness.clone()
+    }
+
+    pub(super) fn key_owners(&self) -> &KeyOwners {
+        &self.shared.key_owners
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -215,21 +192,75 @@ impl Session {
     }
 }
 
-/// A key in a lock queue is being put or deleted.
-#[derive(Debug)]
-pub(super) struct Change {
-    session: Session,
-}
+impl Liveness {
+    pub(super) fn is_done(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
 
-impl Drop for Change {
-    fn drop(&mut self) {
-        self.session.shared.changes.send_modify(|count| *count -= 1);
+    async fn done(mut self) {
+        while self.0.changed().await.is_ok() {}
+    }
+
+    /// Runs `work` until the session ends.
+    pub(super) async fn unless_done<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.clone().done() => None,
+            output = work => Some(output),
+        }
     }
 }
 
-/// Renews until the lease is lost. The drop of `alive` wakes those who wait for the end.
-async fn renew(mut renewals: KeepAlive, alive: watch::Sender<Instant>) {
-    while let Ok(Some(_)) = renewals.next().await {
+impl History {
+    fn lock(&self) -> MutexGuard<'_, (Seen, Bytes)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the cluster that sent `header` is known to lack the write.
+    async fn is_undone(&self, client: &Client, header: &ResponseHeader) -> bool {
+        let (seen, key) = self.lock().clone();
+        if seen.is_other_cluster(header) || !seen.is_missing_from(header) {
+            return seen.is_other_cluster(header);
+        }
+        let current = tokio::time::timeout(RESTORE_CHECK_TIMEOUT, client.current_header(key)).await;
+        matches!(current, Ok(Ok(header)) if seen.is_missing_from(&header))
+    }
+}
+
+/// Renews until the session is lost, and returns the reason.
+async fn renew(
+    client: &Client,
+    mut renewals: KeepAlive,
+    alive: &watch::Sender<Instant>,
+    history: &History,
+) -> String {
+    let (mut breaks, mut renewed) = (client.renewals.breaks.subscribe(), Instant::now());
+    loop {
+        let outcome = tokio::select! {
+            outcome = renewals.next() => outcome,
+            // The cluster may come back restored, which the session should learn at once.
+            Ok(()) = breaks.changed() => {
+                renewals.renew_by(renewed + RENEWAL_INTERVAL_MIN);
+                continue;
+            }
+        };
+        renewed = Instant::now();
+        let reply = match outcome {
+            Ok(Some(reply)) => reply,
+            Ok(None) => return "the lease was revoked, or could not be renewed in time".to_owned(),
+            Err(Error::Rpc(error))
+                if matches!(error.code(), Code::ResourceExhausted | Code::Unknown) =>
+            {
+                continue;
+            }
+            Err(error) => return error.to_string(),
+        };
+        if Box::pin(history.is_undone(client, &reply.header.unwrap_or_default())).await {
+            return retcd_api::RESTORED_REASON.to_owned();
+        }
+        let ttl = Duration::from_secs(reply.ttl.unsigned_abs());
+        let margin = RENEWAL_MARGIN.min(ttl.saturating_sub(RENEWAL_INTERVAL_MIN));
+        renewals.renew_by(renewals.certain_until() - margin);
         alive.send_replace(renewals.certain_until());
     }
 }

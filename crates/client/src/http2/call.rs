@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
@@ -11,7 +11,7 @@ use prost::Message;
 use super::driver::{Driver, Pings};
 use super::fields::Metadata;
 use super::incoming::HEAD_BYTES;
-use super::state::{Opened, State};
+use super::state::{Activity, Opened, State};
 use crate::dial::Io;
 use crate::error::Failure;
 
@@ -77,6 +77,17 @@ pub(crate) enum Reading {
     Pieces,
 }
 
+/// Whether a call may be ended at an unhealthy member, because its caller retries it at another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Failover {
+    Never,
+    UntilAnswered,
+    /// The same for a call that goes through Raft.
+    Proposal,
+    /// At any time. Silence is normal on such a stream, so its member is probed periodically.
+    Watch,
+}
+
 pub(crate) struct Request<'a> {
     /// `/package.Service/Method`
     pub(crate) path: &'static str,
@@ -85,6 +96,7 @@ pub(crate) struct Request<'a> {
     /// No messages follow.
     pub(crate) is_complete: bool,
     pub(crate) reading: Reading,
+    pub(crate) failover: Failover,
 }
 
 /// An open connection. It closes once this is dropped and the last call has ended.
@@ -134,7 +146,7 @@ impl Connection {
     async fn open_later(&self, request: &Request<'_>) -> Result<u32, Failure> {
         let room = self.lock().room();
         loop {
-            // Listens before it looks, so that nothing happens between both.
+            // Register before checking, to avoid a lost wake-up.
             let mut notified = pin!(room.notified());
             notified.as_mut().enable();
             let opened = self.lock().open(request);
@@ -144,6 +156,48 @@ impl Connection {
                 Opened::Full => notified.await,
             }
         }
+    }
+}
+
+/// For the balancer's monitor.
+impl Connection {
+    /// Waits until the connection accepts no more calls, and returns the reason.
+    pub(crate) async fn closed(&self) -> String {
+        poll_fn(|context| self.lock().poll_closed(context.waker())).await
+    }
+
+    /// The stream ID of the next call.
+    pub(crate) fn next_id(&self) -> u32 {
+        self.lock().next_id()
+    }
+
+    /// Waits until the call with this stream ID has started.
+    pub(crate) async fn opened(&self, id: u32) {
+        poll_fn(|context| self.lock().poll_opened(id, context.waker())).await;
+    }
+
+    /// Summarizes the calls whose stream IDs are below `end`.
+    pub(crate) fn take_activity(&self, end: u32) -> Activity {
+        self.lock().take_activity(end)
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        self.lock().has_calls()
+    }
+
+    pub(crate) fn has_responded(&self) -> bool {
+        self.lock().monitored.has_responded
+    }
+
+    pub(crate) fn received_bytes(&self) -> u64 {
+        self.lock().monitored.received_bytes
+    }
+
+    /// Fails calls that allow it. `is_selected` also gets a call's stream ID, and whether its
+    /// response has started.
+    pub(crate) fn fail_over(&self, is_selected: impl Fn(Failover, u32, bool) -> bool) {
+        let woken = self.lock().fail_over(is_selected);
+        woken.into_iter().for_each(Waker::wake);
     }
 }
 

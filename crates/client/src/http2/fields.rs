@@ -4,9 +4,10 @@
 //! block is kept, and copied for all further calls of its kind.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderValue;
+use http::{HeaderName, HeaderValue};
 use retcd_api::error::Code;
 use retcd_api::http2::hpack::{
     ENTRY_BYTES, Fields, INDEXED, KEPT, STATIC_TABLE, TABLE_BYTES_MAX, TABLE_SIZE, push_field,
@@ -30,6 +31,9 @@ const KEPT_BYTES_MAX: usize = TABLE_BYTES_MAX / 2;
 /// Blocks that are kept. A client makes few kinds of calls.
 const RECENT_MAX: usize = 16;
 
+/// See [`Client::with_metadata`](crate::Client::with_metadata).
+pub(crate) type CustomMetadata = Option<Arc<[(HeaderName, HeaderValue)]>>;
+
 /// What a request says besides its message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Metadata {
@@ -37,6 +41,7 @@ pub(crate) struct Metadata {
     pub(crate) needs_leader: bool,
     /// The time that the server may take.
     pub(crate) timeout: Option<Duration>,
+    pub(crate) custom: CustomMetadata,
 }
 
 #[derive(Debug)]
@@ -127,6 +132,11 @@ impl Encoder {
             }
             self.last_timeout = Some(timeout);
         }
+        // Custom values often differ for each call, so neither the table nor `recent` keeps them.
+        for (name, value) in metadata.custom.as_deref().unwrap_or_default() {
+            push_field(block, name.as_ref(), value.as_bytes());
+            is_settled = false;
+        }
         if is_settled {
             if self.recent.len() == RECENT_MAX {
                 self.recent.remove(0);
@@ -178,7 +188,7 @@ impl Encoder {
 }
 
 /// The value of the header `grpc-timeout`: at most eight digits and a unit, rounded down.
-fn timeout_value(timeout: Duration) -> String {
+pub(crate) fn timeout_value(timeout: Duration) -> String {
     const DIGITS_MAX: u128 = 99_999_999;
     let (count, unit) = [
         (timeout.as_nanos(), 'n'),
@@ -249,7 +259,12 @@ mod tests {
 
     fn metadata(token: &str, seconds: Option<u64>) -> Metadata {
         let token = (!token.is_empty()).then(|| token.parse().unwrap());
-        Metadata { token, needs_leader: true, timeout: seconds.map(Duration::from_secs) }
+        Metadata {
+            token,
+            needs_leader: true,
+            timeout: seconds.map(Duration::from_secs),
+            custom: None,
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   Call ── open, send ──▶ State ◀── bytes in and out ── Driver ◀──▶ socket     driver.rs    the task
-//!    ▲                       │                                                  state.rs     frames, windows, streams
+//!    ▲                       │                                                  state/       frames, windows, streams
 //!    └─── messages, status ──┘                                                  stream.rs    one call
 //!                                                                               fields.rs    header fields, packed
 //!                                                                               incoming.rs  messages of a response
@@ -32,7 +32,9 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use call::{Call, Connection, Encoded, First, Payload, Reading, Request};
+pub(crate) use call::{Call, Connection, Encoded, Failover, First, Payload, Reading, Request};
 pub(crate) use driver::Pings;
-pub(crate) use fields::Metadata;
+#[cfg(feature = "naming")]
+pub(crate) use fields::timeout_value;
+pub(crate) use fields::{CustomMetadata, Metadata};
 pub(crate) use incoming::HEAD_BYTES as FRAME_BYTES;

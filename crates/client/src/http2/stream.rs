@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use retcd_api::http2::frame;
 
+use super::call::Failover;
 use super::incoming::Incoming;
 use crate::error::Failure;
 
@@ -25,6 +26,7 @@ pub(super) struct Stream {
     pub(super) send_window: i64,
     pub(super) receive_window: i64,
     pub(super) has_head: bool,
+    pub(super) failover: Failover,
     pub(super) incoming: Incoming,
     pub(super) outcome: Option<Result<(), Failure>>,
 }
@@ -42,6 +44,19 @@ impl Stream {
         if self.outcome.is_none() {
             self.outcome = Some(outcome);
             woken.extend(self.waker.take());
+        }
+    }
+
+    /// Whether the caller still awaits its only response, or the start of a stream of responses.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.outcome.is_none() && !(self.has_head && self.incoming.is_read_early())
+    }
+
+    pub(super) fn can_fail_over(&self) -> bool {
+        match self.failover {
+            Failover::Never => false,
+            Failover::UntilAnswered | Failover::Proposal => self.is_unanswered(),
+            Failover::Watch => self.outcome.is_none(),
         }
     }
 

@@ -32,6 +32,7 @@ async fn call(connection: &std::sync::Arc<Connection>, message: &[u8]) -> Result
         message: &Encoded(message),
         is_complete: true,
         reading: Reading::Whole { size_max: 64 << 20 },
+        failover: Failover::Never,
     };
     let calling = async { connection.open(request).await?.end().await };
     tokio::time::timeout(TIMEOUT, calling).await.expect("the call ends")

@@ -4,17 +4,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_core::Stream;
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::{DeleteRangeRequest, PutRequest, WatchResponse};
+use retcd_api::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, WatchResponse,
+};
+use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
-use retcd_api::mvccpb::{Event, KeyValue};
 use serde_json::Value;
 
 use super::Error;
 use crate::running::Running;
-use crate::{Client, Get, LeaseId, Subscription, Txn, Watch};
+use crate::{Client, Consistency, Get, LeaseId, Subscription, Txn, Watch};
+
+/// How long the first listing of a watch waits for a linearizable read.
+const QUORUM_WAIT: Duration = Duration::from_secs(2);
 
 /// Where an instance of a service can be reached.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,7 +57,7 @@ impl Endpoint {
     }
 
     /// The value that is stored: with all fields, as Go writes it, and in its order.
-    fn encode(&self) -> String {
+    pub(super) fn encode(&self) -> String {
         let addr = Value::from(self.addr.as_str());
         format!(r#"{{"Op":0,"Addr":{addr},"Metadata":{}}}"#, self.metadata)
     }
@@ -92,7 +98,7 @@ impl Endpoint {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Endpoints {
-    client: Client,
+    pub(super) client: Client,
     target: String,
 }
 
@@ -157,25 +163,29 @@ impl Endpoints {
         Err(Error::ForeignKey { target: self.target.clone(), key })
     }
 
-    fn prefix(&self) -> String {
+    pub(super) fn prefix(&self) -> String {
         format!("{}/", self.target)
     }
 
     /// The endpoints by key; a serializable read, which may be a little old. Values that are no endpoints are left out.
     pub async fn list(&self) -> Result<BTreeMap<String, Endpoint>, Error> {
-        let (stored, _) = self.read().await?;
+        let (stored, _) = self.read(Consistency::Serializable).await?;
         Ok(stored.into_iter().map(|(key, (endpoint, _))| (key, endpoint)).collect())
     }
 
-    /// The endpoints with their leases, and the revision they were read at.
-    async fn read(&self) -> Result<Listed, Error> {
-        let reply = self.client.range(Get::prefix(self.prefix()).serializable()).await?;
-        let revision = reply.header.map_or(0, |header| header.revision);
+    /// The endpoints with their leases, and the header of the read.
+    async fn read(&self, consistency: Consistency) -> Result<Listed, Error> {
+        let serializable = consistency == Consistency::Serializable;
+        let reply = self
+            .client
+            .range(RangeRequest { serializable, ..Get::prefix(self.prefix()).into() })
+            .await?;
+        let header = reply.header.unwrap_or_default();
         let endpoints = reply
             .kvs
             .into_iter()
             .filter_map(|kv| Some((key_of(&kv), (Endpoint::decode(&kv.value)?, kv.lease))));
-        Ok((endpoints.collect(), revision))
+        Ok((endpoints.collect(), header))
     }
 
     /// Lists the endpoints and follows their changes.
@@ -187,13 +197,21 @@ impl Endpoints {
             subscription: None,
             reading: Running::nothing(),
         };
-        let (listed, revision) = self.read().await?;
-        watch.follow(listed, revision);
+        // A member that is cut off has an old list, which is used only if there is no quorum.
+        let patience = self.client.timeout.map_or(QUORUM_WAIT, |it| QUORUM_WAIT.min(it / 2));
+        let read = async {
+            match tokio::time::timeout(patience, self.read(Consistency::Linearizable)).await {
+                Ok(Ok(listed)) => Ok(Ok(listed)),
+                Ok(Err(_)) | Err(_) => Ok(self.read(Consistency::Serializable).await),
+            }
+        };
+        let (listed, header) = self.client.in_time(Box::pin(read)).await??;
+        watch.follow(listed, header);
         Ok(watch)
     }
 }
 
-type Listed = (BTreeMap<String, (Endpoint, i64)>, i64);
+type Listed = (BTreeMap<String, (Endpoint, i64)>, ResponseHeader);
 
 /// The changes to the endpoints of a service, beginning with those that were there.
 #[derive(Debug)]
@@ -216,6 +234,11 @@ impl EndpointWatch {
         poll_fn(|context| self.poll_updates(context)).await
     }
 
+    /// The changes that are known already, such as the first listing.
+    pub(super) fn take_unread(&mut self) -> Vec<Update> {
+        self.unread.drain(..).flatten().collect()
+    }
+
     fn poll_updates(&mut self, context: &mut Context<'_>) -> Poll<Result<Vec<Update>, Error>> {
         loop {
             if let Some(updates) = self.unread.pop_front() {
@@ -223,11 +246,12 @@ impl EndpointWatch {
             }
             match &mut self.subscription {
                 None => {
-                    let (listed, revision) = ready!(self.reading.poll(context, || {
+                    let (listed, header) = ready!(self.reading.poll(context, || {
                         let endpoints = self.endpoints.clone();
-                        async move { endpoints.read().await }
+                        // A lagging member would undo changes that were reported.
+                        async move { endpoints.read(Consistency::Linearizable).await }
                     }))?;
-                    self.follow(listed, revision);
+                    self.follow(listed, header);
                 }
                 Some(subscription) => match ready!(Pin::new(subscription).poll_next(context)) {
                     Some(Ok(reply)) => self.apply(&reply),
@@ -245,9 +269,9 @@ impl EndpointWatch {
     }
 
     /// Begins to watch from where the endpoints were listed.
-    fn follow(&mut self, listed: BTreeMap<String, (Endpoint, i64)>, revision: i64) {
-        let watch = Watch::prefix(self.endpoints.prefix()).from_revision(revision + 1);
-        self.subscription = Some(self.endpoints.client.subscribe(watch));
+    fn follow(&mut self, listed: BTreeMap<String, (Endpoint, i64)>, header: ResponseHeader) {
+        let watch = Watch::prefix(self.endpoints.prefix());
+        self.subscription = Some(self.endpoints.client.watch_after(watch, &header));
         let updates = differences(&self.known, &listed);
         self.known = listed;
         if !updates.is_empty() {
@@ -256,15 +280,16 @@ impl EndpointWatch {
     }
 
     fn apply(&mut self, reply: &WatchResponse) {
-        let updates: Vec<Update> = reply.events.iter().filter_map(update_of).collect();
-        for update in &updates {
-            match update.clone() {
-                Update::Add { key, endpoint, lease } => {
-                    self.known.insert(key, (endpoint, lease));
-                }
-                Update::Delete { key } => {
-                    self.known.remove(&key);
-                }
+        let mut updates = Vec::new();
+        for event in &reply.events {
+            let Some(kv) = &event.kv else { continue };
+            let (key, is_put) = (key_of(kv), event.r#type() == EventType::Put);
+            // A value that is no endpoint removes the endpoint that it overwrites.
+            if let Some(endpoint) = Endpoint::decode(&kv.value).filter(|_| is_put) {
+                self.known.insert(key.clone(), (endpoint.clone(), kv.lease));
+                updates.push(Update::Add { key, endpoint, lease: kv.lease });
+            } else if self.known.remove(&key).is_some() || !is_put {
+                updates.push(Update::Delete { key });
             }
         }
         if !updates.is_empty() {
@@ -296,18 +321,6 @@ fn differences(
         lease: *lease,
     });
     deleted.chain(new).collect()
-}
-
-/// `None` for values that are no endpoints.
-fn update_of(event: &Event) -> Option<Update> {
-    let kv = event.kv.as_ref()?;
-    let key = key_of(kv);
-    Some(match event.r#type() {
-        EventType::Put => {
-            Update::Add { key, endpoint: Endpoint::decode(&kv.value)?, lease: kv.lease }
-        }
-        EventType::Delete => Update::Delete { key },
-    })
 }
 
 fn key_of(kv: &KeyValue) -> String {

@@ -2,18 +2,22 @@
 //!
 //! An instance of service `my-service` is a key below `my-service/` whose value is
 //! `{"Op":0,"Addr":"10.0.0.7:80","Metadata":…}`; under the lease of the instance, so that it disappears with its
-//! host. [`Endpoints`] writes, lists and watches such keys; [`resolve`] makes a channel that follows them, for any tonic
+//! host. [`Endpoints`] registers, lists and watches such keys; [`resolve`] makes a channel that follows them, for any tonic
 //! client stub, with gRPC's policies round-robin and pick-first.
 //!
 //! While the cluster cannot be reached the last known endpoints stay in use.
 
 use std::fmt;
 
+mod call;
+mod connection;
 mod endpoints;
 mod pool;
+mod registration;
 mod resolver;
 
 pub use endpoints::{Endpoint, EndpointWatch, Endpoints, Update};
+pub use registration::Registration;
 pub use resolver::{BalancedChannel, Policy, Resolver, ServiceChannel, resolve, resolve_with};
 
 /// Errors of service discovery.

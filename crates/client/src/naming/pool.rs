@@ -4,43 +4,45 @@
 //!   endpoints ──▶ Pool ──▶ Ready connections ──▶ ServiceChannel::call picks one
 //! ```
 //!
-//! Connections are made ahead of calls and watched: a socket that closes takes its connection out of the list at once,
-//! and another one is made. So calls only go to connected endpoints, and a dead one costs at most the calls that were
-//! under way on it.
+//! Connections are made in the background, and calls go only to ready ones. So a server that drains
+//! fails no call, and one that crashes fails only the calls that it had got.
 
-use std::collections::BTreeMap;
-use std::io::IoSlice;
-use std::pin::Pin;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::{oneshot, watch};
-use tokio::task::{AbortHandle, JoinHandle};
-use tonic::transport::{Channel, Endpoint as Destination};
-use tower_service::Service;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
+use tonic::transport::Endpoint as Destination;
 
 use super::Policy;
-use crate::dial::{Dialer, Io};
+use super::connection::Connection;
+use crate::backoff::exponential;
+use crate::dial::Dialer;
+use crate::task::Task;
 
-/// Pause before an endpoint is dialled again; doubled after each failure.
-const REDIAL_MIN: Duration = Duration::from_millis(100);
-const REDIAL_MAX: Duration = Duration::from_secs(10);
+/// The longest pause before an endpoint is dialed again.
+const REDIAL_MAX: Duration = Duration::from_secs(5);
+/// A connection that lasts this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// With pick-first, how long a dial runs before the next endpoint is dialed too; as in gRPC.
+const DIAL_STAGGER: Duration = Duration::from_millis(250);
 
 /// How to connect to an endpoint.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     pub(super) dialer: Dialer,
     pub(super) destination: Destination,
+    /// A new lease usually means a restarted server, so it ends the backoff.
+    pub(super) lease: i64,
 }
 
 /// The connections that calls can use now.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ready {
-    pub(super) channels: Vec<Channel>,
+    pub(super) connections: Vec<Connection>,
     /// Why there are none, when all endpoints have been tried.
     pub(super) failure: Option<String>,
 }
@@ -50,7 +52,7 @@ pub(super) struct Ready {
 pub(super) struct Pool {
     targets: watch::Sender<BTreeMap<String, Target>>,
     ready: watch::Receiver<Ready>,
-    task: JoinHandle<()>,
+    _task: Task<()>,
 }
 
 impl Pool {
@@ -58,31 +60,19 @@ impl Pool {
         let (targets, wanted) = watch::channel(BTreeMap::new());
         let (publisher, ready) = watch::channel(Ready::default());
         let task = match policy {
-            Policy::RoundRobin => tokio::spawn(keep_all(wanted, publisher)),
-            Policy::PickFirst => tokio::spawn(keep_one(wanted, publisher)),
+            Policy::RoundRobin => Task::spawn(keep_all(wanted, publisher)),
+            Policy::PickFirst => Task::spawn(keep_one(wanted, publisher)),
         };
-        Pool { targets, ready, task }
+        Pool { targets, ready, _task: task }
     }
 
-    /// Adds or replaces an endpoint.
-    pub(super) fn insert(&self, key: String, target: Target) {
-        self.targets.send_modify(|targets| {
-            targets.insert(key, target);
-        });
-    }
-
-    pub(super) fn remove(&self, key: &str) {
-        self.targets.send_if_modified(|targets| targets.remove(key).is_some());
+    /// Replaces all endpoints at once. With only some of them, calls could find none reachable.
+    pub(super) fn set_targets(&self, targets: BTreeMap<String, Target>) {
+        self.targets.send_replace(targets);
     }
 
     pub(super) fn picker(&self) -> Picker {
         Picker { ready: self.ready.clone(), next: Arc::default() }
-    }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -98,13 +88,17 @@ impl Picker {
     ///
     /// # Errors
     /// Why no endpoint can be reached.
-    pub(super) async fn pick(&mut self) -> Result<Channel, String> {
+    pub(super) async fn pick(&mut self) -> Result<Connection, String> {
         loop {
             {
                 let ready = self.ready.borrow_and_update();
-                if !ready.channels.is_empty() {
-                    let next = self.next.fetch_add(1, Ordering::Relaxed);
-                    return Ok(ready.channels[next % ready.channels.len()].clone());
+                // The list may not show yet that a connection has just closed.
+                let (first, len) =
+                    (self.next.fetch_add(1, Ordering::Relaxed), ready.connections.len());
+                let mut all =
+                    (0..len).map(|step| &ready.connections[first.wrapping_add(step) % len]);
+                if let Some(connection) = all.find(|connection| connection.is_ready()) {
+                    return Ok(connection.clone());
                 }
                 if let Some(failure) = &ready.failure {
                     return Err(failure.clone());
@@ -117,21 +111,36 @@ impl Picker {
     }
 }
 
-/// A connection, and a signal that it has closed.
-struct Connected {
-    channel: Channel,
-    closed: oneshot::Receiver<()>,
+/// When an endpoint may be dialed again.
+#[derive(Clone, Copy, Default)]
+struct Backoff {
+    failures: u32,
+    until: Option<Instant>,
+}
+
+impl Backoff {
+    /// Records the end of a connection that has lasted this long; zero for a failed dial.
+    fn record(&mut self, lifetime: Duration) {
+        self.failures = if lifetime < STABLE_AFTER { self.failures.saturating_add(1) } else { 0 };
+        self.until = Some(Instant::now() + exponential(self.failures, REDIAL_MAX));
+    }
 }
 
 impl Target {
-    async fn connect(&self) -> Result<Connected, String> {
-        let (sender, closed) = oneshot::channel();
-        let on_close = Arc::new(Mutex::new(Some(sender)));
-        let connector = Connector { dialer: self.dialer.clone(), on_close };
-        match self.destination.connect_with_connector(connector).await {
-            Ok(channel) => Ok(Connected { channel, closed }),
-            Err(error) => Err(crate::error::innermost(&error)),
+    async fn connect(&self, backoff: Backoff) -> Result<Connection, String> {
+        if let Some(until) = backoff.until {
+            sleep_until(until).await;
         }
+        let outcome = Connection::open(&self.dialer, &self.destination).await;
+        let endpoint = self.dialer.authority();
+        match &outcome {
+            Ok(_) => tracing::debug!(endpoint, "connected"),
+            Err(error) if backoff.failures == 0 => {
+                tracing::warn!(endpoint, error, "failed to connect");
+            }
+            Err(error) => tracing::debug!(endpoint, error, "failed to connect"),
+        }
+        outcome
     }
 }
 
@@ -156,7 +165,7 @@ impl Drop for AbortOnDrop {
 #[derive(Clone)]
 enum LinkState {
     Connecting,
-    Ready(Channel),
+    Ready(Connection),
     Failed(String),
 }
 
@@ -169,13 +178,20 @@ async fn keep_all(
     let mut known: BTreeMap<String, Target> = BTreeMap::new();
     loop {
         let targets = wanted.borrow_and_update().clone();
-        for (key, target) in &targets {
-            let is_new = known.get(key).is_none_or(|other| !other.is_same(target));
-            if is_new {
-                begin_link(&links, &publisher, key, target.clone());
+        {
+            // Locked until all links exist: their tasks update and publish them.
+            let mut all = lock(&links);
+            for (key, target) in &targets {
+                let is_ready = || matches!(all[key].state, LinkState::Ready(_));
+                let is_new = known.get(key).is_none_or(|other| {
+                    !other.is_same(target) || other.lease != target.lease && !is_ready()
+                });
+                if is_new {
+                    all.insert(key.clone(), begin_link(&links, &publisher, key, target.clone()));
+                }
             }
+            all.retain(|key, _| targets.contains_key(key));
         }
-        lock(&links).retain(|key, _| targets.contains_key(key));
         publish(&links, &publisher);
         known = targets;
         if wanted.changed().await.is_err() {
@@ -191,13 +207,16 @@ impl Target {
     }
 }
 
-fn begin_link(links: &Links, publisher: &Arc<watch::Sender<Ready>>, key: &str, target: Target) {
+fn begin_link(
+    links: &Links,
+    publisher: &Arc<watch::Sender<Ready>>,
+    key: &str,
+    target: Target,
+) -> Link {
     let own = (Arc::downgrade(links), publisher.clone(), key.to_owned());
-    // Locked until the link is there: its task updates it.
-    let mut links = lock(links);
     let task = tokio::spawn(keep_link(own.0, own.1, own.2, target));
     let task = AbortOnDrop(task.abort_handle());
-    links.insert(key.to_owned(), Link { task, state: LinkState::Connecting });
+    Link { task, state: LinkState::Connecting }
 }
 
 /// Connects, again and again, until the link is removed, which ends this task.
@@ -216,19 +235,19 @@ async fn keep_link(
         }
         publish(&links, &publisher);
     };
-    let mut pause = REDIAL_MIN;
+    let mut backoff = Backoff::default();
     loop {
-        match target.connect().await {
-            Ok(connected) => {
-                pause = REDIAL_MIN;
-                set(LinkState::Ready(connected.channel));
-                let _ = connected.closed.await;
+        match target.connect(backoff).await {
+            Ok(mut connection) => {
+                let since = Instant::now();
+                set(LinkState::Ready(connection.clone()));
+                connection.closed().await;
                 set(LinkState::Connecting);
+                backoff.record(since.elapsed());
             }
             Err(failure) => {
                 set(LinkState::Failed(failure));
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(REDIAL_MAX);
+                backoff.record(Duration::ZERO);
             }
         }
     }
@@ -241,12 +260,12 @@ fn publish(links: &Links, publisher: &watch::Sender<Ready>) {
     let mut have_all_failed = !links.is_empty();
     for link in links.values() {
         match &link.state {
-            LinkState::Ready(channel) => ready.channels.push(channel.clone()),
+            LinkState::Ready(connection) => ready.connections.push(connection.clone()),
             LinkState::Failed(failure) => ready.failure = Some(failure.clone()),
             LinkState::Connecting => have_all_failed = false,
         }
     }
-    if !have_all_failed || !ready.channels.is_empty() {
+    if !have_all_failed || !ready.connections.is_empty() {
         ready.failure = None;
     }
     publisher.send_replace(ready);
@@ -262,141 +281,61 @@ async fn keep_one(
     mut wanted: watch::Receiver<BTreeMap<String, Target>>,
     publisher: watch::Sender<Ready>,
 ) {
-    let mut pause = REDIAL_MIN;
-    loop {
+    let mut backoffs = BTreeMap::new();
+    while wanted.has_changed().is_ok() {
         let targets = wanted.borrow_and_update().clone();
-        let mut failure = None;
-        let mut was_connected = false;
-        for (key, target) in &targets {
-            match target.connect().await {
-                Err(error) => failure = Some(error),
-                Ok(connected) => {
-                    let channels = vec![connected.channel];
-                    publisher.send_replace(Ready { channels, failure: None });
-                    wait_until_closed_or_replaced(connected.closed, &mut wanted, key, target).await;
-                    publisher.send_replace(Ready::default());
-                    was_connected = true;
-                    break;
-                }
+        backoffs.retain(|(key, lease), _| targets.get(key).is_some_and(|it| it.lease == *lease));
+        publisher.send_replace(Ready::default());
+        let connected = connect_first(&targets, &mut wanted, &mut backoffs, &publisher).await;
+        let Some((key, mut connection)) = connected else { continue };
+        let (target, since) = (&targets[&key], Instant::now());
+        publisher.send_replace(Ready { connections: vec![connection.clone()], failure: None });
+        tokio::select! {
+            () = connection.closed() => {}
+            _ = wanted.wait_for(|now| now.get(&key).is_none_or(|it| !it.is_same(target))) => {}
+        }
+        backoffs.entry((key, target.lease)).or_default().record(since.elapsed());
+    }
+}
+
+/// Dials the endpoints in order until one is ready. Publishes the failure once all have failed.
+/// From then on, a change of the endpoints returns `None`.
+async fn connect_first(
+    targets: &BTreeMap<String, Target>,
+    wanted: &mut watch::Receiver<BTreeMap<String, Target>>,
+    backoffs: &mut BTreeMap<(String, i64), Backoff>,
+    publisher: &watch::Sender<Ready>,
+) -> Option<(String, Connection)> {
+    let dial = |key: String, backoff| {
+        let target = targets[&key].clone();
+        async move { (key, target.lease, target.connect(backoff).await) }
+    };
+    let (mut untried, mut dials, mut failed) = (targets.iter(), JoinSet::new(), BTreeSet::new());
+    loop {
+        if let Some((key, target)) = untried.next() {
+            let backoff = backoffs.get(&(key.clone(), target.lease)).copied().unwrap_or_default();
+            dials.spawn(dial(key.clone(), backoff));
+            if backoff.until > Some(Instant::now()) {
+                failed.insert(key.clone());
+                continue;
             }
         }
-        if was_connected {
-            pause = REDIAL_MIN;
-            continue;
-        }
-        publisher.send_replace(Ready { channels: Vec::new(), failure });
-        let changed = if targets.is_empty() {
-            wanted.changed().await
-        } else {
-            tokio::time::timeout(pause, wanted.changed()).await.unwrap_or(Ok(()))
+        let (key, lease, outcome) = tokio::select! {
+            Some(Ok(ended)) = dials.join_next() => ended,
+            () = tokio::time::sleep(DIAL_STAGGER), if untried.len() > 0 => continue,
+            _ = wanted.changed(), if failed.len() == targets.len() => return None,
+            else => return None,
         };
-        if changed.is_err() {
-            return;
+        let failure = match outcome {
+            Ok(connection) => return Some((key, connection)),
+            Err(failure) => Some(failure),
+        };
+        let backoff = backoffs.entry((key.clone(), lease)).or_default();
+        backoff.record(Duration::ZERO);
+        dials.spawn(dial(key.clone(), *backoff));
+        failed.insert(key);
+        if failed.len() == targets.len() && !wanted.has_changed().unwrap_or(true) {
+            publisher.send_replace(Ready { connections: Vec::new(), failure });
         }
-        pause = (pause * 2).min(REDIAL_MAX);
-    }
-}
-
-/// Waits until a connection is closed, or its endpoint is removed or replaced.
-async fn wait_until_closed_or_replaced(
-    mut closed: oneshot::Receiver<()>,
-    wanted: &mut watch::Receiver<BTreeMap<String, Target>>,
-    key: &str,
-    target: &Target,
-) {
-    let is_other = |targets: &BTreeMap<String, Target>| {
-        targets.get(key).is_none_or(|other| !other.is_same(target))
-    };
-    tokio::select! {
-        _ = &mut closed => {}
-        _ = wanted.wait_for(is_other) => {}
-    }
-}
-
-// ---- noticing that a socket closes ----
-
-type OnClose = Arc<Mutex<Option<oneshot::Sender<()>>>>;
-
-/// A dialer whose sockets send a signal when they close.
-struct Connector {
-    dialer: Dialer,
-    on_close: OnClose,
-}
-
-impl Service<http::Uri> for Connector {
-    type Response = TokioIo<WatchedIo>;
-    type Error = std::io::Error;
-    type Future = Pin<Box<dyn Future<Output = std::io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: http::Uri) -> Self::Future {
-        let (dialer, on_close) = (self.dialer.clone(), self.on_close.clone());
-        Box::pin(async move {
-            let io = dialer.dial().await?;
-            Ok(TokioIo::new(WatchedIo { io, on_close }))
-        })
-    }
-}
-
-struct WatchedIo {
-    io: Io,
-    on_close: OnClose,
-}
-
-impl Drop for WatchedIo {
-    fn drop(&mut self) {
-        let on_close = self.on_close.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(sender) = on_close {
-            let _ = sender.send(());
-        }
-    }
-}
-
-impl AsyncRead for WatchedIo {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for WatchedIo {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(context, bytes)
-    }
-
-    fn poll_flush(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(context)
-    }
-
-    fn poll_shutdown(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(context)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.io.is_write_vectored()
     }
 }

@@ -8,20 +8,21 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint as Destination;
 use tower_service::Service;
 
+use super::call::call;
 use super::pool::{Picker, Pool, Target};
 use super::{Endpoint, EndpointWatch, Endpoints, Error, Update};
 use crate::Client;
 use crate::dial::{Address, Dialer};
+use crate::task::Task;
 use crate::tls::Tls;
 
 /// Pause after an error that ended the watch, such as a permission that was taken away.
@@ -64,22 +65,31 @@ pub struct Resolver {
     client: Client,
     service: String,
     policy: Policy,
-    tls: Option<std::sync::Arc<Tls>>,
+    tls: Option<Arc<Tls>>,
     connect: Connect,
 }
 
-/// A channel to the endpoints of a service. They are followed until this is dropped.
+/// A channel to the endpoints of a service. They are followed as long as this or one of its
+/// channels exists.
 #[derive(Debug)]
 pub struct BalancedChannel {
     channel: ServiceChannel,
     endpoints: watch::Receiver<BTreeMap<String, Endpoint>>,
-    following: JoinHandle<()>,
 }
 
 /// What client stubs are made from. Cheap to clone; clones share the connections.
 #[derive(Debug, Clone)]
 pub struct ServiceChannel {
     picker: Picker,
+    /// The task that follows the endpoints and owns the pool.
+    following: Arc<Task<()>>,
+}
+
+#[cfg(test)]
+impl ServiceChannel {
+    pub(super) fn of(pool: &Pool) -> Self {
+        ServiceChannel { picker: pool.picker(), following: Arc::new(Task::spawn(async {})) }
+    }
 }
 
 /// Connects to the service `etcd:///<name>`, round robin; a bare name will do as well.
@@ -135,7 +145,7 @@ impl Resolver {
     /// Encrypts the connections to all endpoints whose address does not begin with `http://`.
     #[cfg(feature = "tls")]
     pub fn tls(self, tls: Tls) -> Self {
-        Resolver { tls: Some(std::sync::Arc::new(tls)), ..self }
+        Resolver { tls: Some(Arc::new(tls)), ..self }
     }
 
     /// Uses only some of the endpoints.
@@ -149,16 +159,23 @@ impl Resolver {
     /// Lists the endpoints and begins to follow their changes.
     ///
     /// # Errors
-    /// Those of the first listing. After later ones the last known endpoints stay in use.
+    /// [`BadTls`](crate::Error::BadTls), and errors of the first listing. After later ones the last
+    /// known endpoints stay in use.
     pub async fn resolve(self) -> Result<BalancedChannel, Error> {
+        if let Some(tls) = &self.tls {
+            tls.check("localhost")?;
+        }
         let updates = Endpoints::new(&self.client, &self.service)?.watch().await?;
         let pool = Pool::start(self.policy);
-        let channel = ServiceChannel { picker: pool.picker() };
+        let picker = pool.picker();
         let (known, endpoints) = watch::channel(BTreeMap::new());
         let (connect, tls) = (self.connect, self.tls);
-        let follower = Follower { updates, connect, tls, pool, known };
-        let following = tokio::spawn(follower.run());
-        Ok(BalancedChannel { channel, endpoints, following })
+        let mut follower =
+            Follower { updates, connect, tls, pool, targets: BTreeMap::new(), known };
+        let listed = follower.updates.take_unread();
+        follower.follow(listed);
+        let following = Arc::new(Task::spawn(follower.run()));
+        Ok(BalancedChannel { channel: ServiceChannel { picker, following }, endpoints })
     }
 }
 
@@ -173,7 +190,7 @@ impl std::fmt::Debug for Resolver {
 }
 
 impl BalancedChannel {
-    /// A channel for a client stub. Once this is dropped, its endpoints do not change any more.
+    /// A channel for a client stub. It keeps working after this is dropped.
     pub fn channel(&self) -> ServiceChannel {
         self.channel.clone()
     }
@@ -184,10 +201,9 @@ impl BalancedChannel {
     }
 }
 
+// Part of the released API.
 impl Drop for BalancedChannel {
-    fn drop(&mut self) {
-        self.following.abort();
-    }
+    fn drop(&mut self) {}
 }
 
 /// Always ready: a call itself waits for a connection.
@@ -201,11 +217,10 @@ impl Service<http::Request<Body>> for ServiceChannel {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let mut picker = self.picker.clone();
+        let ServiceChannel { picker, following } = self.clone();
         Box::pin(async move {
-            let mut channel = picker.pick().await.map_err(Status::unavailable)?;
-            std::future::poll_fn(|context| channel.poll_ready(context)).await?;
-            Ok(channel.call(request).await?)
+            let _following = following;
+            call(picker, request).await
         })
     }
 }
@@ -214,8 +229,9 @@ impl Service<http::Request<Body>> for ServiceChannel {
 struct Follower {
     updates: EndpointWatch,
     connect: Connect,
-    tls: Option<std::sync::Arc<Tls>>,
+    tls: Option<Arc<Tls>>,
     pool: Pool,
+    targets: BTreeMap<String, Target>,
     known: watch::Sender<BTreeMap<String, Endpoint>>,
 }
 
@@ -223,31 +239,41 @@ impl Follower {
     async fn run(mut self) {
         loop {
             match self.updates.next().await {
-                Ok(updates) => updates.into_iter().for_each(|update| self.follow(update)),
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Ok(updates) => self.follow(updates),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot follow a service; using its last known endpoints");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
             }
         }
     }
 
-    fn follow(&mut self, update: Update) {
-        let (key, endpoint) = match update {
-            Update::Add { key, endpoint, .. } => (key, Some(endpoint)),
-            Update::Delete { key } => (key, None),
+    fn follow(&mut self, updates: Vec<Update>) {
+        for update in updates {
+            self.apply(update);
+        }
+        self.pool.set_targets(self.targets.clone());
+    }
+
+    fn apply(&mut self, update: Update) {
+        let (key, endpoint, lease) = match update {
+            Update::Add { key, endpoint, lease } => (key, Some(endpoint), lease),
+            Update::Delete { key } => (key, None, 0),
         };
-        let target = endpoint.as_ref().and_then(|endpoint| self.target(endpoint));
+        let target = endpoint.as_ref().and_then(|endpoint| self.target(endpoint, lease));
         if let (Some(endpoint), Some(target)) = (endpoint, target) {
-            self.pool.insert(key.clone(), target);
+            self.targets.insert(key.clone(), target);
             self.known.send_modify(|known| {
                 known.insert(key, endpoint);
             });
         } else {
-            self.pool.remove(&key);
+            self.targets.remove(&key);
             self.known.send_if_modified(|known| known.remove(&key).is_some());
         }
     }
 
     /// How to reach an endpoint; `None` for one that `connect` leaves out, or whose address is invalid.
-    fn target(&mut self, endpoint: &Endpoint) -> Option<Target> {
+    fn target(&mut self, endpoint: &Endpoint, lease: i64) -> Option<Target> {
         let destination = (self.connect)(endpoint)?;
         // The address is the one that `connect` has returned, except for unix sockets, which a URI cannot name.
         let uri = destination.uri();
@@ -261,14 +287,14 @@ impl Follower {
         let timeout = destination.get_connect_timeout().unwrap_or(DIAL_TIMEOUT);
         let dialer = Dialer::new(address.ok()?, self.tls.as_ref(), timeout).ok()?;
         let destination = destination.origin(dialer.origin());
-        Some(Target { dialer, destination })
+        Some(Target { dialer, destination, lease })
     }
 }
 
 /// The service in `etcd:///service`, as Go's resolver reads it.
 fn service_name(target: &str) -> &str {
-    let path = target.strip_prefix("etcd:").unwrap_or(target);
-    path.trim_start_matches('/')
+    let mut prefixes = ["etcd:///", "etcd://", "etcd:/", "etcd:"].into_iter();
+    prefixes.find_map(|prefix| target.strip_prefix(prefix)).unwrap_or(target)
 }
 
 /// `None` for an invalid address.
@@ -280,6 +306,9 @@ fn destination(addr: &str) -> Option<Destination> {
     } else {
         format!("http://{addr}")
     };
+    if Address::parse(addr).is_err() {
+        tracing::warn!(addr, "ignoring an endpoint with an invalid address");
+    }
     Destination::from_shared(uri).ok()
 }
 
@@ -292,6 +321,7 @@ mod tests {
         for target in ["etcd:///my/service", "etcd:my/service", "my/service"] {
             assert_eq!(service_name(target), "my/service");
         }
+        assert_eq!(["etcd:////service", "/service"].map(service_name), ["/service"; 2]);
         assert_eq!(service_name("etcd:///"), "");
     }
 

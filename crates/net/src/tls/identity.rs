@@ -1,7 +1,6 @@
 //! The member's own certificate and key, out of files that may be renewed at any time.
 
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -110,7 +109,8 @@ pub(super) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    fs::read(path).map_err(|source| Error::Open { path: path.to_owned(), source })
+    retcd_api::certificates::read_file(path)
+        .map_err(|source| Error::Open { path: path.to_owned(), source })
 }
 
 impl ResolvesServerCert for Identity {

@@ -333,6 +333,9 @@ fn token_user(calls: &CallContext, token: &str, now: Duration) -> Option<Identit
 /// First pause between checks whether the log entry that created a token is applied. It doubles each time.
 const TOKEN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// The pause from which the member also asks the leader whether it lags at all.
+const TOKEN_BARRIER_AFTER: Duration = Duration::from_millis(64);
+
 /// Looks a simple token up. This member may not yet have applied the log entry that creates a new token, so it waits
 /// until the index in the token is applied, at most for the request timeout.
 async fn simple_token(calls: &CallContext, token: &str) -> Option<Identity> {
@@ -353,7 +356,14 @@ async fn simple_token(calls: &CallContext, token: &str) -> Option<Identity> {
         if now >= deadline {
             return None;
         }
-        tokio::time::sleep(pause.min(deadline.saturating_sub(now))).await;
+        let is_ahead_of_log = async {
+            calls.reads.read_barrier().await.is_ok() && calls.reader.applied_index() < index
+        };
+        tokio::select! {
+            () = tokio::time::sleep(pause.min(deadline.saturating_sub(now))) => {}
+            // After a restore, every client has such a token.
+            true = Box::pin(is_ahead_of_log), if pause >= TOKEN_BARRIER_AFTER => return None,
+        }
         pause *= 2;
     }
 }

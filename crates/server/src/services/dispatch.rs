@@ -12,8 +12,8 @@ use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
 use super::{
-    Services, admission, auth, cluster, election, inspection, kv, lease, limits, lock, maintenance,
-    migration, overview, snapshot, values, watch,
+    Services, admission, auth, cluster, election, health, inspection, kv, lease, limits, lock,
+    maintenance, migration, overview, snapshot, values, watch,
 };
 use crate::calls::attribution::AttributedCall;
 use crate::calls::logged_calls::{self, LoggedCall};
@@ -121,7 +121,7 @@ async fn unary(
         }
         Rpc::Downgrade => maintenance::downgrade(services, metadata, message).boxed().await,
         Rpc::Defragment => maintenance::defragment(services, metadata).boxed().await,
-        Rpc::HealthCheck => services.health.check(&decode(message)?),
+        Rpc::HealthCheck => health::check(services, message).boxed().await,
         Rpc::Children => inspection::children(services, metadata, message).boxed().await,
         Rpc::Usage => inspection::usage(services, metadata, message).boxed().await,
         Rpc::History => inspection::history(services, metadata, message).boxed().await,

@@ -2,18 +2,35 @@
 //!
 //! The status is `SERVING`. With the feature gate `StopGRPCServiceOnDefrag` it is `NOT_SERVING` during a
 //! defragmentation, so that clients switch to other members; calls are served all the same.
+//!
+//! A check of [`QUORUM_SERVICE`] is the client library's probe, and waits for a read barrier.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use retcd_api::QUORUM_SERVICE;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::health::health_check_response::ServingStatus;
 use retcd_api::health::{HealthCheckRequest, HealthCheckResponse, HealthListResponse};
 use retcd_http_server::grpc::{MessageStream, push_message};
 use tokio::sync::watch;
 
-use crate::calls::{Answer, HeaderKind};
+use super::Services;
+use crate::calls::{Answer, HeaderKind, decode};
+
+pub(super) async fn check(services: &Services, message: Bytes) -> Result<Answer, RpcError> {
+    let mut request: HealthCheckRequest = decode(message)?;
+    if request.service == QUORUM_SERVICE {
+        let local = &services.node.local;
+        if !local.profile().holds_keys || local.shadow().is_some() {
+            return Err(RpcError::NotSupportedForLearner);
+        }
+        services.node.reads.read_barrier().await?;
+        request.service.clear();
+    }
+    services.health.check(&request)
+}
 
 /// The status of the member.
 #[derive(Debug, Default)]
@@ -43,7 +60,7 @@ impl Health {
         status_of(*self.not_serving.borrow())
     }
 
-    pub(super) fn check(&self, request: &HealthCheckRequest) -> Result<Answer, RpcError> {
+    fn check(&self, request: &HealthCheckRequest) -> Result<Answer, RpcError> {
         if request.service.is_empty() {
             Ok(Answer::message(HeaderKind::None, &response(self.status())))
         } else {

@@ -180,6 +180,8 @@ async fn logins_are_repeated_when_the_server_has_lost_its_tokens(server: &Path) 
     me.put(Put::new("mine/k", "1")).await.unwrap();
     let denied = me.put(Put::new("k", "1")).await.unwrap_err();
     assert_eq!(denied.rpc(), Some(&RpcError::PermissionDenied));
+    let refused = in_time("a refusal", me.watch(Watch::key("k")).await.created()).await;
+    assert_eq!(refused, Err(denied));
     let mut changes = me.watch(Watch::prefix("mine/")).await;
     in_time("a watch", changes.created()).await.unwrap();
     // The lease must outlast the restart. The second renewal is due after a third of its time.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use retcd_api::error::RpcError;
 use retcd_client::concurrency::{Election, Error, Isolation, Mutex, Session, Stm, transact};
 use retcd_client::naming::{Endpoint, Endpoints};
-use retcd_client::{Client, Get, Leasing, Put, Subscription, Txn, Watch};
-use retcd_testkit::wait::{ensure, until};
+use retcd_client::{CachedMirror, Client, Get, Leasing, Put, Subscription, Txn, Watch};
+use retcd_testkit::wait::{ensure, equal, until};
 use retcd_testkit::{Cluster, Fault, MemberPlan, Plan, Relay, RelayMode};
 
 use crate::client::fixture::{
@@ -360,4 +360,55 @@ fn tokens_fence_off_paused_owners_every_time(server: &Path) {
         assert_eq!(tokens.last().unwrap().to_string(), last);
         assert!(tokens.is_sorted(), "a write with an old token came after a newer one: {tokens:?}");
     });
+}
+
+#[tokio::test]
+async fn a_lock_key_that_a_late_request_puts_is_deleted() {
+    let member = member(&retcd_testkit::server_binary());
+    let (direct, relay) = (client(&member), Relay::start(&member.endpoint()).await);
+    let session = Session::with_ttl(&client_of(&[relay.endpoint()]), 600).await.unwrap();
+    relay.set(RelayMode::DropReplies);
+    let breaking = async {
+        until_count(&direct, "m/", 1).await;
+        relay.set(RelayMode::Pass);
+        relay.cut();
+    };
+    let mutex = Mutex::new(&session, "m");
+    let locked = tokio::join!(mutex.lock(), breaking).0.unwrap();
+    let late = Put::new(locked.key(), "").lease(session.lease());
+    locked.unlock().await.unwrap();
+    direct.put(late).await.unwrap();
+    until_count(&direct, "m/", 0).await;
+    assert!(!session.is_done());
+}
+
+#[tokio::test]
+async fn the_periodic_sync_finds_the_voters() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    cluster.add(MemberPlan::new(), true).await;
+    let client = client_of(&[cluster.endpoint(0)]);
+    let _sync = client.sync_endpoints_every(Duration::ZERO);
+    until(TIMEOUT, async || ensure(client.endpoints().len() > 1, "no sync")).await;
+    let mut voters = [0, 1].map(|slot| format!("http://{}", cluster.endpoint(slot)));
+    let mut endpoints = client.endpoints();
+    voters.sort();
+    endpoints.sort();
+    assert_eq!(endpoints, voters);
+}
+
+#[tokio::test]
+async fn a_mirror_reports_that_its_only_member_has_no_leader_or_is_down() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    let client = client_of(&[cluster.endpoint(0)]);
+    let mirror = CachedMirror::start(&client, "k").await.unwrap();
+    let state = async |expected| {
+        until(TIMEOUT, async || equal(&(mirror.is_following(), mirror.error()), &expected)).await;
+    };
+    state((true, None)).await;
+    cluster.kill(1);
+    state((false, Some(retcd_client::Error::Rpc(RpcError::NoLeader)))).await;
+    cluster.start_again(1);
+    state((true, None)).await;
+    cluster.kill(0);
+    state((false, None)).await;
 }

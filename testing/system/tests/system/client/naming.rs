@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::client::fixture::{TIMEOUT, client, client_of, member, test_each_server};
+use crate::client::fixture::{TIMEOUT, client, client_of, member, test_each_server, until_count};
 
 fn added(key: &str, addr: &str, lease: i64) -> Update {
     Update::Add { key: key.to_owned(), endpoint: Endpoint::new(addr), lease }
@@ -292,4 +292,25 @@ async fn endpoints_can_be_left_out(server: &Path) {
     for _ in 0..10 {
         until_answered(resolved.channel(), &ids.into()).await;
     }
+}
+
+test_each_server!(a_registration_is_restored_and_leaves_its_successor_alone);
+async fn a_registration_is_restored_and_leaves_its_successor_alone(server: &Path) {
+    let member = member(server);
+    let client = client(&member);
+    let service = Endpoints::new(&client, "s").unwrap();
+    service.register(Endpoint::new("no address"), 600).await.unwrap_err();
+    let first = service.register(Endpoint::new("host:1"), 600).await.unwrap();
+    service.delete("s/host:1").await.unwrap();
+    until_count(&client, "s/", 1).await;
+    client.lease_revoke(client.lease_leases().await.unwrap().leases[0].id).await.unwrap();
+    until_count(&client, "s/", 1).await;
+
+    let successor = service.register(Endpoint::new("host:1"), 600).await.unwrap();
+    let stored = async || client.range(retcd_client::Get::prefix("s/")).await.unwrap().kvs;
+    let before = stored().await;
+    first.deregister().await.unwrap();
+    assert_eq!(stored().await, before);
+    drop(successor);
+    until_count(&client, "s/", 0).await;
 }

@@ -57,10 +57,13 @@ async fn a_write_is_never_sent_twice(server: &Path) {
     assert!(matches!(error, Error::ConnectionLost(_)), "{error:?}");
     assert!(error.may_have_happened());
 
+    // A request is sent only on a ready connection, so a read reconnects first.
+    assert_eq!(version(&client, "b").await, 0);
     let txn = Txn::new().when(key("b").is_absent()).put(Put::new("b", "1"));
     let error = with_lost_answer(&proxy, client.txn(txn), until_count(&direct, "b", 1)).await;
     assert!(error.unwrap_err().may_have_happened());
 
+    assert_eq!(version(&client, "warm").await, 1);
     let delete = client.delete_range(Delete::key("warm"));
     let error = with_lost_answer(&proxy, delete, until_count(&direct, "warm", 0)).await;
     assert!(error.unwrap_err().may_have_happened());

@@ -2,14 +2,21 @@
 //!
 //! A [`Watcher`] is one stream with any number of watches on it. It keeps for each watch the revision of the next
 //! event; when the stream breaks it opens another one, to the next endpoint, and creates the watches again from there.
-//! So a caller sees every event once, in order, whatever happens to members.
+//! So a caller sees every event once, in order, whatever happens to members. If the cluster was
+//! restored meanwhile, the watch ends as compacted: every application already reloads after that.
 //!
 //! Invariants
 //! - ids are chosen here and never used twice, so a watch keeps its id on every stream;
 //! - `next_revision` is above every event that was handed out and not above any that was not: an answer that comes in
 //!   fragments counts when the last one is there; earlier ones are dropped when the stream breaks.
 
-use std::collections::BTreeMap;
+mod ids;
+pub(crate) mod progress;
+mod restores;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -19,21 +26,26 @@ use futures_core::Stream;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::watch_request::RequestUnion;
 use retcd_api::etcdserverpb::{
-    WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    ResponseHeader, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse,
 };
 use retcd_api::mvccpb::Event;
-use tokio::task::JoinHandle;
 
+use self::ids::{Owner, WatchIds};
+use self::progress::Progress;
+use crate::attempts::{Attempt, Retry};
+use crate::backoff::exponential;
 use crate::error::Failure;
+use crate::history::Seen;
 use crate::identity::is_about_token;
 use crate::responses::Responses;
-use crate::watch_ids::{Owner, WatchIds};
+use crate::task::Task;
 use crate::{Client, Error, namespace};
 
 /// Refused tokens in a row after which a watch counts as refused itself.
 const REFUSED_TOKENS_MAX: usize = 3;
-/// Pause before a broken stream is opened again.
-const REOPEN_PAUSE: Duration = Duration::from_millis(50);
+/// The longest pause before a broken stream is opened again.
+const REOPEN_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The method of all watches.
 pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
@@ -43,7 +55,7 @@ type Replies = Responses<WatchResponse>;
 #[derive(Debug)]
 pub struct Watcher {
     client: Client,
-    stream: Option<Replies>,
+    stream: Option<(Replies, Progress)>,
     /// The next stream, while it is being opened.
     opening: Option<Opening>,
     /// Watches that have been canceled since, but which that stream will create.
@@ -56,7 +68,14 @@ pub struct Watcher {
     progress_requests: usize,
     /// Progress requests on the present stream that have no answer yet. Servers leave out some answers.
     unanswered_requests: usize,
-    is_broken: bool,
+    /// Streams that have broken since the last events or progress.
+    breaks: u32,
+    /// Watches whose member reported an older revision than they had seen.
+    doubts: Vec<(i64, Seen)>,
+    /// The linearizable read that decides this many of the `doubts`.
+    verifying: Option<(usize, Task<Result<ResponseHeader, Error>>)>,
+    /// Reports that come before the next response of the stream.
+    reports: VecDeque<Report>,
     /// Tokens that were refused in a row.
     refused_tokens: usize,
 }
@@ -66,13 +85,15 @@ pub struct Watcher {
 struct Opening {
     /// The last watch that is created with the stream.
     last_id: i64,
-    task: JoinHandle<Result<Replies, Error>>,
+    task: Task<Result<(Replies, Progress), Error>>,
 }
 
-impl Drop for Opening {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+/// Where a watch starts or resumes.
+#[derive(Debug, Default)]
+pub(crate) struct Start {
+    pub(crate) request: WatchCreateRequest,
+    /// The history that the start revision belongs to.
+    pub(crate) seen: Seen,
 }
 
 #[derive(Debug)]
@@ -80,6 +101,11 @@ struct Watch {
     request: WatchCreateRequest,
     /// Where the watch would go on, on another stream. 0 until the server has named its revision.
     next_revision: i64,
+    seen: Seen,
+    /// The number of this watch's entries in [`Watcher::doubts`].
+    doubts: usize,
+    /// The revision of the stream's last progress that applied to this watch.
+    progress: i64,
     /// Whether the server has answered the creation on the present stream.
     is_confirmed: bool,
     /// The server's revision at that time.
@@ -100,6 +126,8 @@ pub(crate) enum Report {
     Created(WatchResponse),
     /// Events, progress or a cancellation.
     Answer(WatchResponse),
+    /// [`Watcher::state`] may have changed for any watch.
+    State,
 }
 
 impl Client {
@@ -128,7 +156,10 @@ impl Client {
             last_id: 0,
             progress_requests: 0,
             unanswered_requests: 0,
-            is_broken: false,
+            breaks: 0,
+            doubts: Vec::new(),
+            verifying: None,
+            reports: VecDeque::new(),
             refused_tokens: 0,
         }
     }
@@ -138,7 +169,7 @@ impl Watcher {
     /// Adds a watch and returns its id, which its answers carry. The id in the request is ignored.
     #[allow(clippy::unused_async, reason = "callers should not depend on that it need not wait")]
     pub async fn create(&mut self, request: impl Into<WatchCreateRequest>) -> i64 {
-        self.begin(request.into())
+        self.begin(Start { request: request.into(), seen: Seen::default() })
     }
 
     /// Ends a watch. It has no further answers.
@@ -148,10 +179,10 @@ impl Watcher {
     }
 
     /// As [`Self::create`].
-    pub(crate) fn begin(&mut self, mut request: WatchCreateRequest) -> i64 {
+    pub(crate) fn begin(&mut self, Start { mut request, seen }: Start) -> i64 {
         namespace::add_to_range(&self.client.namespace, &mut request.key, &mut request.range_end);
         self.last_id += 1;
-        self.watches.insert(self.last_id, Watch::new(request));
+        self.watches.insert(self.last_id, Watch::new(request, seen));
         if self.ids.add(self.last_id) {
             self.send_creation(self.last_id);
         }
@@ -160,13 +191,14 @@ impl Watcher {
 
     /// Ends a watch and returns the request that would make another one go on where it was. `None` when there is no
     /// such watch.
-    pub(crate) fn end(&mut self, id: i64) -> Option<WatchCreateRequest> {
+    pub(crate) fn end(&mut self, id: i64) -> Option<Start> {
         let watch = self.watches.remove(&id)?;
         self.send_end(id);
         if self.opening.as_ref().is_some_and(|opening| id <= opening.last_id) {
             self.ended.push(id);
         }
-        Some(WatchCreateRequest { start_revision: watch.next_revision, ..watch.request })
+        let request = WatchCreateRequest { start_revision: watch.next_revision, ..watch.request };
+        Some(Start { request, seen: watch.seen })
     }
 
     /// Requests a progress notification, if there are watches. It has id -1 and no events, and comes once no watch lags
@@ -181,12 +213,17 @@ impl Watcher {
         if self.watches.is_empty() {
             return;
         }
-        if self.stream.is_some() {
-            self.unanswered_requests += 1;
-            self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        if let Some((_, progress)) = &mut self.stream {
+            progress.requested(&self.client);
+            self.write_progress_request();
         } else {
             self.progress_requests += 1;
         }
+    }
+
+    fn write_progress_request(&mut self) {
+        self.unanswered_requests += 1;
+        self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
 
     /// The ids of the watches that are alive.
@@ -219,15 +256,36 @@ impl Watcher {
 
     fn poll_report(&mut self, context: &mut Context<'_>) -> Poll<Result<Report, Error>> {
         loop {
+            self.poll_doubts(context);
+            if self.stream.as_mut().is_some_and(|(_, progress)| progress.poll_checked(context)) {
+                self.apply_progress();
+            }
+            if let Some(report) = self.reports.pop_front() {
+                return Poll::Ready(Ok(report));
+            }
             let result = match &mut self.stream {
-                Some(stream) => receive(ready!(stream.poll_message(context))),
+                Some((stream, progress)) => {
+                    let Poll::Ready(reply) = stream.poll_message(context) else {
+                        // etcd's gRPC proxy, which assigns IDs, does not support progress requests.
+                        if ready!(progress.poll_due(context, &self.client))
+                            && matches!(self.ids, WatchIds::Chosen)
+                            && self.watches.values().any(|watch| watch.is_confirmed)
+                        {
+                            self.write_progress_request();
+                        }
+                        continue;
+                    };
+                    receive(reply)
+                }
                 // Servers send nothing on a stream without watches, not even headers.
                 None if self.watches.is_empty() => return Poll::Pending,
                 None => ready!(self.poll_open(context)).map(|()| None),
             };
             match result {
                 Ok(Some(mut reply)) => {
-                    self.is_broken = false;
+                    if !reply.created {
+                        self.breaks = 0;
+                    }
                     if self.is_refused_token(&reply) {
                         self.reopen_later();
                     } else if self.take_id(&mut reply) {
@@ -237,7 +295,10 @@ impl Watcher {
                     }
                 }
                 Ok(None) => {}
-                Err(error) if error.is_transient() => self.reopen_later(),
+                Err(error) if self.client.reopens_after(&error) => {
+                    tracing::debug!(%error, watches = self.watches.len(), "resuming watches");
+                    self.reopen_later();
+                }
                 Err(error) => {
                     self.stream = None;
                     self.opening = None;
@@ -246,6 +307,24 @@ impl Watcher {
                 }
             }
         }
+    }
+
+    /// Lets the watches resume from the stream's progress, if the member reports it reliably.
+    fn apply_progress(&mut self) {
+        if self.stream.as_ref().is_some_and(|(_, progress)| progress.is_reliable()) {
+            // Not one later: members send no progress while a start revision is in the future.
+            for watch in self.watches.values_mut() {
+                watch.next_revision = watch.next_revision.max(watch.progress);
+            }
+            self.reports.push_back(Report::State);
+        }
+    }
+
+    /// Whether a watch is open at a member that has its history, and where it would resume.
+    pub(crate) fn state(&self, id: i64) -> Option<(bool, i64)> {
+        let watch = self.watches.get(&id)?;
+        let is_live = self.stream.is_some() && watch.is_confirmed && watch.doubts == 0;
+        Some((is_live, watch.next_revision))
     }
 
     /// Gives an answer the id of its watch here. Returns whether there is one.
@@ -276,8 +355,11 @@ impl Watcher {
 
     /// Drops the stream. Another one is opened after a pause.
     fn reopen_later(&mut self) {
-        self.stream = None;
-        self.is_broken = true;
+        if let Some((_, progress)) = self.stream.take() {
+            self.progress_requests = progress.wanted.min(1);
+            self.reports.push_back(Report::State);
+        }
+        self.breaks = self.breaks.saturating_add(1);
         self.watches.values_mut().for_each(|watch| watch.fragments.clear());
     }
 
@@ -305,10 +387,10 @@ impl Watcher {
         let opened = ready!(Pin::new(&mut opening.task).poll(context));
         let last_id = opening.last_id;
         self.opening = None;
-        self.stream = Some(opened.unwrap_or_else(|_| Err(ended()))?);
+        self.stream = Some(opened.unwrap_or_else(|| Err(ended()))?);
         self.unanswered_requests = 0;
         for watch in self.watches.values_mut() {
-            (watch.is_confirmed, watch.older_answers) = (false, 0);
+            (watch.is_confirmed, watch.older_answers, watch.progress) = (false, 0, 0);
         }
         // What has changed since the task began.
         for id in std::mem::take(&mut self.ended) {
@@ -330,8 +412,8 @@ impl Watcher {
         let first = self.ids.begin(self.watches.keys().copied());
         let first = first.into_iter().filter_map(|id| self.creation(id)).map(wrap).collect();
         self.ended.clear();
-        let pause = if self.is_broken { REOPEN_PAUSE } else { Duration::ZERO };
-        let task = tokio::spawn(open(self.client.clone(), first, pause));
+        let pause = exponential(self.breaks.saturating_sub(1), REOPEN_PAUSE_MAX);
+        let task = Task::spawn(open(self.client.clone(), first, pause));
         Opening { last_id: self.last_id, task }
     }
 
@@ -362,7 +444,7 @@ impl Watcher {
 
     /// Sends, if there is a stream. Without one, or if it breaks, [`Self::poll_open`] sends what is needed to the next one.
     fn send(&self, request: RequestUnion) {
-        if let Some(stream) = &self.stream {
+        if let Some((stream, _)) = &self.stream {
             stream.send(&wrap(request));
         }
     }
@@ -372,12 +454,25 @@ impl Watcher {
         if reply.canceled {
             let id = self.canceled_id(&reply);
             self.watches.remove(&id)?;
+            if !reply.created {
+                // etcd keeps a compacted watch on its stream, which then gets no more progress.
+                self.send_end(id);
+            }
             // The answer to a refused creation may lack its id.
             reply.watch_id = id;
             return Some(Report::Answer(reply));
         }
-        let revision = reply.header.map_or(0, |header| header.revision);
+        let header = reply.header.unwrap_or_default();
+        let revision = header.revision;
         if let Some(watch) = self.watches.get_mut(&reply.watch_id) {
+            if watch.seen.is_other_cluster(&header) {
+                return self.end_as_restored(reply.watch_id, header);
+            }
+            if reply.created && watch.seen.is_missing_from(&header) {
+                watch.doubts += 1;
+                self.doubts.push((reply.watch_id, watch.seen));
+            }
+            watch.seen.advance(&header);
             if !watch.is_confirmed && is_progress_notify(&reply) {
                 return None;
             }
@@ -395,7 +490,11 @@ impl Watcher {
             return None;
         } else {
             self.unanswered_requests = self.unanswered_requests.saturating_sub(1);
-            self.watches.values_mut().for_each(|watch| watch.hear_progress(revision));
+            self.watches.values_mut().for_each(|watch| watch.record_progress(&header));
+            self.apply_progress();
+            if self.stream.as_mut().is_some_and(|(_, progress)| !progress.answered()) {
+                return None;
+            }
         }
         namespace::strip_events(&self.client.namespace, &mut reply.events);
         Some(if reply.created { Report::Created(reply) } else { Report::Answer(reply) })
@@ -417,11 +516,19 @@ impl Watcher {
 }
 
 /// Opens a stream whose first requests are these.
-async fn open(client: Client, first: Vec<WatchRequest>, pause: Duration) -> Result<Replies, Error> {
+async fn open(
+    client: Client,
+    first: Vec<WatchRequest>,
+    pause: Duration,
+) -> Result<(Replies, Progress), Error> {
     tokio::time::sleep(pause).await;
     // As in etcd's client: servers check the token only when a stream begins.
     client.log_in_now().await?;
-    client.exchange_streams(WATCH, &first).await
+    let (client, first) = (&client, &first);
+    let send = |attempt: Attempt| async move {
+        Ok((client.open_streams(&attempt, WATCH, first).await?, Progress::new(attempt.connection)))
+    };
+    client.attempt(Retry::Watch, None, send).await
 }
 
 fn ended() -> Error {
@@ -438,7 +545,8 @@ impl Stream for Watcher {
     type Item = Result<WatchResponse, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.watches.is_empty() {
+        let has_answers = self.reports.iter().any(|report| matches!(report, Report::Answer(_)));
+        if self.watches.is_empty() && !has_answers {
             return Poll::Ready(None);
         }
         self.get_mut().poll_answer(context).map(Some)
@@ -446,10 +554,13 @@ impl Stream for Watcher {
 }
 
 impl Watch {
-    fn new(request: WatchCreateRequest) -> Self {
+    fn new(request: WatchCreateRequest, seen: Seen) -> Self {
         Watch {
             next_revision: request.start_revision,
             request,
+            seen,
+            doubts: 0,
+            progress: 0,
             is_confirmed: false,
             confirmed_at: 0,
             older_answers: 0,
@@ -474,9 +585,13 @@ impl Watch {
     }
 
     /// Handles progress of the whole stream.
-    fn hear_progress(&mut self, revision: i64) {
-        let is_older = self.older_answers > 0 && revision <= self.confirmed_at;
+    fn record_progress(&mut self, header: &ResponseHeader) {
+        let is_older = self.older_answers > 0 && header.revision <= self.confirmed_at;
         self.has_progress = self.is_confirmed && !is_older;
+        if self.has_progress {
+            self.progress = header.revision;
+            self.seen.advance(header);
+        }
         self.older_answers =
             if self.has_progress { 0 } else { self.older_answers.saturating_sub(1) };
     }
@@ -512,184 +627,4 @@ pub fn cancellation(reply: &WatchResponse) -> Option<Error> {
             Error::Rpc(RpcError::other(Code::FailedPrecondition, reason.clone()))
         })
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Config;
-    use retcd_api::etcdserverpb::ResponseHeader;
-    use retcd_api::mvccpb::KeyValue;
-
-    /// What [`Watcher::next`] would return.
-    fn answer(report: Option<Report>) -> Option<WatchResponse> {
-        match report {
-            Some(Report::Answer(reply)) => Some(reply),
-            Some(Report::Created(_)) | None => None,
-        }
-    }
-
-    async fn watcher(start_revisions: &[i64]) -> Watcher {
-        let mut watcher = Client::new(&Config::default()).unwrap().watcher();
-        for start_revision in start_revisions {
-            watcher
-                .create(WatchCreateRequest {
-                    start_revision: *start_revision,
-                    ..Default::default()
-                })
-                .await;
-        }
-        watcher
-    }
-
-    fn reply(watch_id: i64, revision: i64) -> WatchResponse {
-        let header = Some(ResponseHeader { revision, ..Default::default() });
-        WatchResponse { header, watch_id, ..Default::default() }
-    }
-
-    fn with_event(mut reply: WatchResponse, mod_revision: i64) -> WatchResponse {
-        let kv = KeyValue { mod_revision, ..Default::default() };
-        reply.events.push(Event { kv: Some(kv), ..Default::default() });
-        reply
-    }
-
-    #[tokio::test]
-    async fn a_watch_resumes_after_the_last_event() {
-        let mut watcher = watcher(&[0, 5]).await;
-        let next = |watcher: &Watcher, id| watcher.watches[&id].next_revision;
-
-        assert_eq!(answer(watcher.record(WatchResponse { created: true, ..reply(1, 10) })), None);
-        assert_eq!(next(&watcher, 1), 11, "\"from now\" must mean the same on the next stream");
-        assert_eq!(answer(watcher.record(WatchResponse { created: true, ..reply(2, 10) })), None);
-        assert_eq!(next(&watcher, 2), 5, "history is still to come");
-
-        assert!(watcher.record(with_event(reply(2, 10), 7)).is_some());
-        assert_eq!(next(&watcher, 2), 8, "the header may be ahead of the events");
-        assert!(watcher.record(reply(2, 20)).is_some());
-        assert_eq!(next(&watcher, 2), 21);
-        assert!(watcher.record(reply(-1, 30)).is_some(), "progress of the whole stream");
-    }
-
-    #[tokio::test]
-    async fn a_watch_resumes_after_the_last_event_also_if_it_began_before_its_creation() {
-        let mut watcher = watcher(&[0]).await;
-        watcher.record(WatchResponse { created: true, ..reply(1, 10) });
-        watcher.record(with_event(reply(1, 10), 8));
-        assert_eq!(watcher.watches[&1].next_revision, 9, "9 and 10 are still to come");
-    }
-
-    #[tokio::test]
-    async fn progress_that_is_older_than_a_watch_is_not_its_own() {
-        let mut watcher = watcher(&[5]).await;
-        assert!(watcher.record(reply(1, 10)).is_none(), "it is not created yet");
-        assert_eq!(watcher.watches[&1].next_revision, 5);
-        watcher.record(reply(-1, 10));
-        assert!(!watcher.has_progress(1));
-        watcher.record(WatchResponse { created: true, ..reply(1, 10) });
-        watcher.record(reply(-1, 10));
-        assert!(watcher.has_progress(1));
-
-        // As if there was a stream.
-        watcher.unanswered_requests = 2;
-        let second = watcher.begin(WatchCreateRequest { start_revision: 5, ..Default::default() });
-        watcher.record(WatchResponse { created: true, ..reply(second, 10) });
-        for _ in 0..2 {
-            watcher.record(reply(-1, 10));
-            assert!(watcher.has_progress(1) && !watcher.has_progress(second), "requested before");
-        }
-        watcher.record(reply(-1, 10));
-        assert!(watcher.has_progress(second));
-    }
-
-    #[tokio::test]
-    async fn fragments_are_joined_or_dropped() {
-        let mut watcher = watcher(&[5]).await;
-        let fragment =
-            |revision| WatchResponse { fragment: true, ..with_event(reply(1, 10), revision) };
-        assert!(watcher.record(fragment(7)).is_none());
-        assert!(watcher.record(fragment(7)).is_none());
-        assert_eq!(
-            watcher.watches[&1].next_revision, 5,
-            "fragments do not count until the last one"
-        );
-        let whole = answer(watcher.record(with_event(reply(1, 10), 8))).unwrap();
-        let revisions: Vec<i64> =
-            whole.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
-        assert_eq!(revisions, [7, 7, 8]);
-        assert_eq!(watcher.watches[&1].next_revision, 9);
-
-        watcher.record(fragment(9));
-        watcher.reopen_later();
-        assert_eq!(watcher.watches[&1].next_revision, 9, "the next stream sends all of it again");
-        let whole = answer(watcher.record(with_event(reply(1, 10), 9))).unwrap();
-        assert_eq!(whole.events.len(), 1, "and the pieces from before are forgotten");
-    }
-
-    #[tokio::test]
-    async fn refusals_belong_to_the_oldest_unconfirmed_watch() {
-        let mut watcher = watcher(&[0, 0, 0]).await;
-        watcher.record(WatchResponse { created: true, ..reply(1, 10) });
-        assert!(
-            watcher
-                .record(WatchResponse { created: true, canceled: true, ..reply(-1, 10) })
-                .is_some()
-        );
-        assert_eq!(watcher.ids().collect::<Vec<_>>(), [1, 3]);
-        assert!(
-            watcher.record(WatchResponse { canceled: true, ..reply(2, 10) }).is_none(),
-            "canceled twice"
-        );
-    }
-
-    #[tokio::test]
-    async fn a_refused_token_is_replaced_but_not_for_ever() {
-        let refused = |reason: &str| WatchResponse {
-            created: true,
-            canceled: true,
-            cancel_reason: reason.to_owned(),
-            ..reply(-1, 10)
-        };
-        let token = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-        let permission = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-        let mut anonymous = watcher(&[0]).await;
-        assert!(!anonymous.is_refused_token(&refused(token)));
-        let client = Client::new(&Config::default()).unwrap();
-        let mut user = client.with_credentials("me", "secret").watcher();
-        for _ in 0..REFUSED_TOKENS_MAX {
-            assert!(user.is_refused_token(&refused(token)));
-        }
-        assert!(!user.is_refused_token(&refused(token)));
-        assert!(!user.is_refused_token(&refused(permission)));
-        assert!(user.is_refused_token(&refused("etcdserver: invalid auth token")));
-    }
-
-    #[tokio::test]
-    async fn progress_is_requested_once_there_is_a_stream() {
-        let mut nothing = watcher(&[]).await;
-        nothing.request_progress().await;
-        assert_eq!(nothing.progress_requests, 0, "there are no watches");
-        let mut waiting = watcher(&[0]).await;
-        waiting.request_progress().await;
-        assert_eq!(waiting.progress_requests, 1);
-    }
-
-    #[test]
-    fn cancellations_have_the_texts_of_etcd() {
-        let canceled = |reply: WatchResponse| cancellation(&reply).unwrap().to_string();
-        let base = || WatchResponse { canceled: true, ..Default::default() };
-        assert_eq!(
-            canceled(WatchResponse { compact_revision: 3, ..base() }),
-            "etcdserver: mvcc: required revision has been compacted"
-        );
-        let range = "mvcc: watcher range is empty";
-        assert_eq!(
-            canceled(WatchResponse { created: true, cancel_reason: range.into(), ..base() }),
-            range
-        );
-        assert_eq!(
-            canceled(WatchResponse { cancel_reason: "odd".into(), ..base() }),
-            "rpc error: code = FailedPrecondition desc = odd"
-        );
-        assert_eq!(cancellation(&WatchResponse::default()), None);
-    }
 }

@@ -4,6 +4,8 @@
 //! - a stream is in the table from its header fields until its call has taken the outcome, or was dropped;
 //! - each header block of the server is unpacked, also those of streams that are gone, or else later ones mean other fields.
 
+mod activity;
+
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
@@ -16,6 +18,8 @@ use retcd_api::http2::frame::{
 use retcd_api::http2::hpack::{Decoder, Fields};
 use tokio::sync::Notify;
 
+pub(super) use self::activity::Activity;
+use self::activity::Monitored;
 use super::call::Request;
 use super::fields::{self, Encoder};
 use super::incoming::Incoming;
@@ -86,6 +90,7 @@ pub(super) struct State {
     /// No new calls will come.
     is_abandoned: bool,
     phase: Phase,
+    pub(super) monitored: Monitored,
 }
 
 #[derive(Debug)]
@@ -124,6 +129,7 @@ impl State {
             unsettled: Vec::new(),
             is_abandoned: false,
             phase: Phase::Open,
+            monitored: Monitored::default(),
         }
     }
 
@@ -159,17 +165,17 @@ impl State {
     /// Begins a call, if there is room for it.
     pub(super) fn open(&mut self, request: &Request<'_>) -> Opened {
         if !self.is_open() {
-            let reason = match &self.phase {
-                Phase::Over(end) => end.reason.clone(),
-                Phase::Open | Phase::Draining => "the server is closing".to_owned(),
-            };
-            return Opened::Closed(Failure::Unsent(reason));
+            return Opened::Closed(Failure::Unsent(self.close_reason()));
         }
         if self.streams.len() >= self.streams_max {
             return Opened::Full;
         }
         let id = self.next_id;
         self.next_id += 2;
+        self.monitored.on_open.take().into_iter().for_each(Waker::wake);
+        if !self.is_open() {
+            self.monitored.on_close.take().into_iter().for_each(Waker::wake);
+        }
         let started = self.taken + self.output.len() as u64;
         let size = request.message.size();
         let is_bare = size == 0 && request.is_complete;
@@ -186,6 +192,7 @@ impl State {
             send_window: self.initial_send_window,
             receive_window: STREAM_WINDOW,
             has_head: false,
+            failover: request.failover,
             incoming: Incoming::new(request.reading),
             outcome: None,
         };
@@ -300,6 +307,7 @@ impl State {
     /// Forgets a call, which is cancelled if it has not ended.
     pub(super) fn remove(&mut self, id: u32) {
         let Some(stream) = self.streams.remove(&id) else { return };
+        self.monitored.has_abandoned |= stream.is_unanswered();
         if !stream.is_over() && !matches!(self.phase, Phase::Over(_)) {
             frame::push_reset(&mut self.output, id, ErrorCode::Cancel);
             self.wake_driver();
@@ -367,6 +375,7 @@ impl State {
         }
         woken.append(&mut self.unsettled);
         self.room.notify_waiters();
+        woken.extend(self.monitored.on_close.take());
         if !matches!(self.phase, Phase::Over(_)) {
             self.phase = Phase::Over(end);
         }
@@ -446,6 +455,7 @@ impl State {
         body: &[u8],
         woken: &mut Vec<Waker>,
     ) -> Result<(), End> {
+        self.monitored.received_bytes += body.len() as u64;
         self.receive_window -= body.len() as i64;
         if self.receive_window < CONNECTION_WINDOW / 2 {
             let room = CONNECTION_WINDOW - self.receive_window;
@@ -496,6 +506,7 @@ impl State {
             self.continued = Some((head.stream, is_last, block.to_vec()));
             return Ok(());
         }
+        self.monitored.has_responded = true;
         self.fields.clear();
         let unpacked = self.decoder.decode(block, &mut self.fields, HEADER_LIST_BYTES_MAX);
         unpacked.map_err(|_| End::new("invalid header fields"))?;
@@ -551,6 +562,7 @@ impl State {
         let last = number(last)? & STREAM_ID_MAX;
         let reason = rest.get(4..).map(String::from_utf8_lossy).unwrap_or_default();
         self.phase = Phase::Draining;
+        woken.extend(self.monitored.on_close.take());
         for (id, stream) in &mut self.streams {
             // The server promises that it has not looked at these.
             if *id > last {

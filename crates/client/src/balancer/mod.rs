@@ -1,0 +1,265 @@
+//! The balancer: chooses the connection for each attempt of a call.
+//!
+//! Calls go round robin to the healthy endpoints, and never wait for a dial while there is one.
+//! Without a healthy endpoint they use any ready connection: a cluster that has no quorum still
+//! serves some calls.
+//!
+//! ```text
+//!   Idle ──a pick, after the backoff──► Dialing ──SETTINGS──► Ready: healthy ◄──► unhealthy
+//!    ▲                                     │                    │            probes
+//!    └───────────────failure───────────────┴──GOAWAY or close───┘
+//! ```
+//!
+//! `endpoint.rs` has these states, `handshake.rs` connects, and `monitor.rs` probes.
+
+mod endpoint;
+mod handshake;
+mod monitor;
+#[cfg(test)]
+mod tests;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::endpoint::{Endpoint, Health, Link, Redial};
+use crate::dial::{Address, Dialer, OwnDial};
+use crate::error::Failure;
+use crate::http2::{Connection, Pings};
+use crate::tls::Tls;
+use crate::{Config, ConnectFailureKind, Error};
+
+/// gRPC servers close connections that ping more often ("too many pings").
+const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(10);
+/// How long a dial runs before the next endpoint is dialed too. So a program that makes one call
+/// usually opens one connection.
+const DIAL_STAGGER: Duration = Duration::from_millis(100);
+/// How long writes wait while the probes of all endpoints are late. That usually means an election,
+/// and a write that is sent to the old leader cannot be retried.
+const ELECTION_WAIT: Duration = Duration::from_secs(2);
+
+/// The connections of a client and its clones.
+#[derive(Debug)]
+pub(crate) struct Balancer {
+    /// For connections to further endpoints.
+    config: Config,
+    tls: Option<Arc<Tls>>,
+    pings_without_calls: bool,
+    dial: Option<OwnDial>,
+    /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
+    pub(crate) fails_fast: bool,
+    /// At least one. Replaced as a whole.
+    endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
+    /// Where the next call starts to look for an endpoint.
+    next: AtomicUsize,
+    /// Whether a call has ever reached a server.
+    has_connected: AtomicBool,
+    /// Signals every change of the endpoints or their states. Dropping it ends their tasks.
+    changes: watch::Sender<()>,
+}
+
+/// The connection for one attempt.
+#[derive(Debug)]
+pub(crate) struct Route {
+    endpoint: Arc<Endpoint>,
+    pub(crate) connection: Arc<Connection>,
+    /// The endpoint's index in the list.
+    pub(crate) position: usize,
+    /// Whether the endpoint counts as healthy, and there is another one to fail over to.
+    pub(crate) has_fallback: bool,
+}
+
+/// The result of [`Balancer::pick`].
+pub(crate) enum Pick {
+    Route(Route),
+    /// Pick again after the next [change](Balancer::changes), or at this time.
+    Wait(Option<Instant>),
+}
+
+/// Why no endpoint is connected.
+pub(crate) struct Outage {
+    pub(crate) failure: Failure,
+    /// Whether the failure is recent, and no endpoint is still at its first dial.
+    pub(crate) is_confirmed: bool,
+    /// Whether every endpoint has recently failed for a reason that waiting does not change.
+    pub(crate) is_permanent: bool,
+}
+
+impl Balancer {
+    /// Checks the settings. Nothing is dialed yet.
+    pub(crate) fn new(
+        config: &Config,
+        tls: Option<&Arc<Tls>>,
+        pings_without_calls: bool,
+        dial: Option<OwnDial>,
+        fails_fast: bool,
+    ) -> Result<Self, Error> {
+        let balancer = Balancer {
+            config: config.clone(),
+            tls: tls.cloned(),
+            pings_without_calls,
+            dial,
+            fails_fast,
+            endpoints: RwLock::new(Arc::new([])),
+            next: AtomicUsize::new(0),
+            has_connected: AtomicBool::new(false),
+            changes: watch::Sender::new(()),
+        };
+        balancer.set_endpoints(&config.endpoints)?;
+        Ok(balancer)
+    }
+
+    /// Replaces the endpoints. Those that stay keep their connection, and open calls continue.
+    pub(crate) fn set_endpoints(&self, names: &[String]) -> Result<(), Error> {
+        if names.is_empty() {
+            return Err(Error::NoEndpoints);
+        }
+        let old = self.list();
+        let endpoint = |name: &String| match old.iter().find(|old| old.name == *name) {
+            Some(old) => Ok(old.clone()),
+            None => self.endpoint(name).map(Arc::new),
+        };
+        let new = names.iter().map(endpoint).collect::<Result<_, _>>()?;
+        *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = new;
+        self.changes.send_replace(());
+        Ok(())
+    }
+
+    fn endpoint(&self, name: &str) -> Result<Endpoint, Error> {
+        let config = &self.config;
+        let dialer = Dialer::new(Address::parse(name)?, self.tls.as_ref(), config.dial_timeout)?;
+        dialer.check_tls()?;
+        let mut dialer = dialer.with_own(self.dial.as_ref(), name);
+        dialer.fails_fast = self.fails_fast;
+        let pings = Pings {
+            interval: config.keepalive_time.max(KEEPALIVE_TIME_MIN),
+            timeout: config.keepalive_timeout,
+            without_calls: self.pings_without_calls,
+        };
+        Ok(Endpoint::new(name, dialer, pings))
+    }
+
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        self.list().iter().map(|endpoint| endpoint.name.clone()).collect()
+    }
+
+    pub(crate) fn has_connected(&self) -> bool {
+        self.has_connected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn record_connection(&self) {
+        if !self.has_connected() {
+            self.has_connected.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn has_healthy_endpoint(&self) -> bool {
+        self.list().iter().any(|endpoint| endpoint.healthy_connection().is_some())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.list().len()
+    }
+
+    fn list(&self) -> Arc<[Arc<Endpoint>]> {
+        self.endpoints.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// The position at which a new call starts.
+    pub(crate) fn next_position(&self) -> usize {
+        self.next.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The first healthy endpoint from position `first` on. Redials those that it skips.
+    pub(crate) fn pick_healthy(self: &Arc<Self>, first: usize) -> Option<Route> {
+        let list = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
+        let (skipped, position, connection) = rotation(first, list.len())
+            .enumerate()
+            .find_map(|(skipped, at)| Some((skipped, at, list[at].healthy_connection()?)))?;
+        let (endpoint, has_fallback) = (list[position].clone(), list.len() > 1);
+        if skipped > 0 {
+            // Otherwise this endpoint would also get the shares of the skipped ones.
+            self.next.fetch_add(skipped, Ordering::Relaxed);
+            for at in rotation(first, list.len()).take(skipped) {
+                list[at].dial(self, Redial::Background);
+            }
+        }
+        Some(Route { endpoint, connection, position, has_fallback })
+    }
+
+    /// As [`Self::pick_healthy`]. Without a healthy endpoint it dials, or falls back to another.
+    pub(crate) fn pick(self: &Arc<Self>, first: usize, is_write: bool) -> Pick {
+        if let Some(route) = self.pick_healthy(first) {
+            return Pick::Route(route);
+        }
+        let (list, now) = (self.list(), Instant::now());
+        let (mut ready, mut wake_ups, mut is_dialing) = (Vec::new(), Vec::new(), false);
+        for position in rotation(first, list.len()) {
+            wake_ups.extend(list[position].dial(self, Redial::Awaited));
+            match list[position].link() {
+                Link::Dialing { since, is_first: true } if now < since + DIAL_STAGGER => {
+                    return Pick::Wait(Some(since + DIAL_STAGGER));
+                }
+                Link::Dialing { is_first, .. } => is_dialing |= is_first,
+                Link::Ready(connection, health) if connection.is_open() => {
+                    ready.push((health, position, connection));
+                }
+                Link::Idle | Link::Ready(..) => {}
+            }
+        }
+        match ready.into_iter().min_by_key(|(health, ..)| health.rank()).filter(|_| !is_dialing) {
+            Some((Health::Late(since), ..)) if is_write && now < since + ELECTION_WAIT => {
+                wake_ups.push(since + ELECTION_WAIT);
+            }
+            Some((_, position, connection)) => {
+                let endpoint = list[position].clone();
+                return Pick::Route(Route { endpoint, connection, position, has_fallback: false });
+            }
+            None => {}
+        }
+        Pick::Wait(wake_ups.into_iter().min())
+    }
+
+    /// The newest dial failure, unless an endpoint is connected. Failures after `since` are recent.
+    pub(crate) fn outage(&self, since: Instant) -> Option<Outage> {
+        let list = self.list();
+        let links: Vec<_> = list.iter().map(|endpoint| endpoint.link()).collect();
+        if links.iter().any(|link| matches!(link, Link::Ready(..))) {
+            return None;
+        }
+        let failures: Vec<_> = list.iter().filter_map(|endpoint| endpoint.dial_failure()).collect();
+        let has_all = failures.len() == list.len();
+        let is_permanent = failures.iter().all(|(at, failure)| {
+            *at >= since && ConnectFailureKind::of(&failure.to_string()).is_permanent()
+        });
+        let (at, failure) = failures.into_iter().max_by_key(|(at, _)| *at)?;
+        let (is_confirmed, is_permanent) = (has_all && at >= since, has_all && is_permanent);
+        Some(Outage { failure, is_confirmed, is_permanent })
+    }
+}
+
+impl Route {
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.endpoint.name
+    }
+
+    /// Avoids the endpoint until a probe succeeds, if the failure is the member's fault.
+    pub(crate) fn record(&self, failure: &Failure) {
+        if let (true, Failure::Answered(error)) = (self.has_fallback, failure) {
+            self.endpoint.suspect(Health::of_error(error));
+        }
+    }
+}
+
+/// All positions of a list, starting at `first`.
+fn rotation(first: usize, len: usize) -> impl Iterator<Item = usize> {
+    let first = first % len;
+    (first..len).chain(0..first)
+}

@@ -1,0 +1,248 @@
+//! The monitor of a connection: detects a member that hangs or is cut off, and moves calls away.
+//!
+//! HTTP/2 pings cannot do this: a member without a quorum answers them, and etcd closes connections
+//! that ping often. So the monitor sends a *probe*, a linearizable call that needs no permission.
+//! It probes when a call is slow or was abandoned, and periodically while a watch is open. Calls
+//! need no timer of their own, and a client with one endpoint sends no probes.
+//!
+//! After a late or refused probe, new calls avoid the endpoint. Its open reads and watches fail
+//! over only after another endpoint has passed a later probe, so a slow network or a lost quorum
+//! moves nothing. Writes stay, because they may still be applied.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use retcd_api::error::Code;
+use retcd_api::etcdserverpb::MemberListRequest;
+use retcd_api::health::HealthCheckRequest;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Balancer;
+use super::endpoint::{Endpoint, Health, Link, Redial};
+use crate::backoff::exponential;
+use crate::error::Failure;
+use crate::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
+
+/// A call is slow when it stays unanswered for one whole tick.
+const TICK: Duration = Duration::from_millis(250);
+/// The interval of probes for watches, long calls and unhealthy endpoints.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A probe is late after this time plus twice the duration of the last timely one.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// The interval at which an unhealthy endpoint looks for a healthy one.
+const FAILOVER_TICK: Duration = Duration::from_millis(100);
+/// A connection that receives this much within [`PATIENCE`] may only be congested. Responses that
+/// have started then stay on it.
+const BUSY_BYTES: u64 = 16 << 10;
+
+pub(super) struct Monitor<'a> {
+    endpoint: &'a Arc<Endpoint>,
+    connection: &'a Arc<Connection>,
+    balancer: &'a Weak<Balancer>,
+}
+
+impl<'a> Monitor<'a> {
+    pub(super) fn new(
+        endpoint: &'a Arc<Endpoint>,
+        connection: &'a Arc<Connection>,
+        balancer: &'a Weak<Balancer>,
+    ) -> Self {
+        Monitor { endpoint, connection, balancer }
+    }
+
+    /// Runs until the connection accepts no more calls, or is no longer needed.
+    pub(super) async fn run(&self) {
+        tokio::select! {
+            reason = self.connection.closed() => {
+                tracing::info!(endpoint = self.endpoint.name, reason, "connection closed");
+                // A draining connection is not monitored, so its watches must leave.
+                if !self.others().is_empty() {
+                    self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
+                }
+            }
+            () = self.until_removed() => {}
+            () = self.probe_forever() => {}
+        }
+    }
+
+    /// The client's other endpoints.
+    pub(super) fn others(&self) -> Vec<Arc<Endpoint>> {
+        let list = self.balancer.upgrade().map(|balancer| balancer.list()).unwrap_or_default();
+        list.iter().filter(|other| !Arc::ptr_eq(other, self.endpoint)).cloned().collect()
+    }
+
+    /// Waits until the endpoint has left the list, and its last call has ended.
+    async fn until_removed(&self) {
+        self.until_list(|list| !list.iter().any(|other| Arc::ptr_eq(other, self.endpoint))).await;
+        while self.connection.has_calls() {
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn until_list(&self, holds: impl Fn(&[Arc<Endpoint>]) -> bool) {
+        let Some(mut changes) = self.balancer.upgrade().map(|it| it.changes()) else { return };
+        while self.balancer.upgrade().is_some_and(|balancer| !holds(&balancer.list())) {
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn probe_forever(&self) {
+        let mut probe = Probe { connection: self.connection, is_etcd: false };
+        let (mut patience, mut newest_slow) = (PATIENCE, 0);
+        // The first stream ID after a recovery, until the next probe.
+        let mut recovered_at = None;
+        loop {
+            if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.endpoint.link()) {
+                tokio::select! {
+                    () = self.until_due(&mut newest_slow) => {}
+                    () = self.endpoint.probe_request.notified() => {}
+                }
+            }
+            let (started, received) = (Instant::now(), self.connection.received_bytes());
+            let mut recovery = Box::pin(self.until_healthy(&mut probe));
+            if timeout(patience, &mut recovery).await.is_ok() {
+                patience = (PATIENCE + 2 * started.elapsed()).min(INTERVAL);
+                // etcd drops proposals during an election, and reports that only after 7 s.
+                if let Some(end) = recovered_at.take() {
+                    sleep(TICK).await;
+                    self.connection
+                        .fail_over(|failover, id, _| failover == Failover::Proposal && id < end);
+                }
+                continue;
+            }
+            let reason = match self.endpoint.link() {
+                Link::Ready(_, Health::Unavailable) => "the member is unavailable or has no leader",
+                Link::Ready(_, Health::Learner) => "the member is a learner or an arbiter",
+                Link::Idle | Link::Dialing { .. } | Link::Ready(..) => {
+                    self.set_health(Health::Late(Instant::now()));
+                    "the member does not answer linearizable calls"
+                }
+            };
+            tracing::warn!(endpoint = self.endpoint.name, reason, "endpoint is unhealthy");
+            tokio::select! {
+                () = recovery => {}
+                () = self.fail_over_forever(received) => {}
+            }
+            tracing::info!(endpoint = self.endpoint.name, "endpoint is healthy again");
+            recovered_at = recovered_at.is_none().then(|| self.connection.next_id());
+            // A member that is merely distant gets more time, until a probe is quick again.
+            if recovered_at.is_none() {
+                patience = (2 * patience).min(INTERVAL);
+            }
+        }
+    }
+
+    /// Waits until the calls on the connection give a reason to probe.
+    async fn until_due(&self, newest_slow: &mut u32) {
+        self.until_list(|list| list.iter().any(|other| !Arc::ptr_eq(other, self.endpoint))).await;
+        let due = Instant::now() + INTERVAL;
+        sleep(TICK).await;
+        loop {
+            let next_id = self.connection.next_id();
+            sleep(TICK).await;
+            let activity = self.connection.take_activity(next_id);
+            let is_waiting = activity.has_watches || activity.newest_unanswered > 0;
+            let is_slow = activity.newest_unanswered > *newest_slow || activity.has_abandoned;
+            *newest_slow = activity.newest_unanswered.max(*newest_slow);
+            tokio::select! {
+                biased;
+                () = async {}, if is_slow => return,
+                () = tokio::time::sleep_until(due), if is_waiting => return,
+                () = self.connection.opened(next_id) => {}
+            }
+        }
+    }
+
+    /// Probes until the member passes. A late response counts.
+    async fn until_healthy(&self, probe: &mut Probe<'_>) {
+        for failures in 1.. {
+            let (sent, health) = (Instant::now(), probe.send().await);
+            self.set_health(health);
+            if health == Health::Healthy {
+                return self.endpoint.confirm(sent);
+            }
+            tokio::select! {
+                () = sleep(exponential(failures, INTERVAL)) => {}
+                () = async { sleep(TICK).await; self.endpoint.probe_request.notified().await } => {}
+            }
+        }
+    }
+
+    /// Ends the calls that can be retried elsewhere, whenever another endpoint is known to work.
+    async fn fail_over_forever(&self, received: u64) {
+        let mut is_busy = self.connection.received_bytes() - received >= BUSY_BYTES;
+        let mut window = (Instant::now(), self.connection.received_bytes());
+        let mut since = Instant::now();
+        loop {
+            let next_id = self.connection.next_id();
+            if !self.connection.take_activity(next_id).can_fail_over {
+                self.connection.opened(next_id).await;
+                since = Instant::now();
+                continue;
+            }
+            let others = self.others();
+            if others.iter().any(|other| other.is_confirmed_since(since)) {
+                self.connection.fail_over(|_, _, has_started| !(has_started && is_busy));
+            } else if let Some(balancer) = self.balancer.upgrade() {
+                for other in others {
+                    other.dial(&balancer, Redial::Awaited);
+                    other.probe_request.notify_one();
+                }
+            }
+            sleep(FAILOVER_TICK).await;
+            if window.0.elapsed() >= PATIENCE {
+                let received = self.connection.received_bytes();
+                is_busy = received - window.1 >= BUSY_BYTES;
+                window = (Instant::now(), received);
+            }
+        }
+    }
+
+    fn set_health(&self, health: Health) {
+        if let (true, Some(balancer)) = (self.endpoint.set_health(health), self.balancer.upgrade())
+        {
+            balancer.changes.send_replace(());
+        }
+    }
+}
+
+struct Probe<'a> {
+    connection: &'a Arc<Connection>,
+    /// The member has no linearizable health check, which neither limits nor the audit log count.
+    is_etcd: bool,
+}
+
+impl Probe<'_> {
+    async fn send(&mut self) -> Health {
+        loop {
+            let outcome = if self.is_etcd {
+                // etcd checks the user after the read index, so a refusal proves as much as a list.
+                let request = MemberListRequest { linearizable: true };
+                self.call("/etcdserverpb.Cluster/MemberList", &request).await
+            } else {
+                let request = HealthCheckRequest { service: retcd_api::QUORUM_SERVICE.to_owned() };
+                self.call("/grpc.health.v1.Health/Check", &request).await
+            };
+            match outcome {
+                Ok(()) => return Health::Healthy,
+                Err(Failure::Answered(error)) => match error.code() {
+                    Code::NotFound | Code::Unimplemented if !self.is_etcd => self.is_etcd = true,
+                    _ => return Health::of_error(&error),
+                },
+                Err(_) => return Health::Unavailable,
+            }
+        }
+    }
+
+    async fn call(&self, path: &'static str, message: &dyn Payload) -> Result<(), Failure> {
+        let request = Request {
+            path,
+            metadata: &Metadata { needs_leader: true, ..Metadata::default() },
+            message,
+            is_complete: true,
+            reading: Reading::Whole { size_max: 1 << 20 },
+            failover: Failover::Never,
+        };
+        self.connection.open(request).await?.end().await.map(drop)
+    }
+}

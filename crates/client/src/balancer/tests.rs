@@ -1,0 +1,210 @@
+//! Tests of the balancer with mock members in memory, on a paused clock.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use http::{HeaderMap, Response};
+use retcd_api::error::RpcError;
+use tokio::io::DuplexStream;
+use tokio::time::sleep;
+
+use super::*;
+use crate::{Client, Get, Put};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Default, PartialEq)]
+enum Behavior {
+    #[default]
+    Serve,
+    Delay(Duration),
+    Refuse(RpcError),
+    /// Never sends SETTINGS.
+    Silent,
+    /// Closes each connection.
+    Close,
+}
+
+#[derive(Default)]
+struct Member {
+    behavior: Behavior,
+    dials: usize,
+    calls: Vec<(String, HeaderMap)>,
+}
+
+#[derive(Clone)]
+struct Members(Arc<[Mutex<Member>]>);
+
+impl Members {
+    fn start(count: usize) -> (Self, Client) {
+        let members = Members((0..count).map(|_| Mutex::default()).collect());
+        let dialed = members.clone();
+        let client = Client::builder((0..count).map(|n| format!("member:{n}")))
+            .dial_with(move |name| {
+                let (near, far) = tokio::io::duplex(1 << 16);
+                tokio::spawn(dialed.clone().serve(name[7..].parse().unwrap(), far));
+                Some(async { Ok(near) })
+            })
+            .timeout(5 * SECOND);
+        (members, client.build().unwrap())
+    }
+
+    fn at(&self, n: usize) -> std::sync::MutexGuard<'_, Member> {
+        self.0[n].lock().unwrap()
+    }
+
+    /// How often each member has got this method.
+    fn counts(&self, method: &str) -> Vec<usize> {
+        let count = |n| self.at(n).calls.iter().filter(|(path, _)| path.ends_with(method)).count();
+        (0..self.0.len()).map(count).collect()
+    }
+
+    async fn serve(self, n: usize, stream: DuplexStream) -> Option<()> {
+        self.at(n).dials += 1;
+        let behavior = self.at(n).behavior.clone();
+        match behavior {
+            Behavior::Silent => std::future::pending().await,
+            Behavior::Close => return None,
+            _ => {}
+        }
+        let mut connection = h2::server::handshake(stream).await.ok()?;
+        loop {
+            let (request, mut respond) = connection.accept().await?.ok()?;
+            self.at(n).calls.push((request.uri().path().to_owned(), request.headers().clone()));
+            let behavior = self.at(n).behavior.clone();
+            tokio::spawn(async move {
+                let mut trailers = HeaderMap::new();
+                trailers.insert("grpc-status", 0.into());
+                if let Behavior::Delay(delay) = behavior {
+                    sleep(delay).await;
+                } else if let Behavior::Refuse(error) = behavior {
+                    trailers.insert("grpc-status", 14.into());
+                    trailers.insert("grpc-message", error.message().parse().unwrap());
+                }
+                let mut body = respond.send_response(Response::new(()), false).ok()?;
+                body.send_data(Bytes::from_static(&[0; 5]), false).ok()?;
+                body.send_trailers(trailers).ok()
+            });
+        }
+    }
+}
+
+/// Returns the duration of the slowest read.
+async fn reads(client: &Client, count: usize) -> Duration {
+    let mut slowest = Duration::ZERO;
+    for _ in 0..count {
+        let started = Instant::now();
+        client.range(Get::key("k")).await.unwrap();
+        slowest = slowest.max(started.elapsed());
+        sleep(SECOND / 10).await;
+    }
+    slowest
+}
+
+async fn puts(client: &Client, count: usize) -> usize {
+    let mut failed = 0;
+    for _ in 0..count {
+        failed += usize::from(client.put(Put::new("k", "v")).await.is_err());
+    }
+    failed
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_go_round_robin_and_need_no_probes() {
+    let (members, client) = Members::start(3);
+    reads(&client, 1).await;
+    assert_eq!([0, 1, 2].map(|n| members.at(n).dials), [1, 0, 0]);
+    reads(&client, 50).await;
+    assert_eq!(puts(&client, 30).await, 0);
+    assert_eq!((members.counts("Put"), members.counts("Check")), (vec![10; 3], vec![0; 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn endpoints_that_are_not_ready_delay_no_call_and_are_redialed_with_backoff() {
+    let (members, client) = Members::start(3);
+    (members.at(0).behavior, members.at(1).behavior) = (Behavior::Silent, Behavior::Close);
+    assert!(reads(&client, 1).await < 2 * DIAL_STAGGER);
+    assert_eq!(reads(&client, 300).await, Duration::ZERO);
+    assert!((5..15).contains(&members.at(1).dials));
+    members.at(1).behavior = Behavior::Serve;
+    reads(&client, 60).await;
+    puts(&client, 10).await;
+    assert_eq!(members.counts("Put"), [0, 5, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_leave_a_member_that_hangs_and_writes_are_sent_once() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    assert!(reads(&client, 6).await < 2 * SECOND);
+    members.at(1).behavior = Behavior::Delay(100 * SECOND);
+    assert_eq!(puts(&client, 6).await, 1);
+    assert_eq!(members.counts("Put"), [0, 1, 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_skip_a_learner_and_a_member_without_a_leader() {
+    let (members, client) = Members::start(3);
+    members.at(0).behavior = Behavior::Refuse(RpcError::NoLeader);
+    members.at(1).behavior = Behavior::Refuse(RpcError::NotSupportedForLearner);
+    assert_eq!(puts(&client, 9).await, 0);
+    assert_eq!(members.counts("Put"), [1, 1, 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_that_an_election_has_dropped_is_sent_again() {
+    let (members, client) = Members::start(2);
+    reads(&client, 6).await;
+    let user = client.with_credentials("user", "password");
+    let election = async {
+        for behavior in [Behavior::Refuse(RpcError::NoLeader), Behavior::Serve] {
+            sleep(SECOND / 10).await;
+            // Only the member that has the login recovers.
+            for (n, logins) in members.counts("Authenticate").into_iter().enumerate() {
+                if logins > 0 {
+                    members.at(n).behavior = behavior.clone();
+                }
+            }
+            sleep(2 * SECOND).await;
+        }
+    };
+    (0..2).for_each(|n| members.at(n).behavior = Behavior::Delay(100 * SECOND));
+    tokio::join!(user.log_in_now(), election).0.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_cluster_fails_no_call() {
+    let (members, client) = Members::start(3);
+    (0..3).for_each(|n| members.at(n).behavior = Behavior::Delay(3 * SECOND));
+    assert!(reads(&client, 30).await < 4 * SECOND);
+    assert_eq!(members.counts("Range").iter().sum::<usize>(), 30);
+    assert_eq!(puts(&client, 30).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn endpoints_that_stay_keep_their_connection() {
+    let (members, client) = Members::start(3);
+    reads(&client, 6).await;
+    client.set_endpoints(["member:1"]).unwrap();
+    for wrong in [&[][..], &["ftp://member:1"]] {
+        client.set_endpoints(wrong.to_vec()).unwrap_err();
+    }
+    puts(&client, 3).await;
+    assert_eq!((members.counts("Put"), members.at(1).dials), (vec![0, 3, 0], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_derived_client_sends_custom_metadata() {
+    let (members, client) = Members::start(1);
+    let tagged = client.with_metadata("X-Id", "1").unwrap().with_metadata("x-id", "2").unwrap();
+    reads(&tagged.with_metadata("trace-bin", [0, 255]).unwrap(), 3).await;
+    reads(&client, 1).await;
+    let calls = &members.at(0).calls;
+    assert_eq!(calls[2].1.get_all("x-id").iter().collect::<Vec<_>>(), ["2"]);
+    assert_eq!(calls[2].1["trace-bin"], "AP8");
+    assert!(!calls[3].1.contains_key("x-id"));
+    for (name, value) in [("", "v"), ("a b", "v"), ("grpc-x", "v"), ("token", "v"), ("a", "\r\n")] {
+        client.with_metadata(name, value).unwrap_err();
+    }
+}

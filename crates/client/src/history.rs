@@ -1,0 +1,82 @@
+//! Detects that the cluster was restored: it has another ID, or its revision went back.
+//!
+//! A lagging member also reports an older revision, so only a linearizable read decides.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use retcd_api::error::Code;
+use retcd_api::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+
+use crate::attempts::Retry;
+use crate::{Client, Error};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The newest known point of a cluster's history. The default is consistent with any history.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Seen {
+    cluster_id: u64,
+    revision: i64,
+}
+
+/// Headers without a cluster ID are ignored: etcd's gRPC proxy makes up their revisions.
+impl Seen {
+    pub(crate) fn of(header: &ResponseHeader) -> Self {
+        let mut seen = Seen::default();
+        seen.advance(header);
+        seen
+    }
+
+    pub(crate) fn advance(&mut self, header: &ResponseHeader) {
+        if header.cluster_id != 0 && !self.is_other_cluster(header) {
+            self.cluster_id = header.cluster_id;
+            self.revision = self.revision.max(header.revision);
+        }
+    }
+
+    pub(crate) fn is_other_cluster(self, header: &ResponseHeader) -> bool {
+        self.cluster_id != 0 && header.cluster_id != 0 && header.cluster_id != self.cluster_id
+    }
+
+    /// Whether the member that sent `header` lacks this point.
+    pub(crate) fn is_missing_from(self, header: &ResponseHeader) -> bool {
+        self.is_other_cluster(header) || header.cluster_id != 0 && header.revision < self.revision
+    }
+}
+
+impl Client {
+    /// The header of a linearizable read of `key`, which includes the namespace. Waits for a quorum.
+    pub(crate) async fn current_header(&self, key: Bytes) -> Result<ResponseHeader, Error> {
+        let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
+        let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
+        let client = self.without_timeout();
+        loop {
+            match client.unary(Retry::Repeatable, "/etcdserverpb.KV/Range", &request).await {
+                Ok(RangeResponse { header, .. }) => return Ok(header.unwrap_or_default()),
+                Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {}
+                Err(error) if error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_revision_or_another_cluster_lacks_what_was_seen() {
+        let header =
+            |cluster_id, revision| ResponseHeader { cluster_id, revision, ..Default::default() };
+        let mut seen = Seen::of(&header(1, 5));
+        for ignored in [header(1, 3), header(0, 9), header(2, 9)] {
+            seen.advance(&ignored);
+        }
+        assert!(seen.is_missing_from(&header(1, 4)) && seen.is_missing_from(&header(2, 9)));
+        assert!(!seen.is_missing_from(&header(1, 5)) && !seen.is_missing_from(&header(0, 0)));
+        assert!(!Seen::default().is_missing_from(&header(2, 1)));
+    }
+}

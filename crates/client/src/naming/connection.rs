@@ -1,0 +1,214 @@
+//! A connection to one endpoint of a service. It is ready from the server's SETTINGS frame until
+//! its GOAWAY frame. tonic reports neither, so the socket is wrapped to find them.
+
+use std::future::{Ready, ready};
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use hyper_util::rt::TokioIo;
+use retcd_api::http2::frame::{HEAD_BYTES, Head, kind};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
+use tonic::transport::{Channel, Endpoint as Destination};
+use tower_service::Service;
+
+use crate::dial::{Dialer, Io};
+use crate::error::innermost;
+
+#[derive(Debug, Clone)]
+pub(super) struct Connection {
+    pub(super) channel: Channel,
+    phase: watch::Receiver<Phase>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Phase {
+    Connecting,
+    Ready,
+    /// The connection accepts no new calls, for this reason.
+    Closed(String),
+}
+
+impl Connection {
+    /// Connects, and waits until the connection is ready.
+    pub(super) async fn open(dialer: &Dialer, destination: &Destination) -> Result<Self, String> {
+        let open = async {
+            let io = dialer.dial().await.map_err(|error| innermost(&error))?;
+            let (sender, mut phase) = watch::channel(Phase::Connecting);
+            let socket = Socket { io, frames: Frames::default(), phase: sender };
+            let channel = destination.connect_with_connector(Connector(Some(socket))).await;
+            let channel = channel.map_err(|error| innermost(&error))?;
+            let _ = phase.wait_for(|phase| *phase != Phase::Connecting).await;
+            if let Phase::Closed(reason) = &*phase.borrow() {
+                return Err(reason.clone());
+            }
+            Ok(Connection { channel, phase })
+        };
+        let opened = tokio::time::timeout(dialer.timeout(), Box::pin(open)).await;
+        let opened = opened.unwrap_or_else(|_| Err("i/o timeout".to_owned()));
+        opened.map_err(|reason| dialer.failure(&reason).to_string())
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        *self.phase.borrow() == Phase::Ready
+    }
+
+    /// Waits until the connection accepts no new calls.
+    pub(super) async fn closed(&mut self) {
+        let _ = self.phase.wait_for(|phase| *phase != Phase::Ready).await;
+    }
+}
+
+/// Gives tonic one socket. tonic would otherwise redial in the path of a call.
+struct Connector(Option<Socket>);
+
+impl Service<http::Uri> for Connector {
+    type Response = TokioIo<Socket>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: http::Uri) -> Self::Future {
+        ready(self.0.take().map(TokioIo::new).ok_or_else(|| io::Error::other(CLOSED)))
+    }
+}
+
+const CLOSED: &str = "the server has closed the connection";
+
+/// Finds the frame headers in the bytes from a server.
+#[derive(Default)]
+struct Frames {
+    head: Vec<u8>,
+    /// The remaining bytes of the current frame's body.
+    skip: usize,
+}
+
+impl Frames {
+    /// Consumes `input` up to the end of the next header, and returns the frame's type.
+    fn next(&mut self, input: &mut &[u8]) -> Option<u8> {
+        let skipped = self.skip.min(input.len());
+        self.skip -= skipped;
+        let rest = &input[skipped..];
+        let (part, rest) = rest.split_at(rest.len().min(HEAD_BYTES - self.head.len()));
+        self.head.extend_from_slice(part);
+        *input = rest;
+        let head = Head::parse(*self.head.first_chunk()?);
+        self.head.clear();
+        self.skip = head.body_len;
+        Some(head.kind)
+    }
+}
+
+struct Socket {
+    io: Io,
+    frames: Frames,
+    phase: watch::Sender<Phase>,
+}
+
+impl Socket {
+    fn enter(&self, next: Phase) {
+        self.phase.send_if_modified(|phase| {
+            let is_open = !matches!(phase, Phase::Closed(_));
+            if is_open {
+                *phase = next;
+            }
+            is_open
+        });
+    }
+
+    /// Closes the connection for new calls before tonic sees an error.
+    fn checked<T>(&self, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if let Poll::Ready(Err(error)) = &poll {
+            self.enter(Phase::Closed(innermost(error)));
+        }
+        poll
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.enter(Phase::Closed(CLOSED.to_owned()));
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let start = buffer.filled().len();
+        let poll = Pin::new(&mut self.io).poll_read(context, buffer);
+        let mut input = &buffer.filled()[start..];
+        if matches!(poll, Poll::Ready(Ok(()))) && input.is_empty() && buffer.remaining() > 0 {
+            self.enter(Phase::Closed(CLOSED.to_owned()));
+        }
+        while let Some(kind) = self.frames.next(&mut input) {
+            match kind {
+                kind::SETTINGS => self.enter(Phase::Ready),
+                kind::GOAWAY => self.enter(Phase::Closed("the server is closing".to_owned())),
+                _ => {}
+            }
+        }
+        self.checked(poll)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.io).poll_write(context, bytes);
+        self.checked(poll)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.io).poll_write_vectored(context, slices);
+        self.checked(poll)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use retcd_api::http2::frame;
+
+    use super::*;
+
+    #[test]
+    fn frames_are_found_wherever_the_input_is_split() {
+        let sent = [(kind::SETTINGS, 0), (kind::DATA, 40), (kind::GOAWAY, 8)];
+        let mut bytes = Vec::new();
+        for (kind, len) in sent {
+            frame::push(&mut bytes, kind, 0, 0, &vec![kind::GOAWAY; len]);
+        }
+        for size in 1..=bytes.len() {
+            let (mut frames, mut found) = (Frames::default(), Vec::new());
+            for mut input in bytes.chunks(size) {
+                found.extend(std::iter::from_fn(|| frames.next(&mut input)));
+            }
+            assert_eq!(found, sent.map(|(kind, _)| kind), "{size}");
+        }
+    }
+}
