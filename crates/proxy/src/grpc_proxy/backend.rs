@@ -132,10 +132,11 @@ impl Proxy {
         let user = self.users.of(metadata)?;
         let client = user.client(metadata.requires_leader, metadata.timeout);
         let (cache, is_typed) = (&*self.cache, self.is_typed());
-        let keys = Keys { cache, user: &user, client: &client, is_typed };
+        let keys = Keys { cache, writes: &self.writes, user: &user, client: &client, is_typed };
         match rpc {
             Rpc::Range => keys.range(message).await,
-            Rpc::Put | Rpc::DeleteRange | Rpc::Txn => keys.write(rpc, message).await,
+            Rpc::Put | Rpc::DeleteRange => keys.write(rpc, message).await,
+            Rpc::Txn => keys.txn(message).await,
             Rpc::Compact => keys.compact(message).await,
             Rpc::LeaseTimeToLive => keys.lease_time_to_live(message).await,
             Rpc::MemberList => match self.members.list() {
@@ -144,9 +145,21 @@ impl Proxy {
             },
             _ => {
                 let answer = forward(&client, rpc, &message).await;
-                // Revoking a lease deletes keys, and an auth change may change what users can read.
+                let changes_keys = matches!(
+                    rpc,
+                    Rpc::LeaseRevoke
+                        | Rpc::Lock
+                        | Rpc::Unlock
+                        | Rpc::Campaign
+                        | Rpc::Proclaim
+                        | Rpc::Resign
+                );
+                if changes_keys && let Ok(answer) = &answer {
+                    self.writes.record(answer);
+                }
+                // An auth change may change what users can read.
                 let is_about_users = rpc.service() == "etcdserverpb.Auth";
-                if rpc == Rpc::LeaseRevoke || is_about_users && rpc != Rpc::Authenticate {
+                if changes_keys || is_about_users && rpc != Rpc::Authenticate {
                     cache.clear();
                 }
                 answer

@@ -1,11 +1,10 @@
-//! The upstream client: its configuration, ordering recovery and endpoint sync.
+//! The upstream client: its configuration and ordering recovery.
 
 use std::path::Path;
 use std::time::Duration;
 
 use retcd_client::{Client, Config, Tls};
 use retcd_net::tls;
-use tokio_util::sync::CancellationToken;
 
 use super::{Error, Settings};
 use crate::discovery as clients;
@@ -78,26 +77,5 @@ pub(super) async fn recover_order(client: &Client) {
     while let Err(error) = client.range(read()).await {
         tracing::warn!(%error, "ordering recovery failed, retrying in 1s");
         tokio::time::sleep(ORDER_PAUSE).await;
-    }
-}
-
-/// Refreshes the client's endpoints from the member list every `interval`. Zero disables this.
-pub(super) async fn sync_endpoints(client: Client, interval: Duration, stop: CancellationToken) {
-    if interval.is_zero() {
-        return;
-    }
-    let mut known = client.endpoints();
-    while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-        if let Some(Err(error)) = stop.run_until_cancelled(client.sync_endpoints()).await {
-            tracing::warn!(%error, "could not get the endpoints of the cluster");
-        }
-        let endpoints = client.endpoints();
-        if endpoints != known {
-            tracing::info!(
-                endpoints = endpoints.join(","),
-                "the endpoints of the cluster have changed"
-            );
-            known = endpoints;
-        }
     }
 }

@@ -72,6 +72,11 @@ impl KeepAlive {
         while let Some(next) = self.waiting.front_mut()
             && let Poll::Ready(answer) = next.as_mut().poll(context)
         {
+            if answer.is_err() && !output.is_empty() {
+                // The earlier answers go first: a client attributes the error to the next lease.
+                *next = Box::pin(std::future::ready(answer));
+                break;
+            }
             push_message(&mut output, &answer.map_err(errors::rpc)?);
             self.waiting.pop_front();
         }

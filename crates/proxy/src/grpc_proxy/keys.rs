@@ -5,19 +5,21 @@ use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
-    RequestOp, TxnRequest,
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest, RequestOp, TxnRequest,
 };
 use retcd_client::{Client, Error};
 use retcd_telemetry::rpc::Rpc;
 
 use super::errors;
+use super::own_writes::OwnWrites;
 use super::read_cache::ReadCache;
 use super::users::User;
 
 /// The KV calls of one user.
 pub(super) struct Keys<'a> {
     pub(super) cache: &'a ReadCache,
+    pub(super) writes: &'a OwnWrites,
     pub(super) user: &'a User,
     pub(super) client: &'a Client,
     /// Whether calls go through the typed client API, which a namespace, ordering and leasing require.
@@ -30,7 +32,16 @@ impl Keys<'_> {
         if !request.serializable {
             return self.read(&request, &message).await;
         }
-        let read = || self.read(&request, &message);
+        let read = || {
+            let linearizable = async {
+                encode(
+                    self.client
+                        .range(RangeRequest { serializable: false, ..request.clone() })
+                        .await,
+                )
+            };
+            Box::pin(self.writes.read(self.read(&request, &message), linearizable))
+        };
         self.cache.get(self.user.id(), &request, message.clone(), read).await
     }
 
@@ -49,10 +60,28 @@ impl Keys<'_> {
         encode(answer)
     }
 
+    /// A read-only transaction is retried as a read.
+    pub(super) async fn txn(&self, message: Bytes) -> Result<Bytes, RpcError> {
+        let mut linearizable: TxnRequest = decode(&message)?;
+        if !linearize(&mut linearizable) {
+            return self.write(Rpc::Txn, message).await;
+        }
+        let read = async |request: TxnRequest| encode(self.client.txn(request).await);
+        // Only a range makes a transaction linearizable.
+        if linearizable.success.is_empty() && linearizable.failure.is_empty() {
+            return read(linearizable).await;
+        }
+        Box::pin(self.writes.read(read(decode(&message)?), read(linearizable))).await
+    }
+
     /// Carries out a put, a deletion or a transaction.
     pub(super) async fn write(&self, rpc: Rpc, message: Bytes) -> Result<Bytes, RpcError> {
         // The guard invalidates the cache even if the outcome is unknown or the client cancels.
         let _guard = WriteGuard { cache: self.cache, rpc, message: &message };
+        self.send_write(rpc, message.clone()).await.inspect(|answer| self.writes.record(answer))
+    }
+
+    async fn send_write(&self, rpc: Rpc, message: Bytes) -> Result<Bytes, RpcError> {
         if !self.is_typed {
             return forward(self.client, rpc, &message).await;
         }
@@ -142,7 +171,25 @@ impl WriteGuard<'_> {
 
 /// Forwards a unary call without decoding it.
 pub(super) async fn forward(client: &Client, rpc: Rpc, message: &Bytes) -> Result<Bytes, RpcError> {
-    client.call_encoded(rpc.path(), message, is_read(rpc)).await.map_err(errors::rpc)
+    // As in the client library.
+    let is_repeatable = match rpc {
+        Rpc::LeaseGrant => decode::<LeaseGrantRequest>(message)?.id == 0,
+        Rpc::Authenticate | Rpc::LeaseRevoke | Rpc::Resign => true,
+        _ => is_read(rpc),
+    };
+    client.call_encoded(rpc.path(), message, is_repeatable).await.map_err(errors::rpc)
+}
+
+/// Makes the reads of a transaction linearizable. Returns false if it may also write.
+fn linearize(request: &mut TxnRequest) -> bool {
+    request.success.iter_mut().chain(&mut request.failure).all(|op| match &mut op.request {
+        Some(Request::RequestRange(range)) => {
+            range.serializable = false;
+            true
+        }
+        Some(Request::RequestTxn(nested)) => linearize(nested),
+        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) | None => false,
+    })
 }
 
 /// Whether a call is read-only, and so safe to retry.

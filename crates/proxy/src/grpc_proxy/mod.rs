@@ -20,6 +20,7 @@ mod keep_alive;
 mod keys;
 mod log;
 mod members;
+mod own_writes;
 mod ports;
 mod read_cache;
 mod settings;
@@ -41,6 +42,7 @@ use tokio_util::task::TaskTracker;
 
 use self::keep_alive::LeaderNotice;
 use self::members::Members;
+use self::own_writes::OwnWrites;
 use self::read_cache::ReadCache;
 pub use self::settings::{Domain, Settings, UpstreamTls};
 use retcd_config::{FeatureGates, host};
@@ -89,6 +91,7 @@ struct Proxy {
     settings: Settings,
     users: Users,
     cache: Arc<ReadCache>,
+    writes: OwnWrites,
     watches: Arc<Watches>,
     members: Members,
     leader: LeaderNotice,
@@ -158,7 +161,7 @@ async fn serve(settings: Settings) -> Result<signal::Signal, Error> {
     }
     tasks.spawn(proxy.clone().register(client.clone(), stop.clone()));
     let interval = proxy.settings.auto_sync_interval;
-    tasks.spawn(cluster::sync_endpoints(client, interval, stop.clone()));
+    let _sync = (!interval.is_zero()).then(|| client.sync_endpoints_every(interval));
     tracing::info!(address = listen_addr, "started gRPC proxy");
     signal::notify_supervisor();
 
@@ -193,6 +196,7 @@ impl Proxy {
         Ok(Proxy {
             users: Users::new(client, leasing_prefix),
             cache,
+            writes: OwnWrites::default(),
             watches: Arc::new(watches),
             members: Members::new(settings.advertise_client_url.clone()),
             leader: LeaderNotice::new(client.clone(), runtime),

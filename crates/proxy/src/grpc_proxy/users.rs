@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use retcd_api::error::RpcError;
+use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_client::{Client, Error, Get, Leasing};
 use retcd_http_server::grpc::Metadata;
@@ -19,8 +19,10 @@ use super::errors;
 const TOKENS_MAX: usize = 4096;
 /// Time to live of the lease under leasing keys, in seconds: that of sessions in etcd.
 const LEASING_TTL: i64 = 60;
-/// How often the user of a shared upstream watch is checked for a throughput limit.
+/// How often the user of a shared upstream watch is checked for a limit.
 pub(super) const LIMIT_POLL: Duration = Duration::from_secs(1);
+/// How long a new watch waits for a quorum before it starts at one member's revision.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 static NEXT_USER_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -53,6 +55,7 @@ struct ReadCheck {
     key: Bytes,
     end: Bytes,
     needs_leader: bool,
+    is_linearizable: bool,
 }
 
 type Answer = Result<ResponseHeader, RpcError>;
@@ -119,8 +122,8 @@ impl User {
             || [self, other].iter().all(|user| !user.is_limited.load(Ordering::Relaxed))
     }
 
-    /// Asks the cluster in the background whether the user's throughput is limited. An administrator sees the limits of all users, and
-    /// counts as limited if any of them is.
+    /// Asks the cluster in the background whether the user's throughput or watches are limited. An
+    /// administrator sees the limits of all users, and counts as limited if any of them is.
     pub(super) fn check_limit(self: &Arc<Self>, age_max: Duration) {
         let mut checked = self.limit_checked.lock();
         if checked.is_some_and(|at| at.elapsed() < age_max) {
@@ -133,7 +136,10 @@ impl User {
             let Ok(response) = client.inspection().limits().await else { return };
             let mut limits = response.limits.into_iter().filter_map(|it| it.limit);
             let is_limited = limits.any(|it| {
-                !it.user.is_empty() && it.allowed.is_some_and(|allowed| allowed.throughput > 0)
+                !it.user.is_empty()
+                    && it
+                        .allowed
+                        .is_some_and(|allowed| allowed.throughput > 0 || allowed.watches > 0)
             });
             user.is_limited.store(is_limited, Ordering::Relaxed);
         });
@@ -161,16 +167,38 @@ impl User {
         self.leasing.get_or_try_init(start).await.map(Some)
     }
 
-    /// Asks the cluster whether this user may read a range. The returned revision is read after this function was called.
-    ///
-    /// Equal checks that arrive meanwhile share the next call, so at most one call per check is in flight.
-    pub(super) fn may_read(
-        self: &Arc<Self>,
-        key: &Bytes,
-        end: &Bytes,
+    /// Asks the cluster whether this user may watch a range. The returned revision is the current
+    /// one, or at least the one before `start_revision` if that is not 0.
+    pub(super) async fn may_watch(
+        self: Arc<Self>,
+        key: Bytes,
+        end: Bytes,
+        start_revision: i64,
         needs_leader: bool,
-    ) -> impl Future<Output = Answer> + Send + use<> {
-        let check = ReadCheck { key: key.clone(), end: end.clone(), needs_leader };
+    ) -> Answer {
+        let local = ReadCheck { key, end, needs_leader, is_linearizable: false };
+        if start_revision > 0 {
+            let header = self.check(local.clone()).await?;
+            if header.revision >= start_revision - 1 {
+                return Ok(header);
+            }
+        }
+        match self.check(ReadCheck { is_linearizable: true, ..local.clone() }).await {
+            // A member also creates watches without a quorum.
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Code::Unavailable | Code::DeadlineExceeded | Code::Unknown
+                ) =>
+            {
+                self.check(local).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Equal checks that arrive during a call share the next one.
+    fn check(self: &Arc<Self>, check: ReadCheck) -> impl Future<Output = Answer> + Send + use<> {
         let (sender, answer) = oneshot::channel();
         let mut checks = self.checks.lock();
         let is_running = checks.contains_key(&check);
@@ -193,9 +221,11 @@ impl User {
                 }
                 waiting
             };
-            let ReadCheck { key, end, needs_leader } = check.clone();
-            let request = Get::range(key, end).serializable().count_only().limit(1);
-            let answer = self.client(needs_leader, None).range(request).await;
+            let ReadCheck { key, end, needs_leader, is_linearizable } = check.clone();
+            let request = Get::range(key, end).count_only().limit(1);
+            let request = if is_linearizable { request } else { request.serializable() };
+            let client = self.client(needs_leader, is_linearizable.then_some(QUORUM_TIMEOUT));
+            let answer = client.range(request).await;
             let answer =
                 answer.map(|answer| answer.header.unwrap_or_default()).map_err(errors::rpc);
             for sender in waiting {

@@ -22,11 +22,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::WatchResponse;
 use tokio::runtime::Handle;
 
-use self::range::{KeyRange, Plan, Receiver, Start, Watched};
+use self::range::{End, KeyRange, Plan, Receiver, Start, Watched};
 pub(super) use self::stream::Stream;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_telemetry::metrics::Metrics;
@@ -128,11 +127,9 @@ impl Watches {
         range: &KeyRange,
         watched: &Mutex<Watched>,
         source: u64,
-        after: Option<&RpcError>,
-        compacted: i64,
+        end: &End,
     ) -> Option<Plan> {
-        let plan =
-            self.counted(&mut watched.lock(), |state| state.resume(source, after, compacted));
+        let plan = self.counted(&mut watched.lock(), |state| state.resume(source, end));
         self.forget_if_idle(range, watched);
         plan
     }

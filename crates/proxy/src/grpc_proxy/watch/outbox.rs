@@ -45,6 +45,8 @@ struct State {
     /// The client has gone.
     is_closed: bool,
     awaited: Option<AwaitedProgress>,
+    /// Watches that the proxy has canceled, and the client has not. They report no progress.
+    canceled: BTreeSet<i64>,
 }
 
 /// A progress notification that the client has asked for.
@@ -172,15 +174,35 @@ impl Outbox {
     pub(super) fn forget(&self, watch_id: i64) {
         let mut state = self.state.lock();
         state.parked.retain(|(_, receiver)| receiver.watch_id != watch_id);
+        state.canceled.remove(&watch_id);
+        self.stop_awaiting(&mut state, watch_id);
+    }
+
+    /// Records that the proxy has canceled a watch.
+    pub(super) fn canceled(&self, watch_id: i64) {
+        let mut state = self.state.lock();
+        state.canceled.insert(watch_id);
+        self.stop_awaiting(&mut state, watch_id);
+    }
+
+    fn stop_awaiting(&self, state: &mut State, watch_id: i64) {
         if let Some(awaited) = &mut state.awaited {
             awaited.missing.remove(&watch_id);
-            self.report(&mut state);
+            self.report(state);
         }
     }
 
     /// Starts a progress request for `watches`, which are all watches of the stream.
-    pub(super) fn await_progress(&self, watches: BTreeSet<i64>) {
-        self.state.lock().awaited = Some(AwaitedProgress { missing: watches, header: None });
+    pub(super) fn await_progress(&self, watches: impl Iterator<Item = i64>) {
+        let mut state = self.state.lock();
+        let missing = watches.filter(|id| !state.canceled.contains(id)).collect();
+        state.awaited = Some(AwaitedProgress { missing, header: None });
+    }
+
+    /// Adds a watch to the pending progress request, whose answer will apply to it too. Returns
+    /// whether there is such a request.
+    pub(super) fn also_await(&self, watch_id: i64) -> bool {
+        self.state.lock().awaited.as_mut().map(|awaited| awaited.missing.insert(watch_id)).is_some()
     }
 
     /// Records that a watch has received all events up to the revision of `header`.

@@ -13,12 +13,15 @@
 //! Invariants
 //! - a source has every event of its range from `tail_start` to `position`, and nothing later;
 //! - a receiver got every event that it wants below `next`, and none from there on;
-//! - `tail_start` of a source is not above `next` of any of its receivers.
+//! - `tail_start` of a source is not above `next` of any of its receivers;
+//! - no source starts at a future revision: a member would send no progress on the whole upstream
+//!   stream, which other clients share.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use retcd_api::RESTORED_REASON;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use tokio::sync::mpsc;
@@ -62,17 +65,30 @@ pub(super) struct Receiver {
     pub(super) options: Options,
     /// The first revision that the watch has not received.
     pub(super) next: i64,
+    /// The newest header of the cluster when the watch was created or parked.
+    pub(super) header: ResponseHeader,
 }
 
-/// Where a new receiver begins. The header has a revision that the store had after the client's request.
+/// Where a new receiver begins.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Start {
-    /// After the header's revision, or at the source's `tail_start` if that is later.
-    Now(ResponseHeader),
+    /// After [`Receiver::header`], or at the source's `tail_start` if that is later.
+    Now,
     /// At [`Receiver::next`].
-    At(ResponseHeader),
+    At,
     /// At [`Receiver::next`], after the receiver was parked. The client is not notified.
     Again,
+}
+
+/// Why an upstream watch has ended.
+pub(super) enum End {
+    /// See [`Command::Leader`].
+    Restart,
+    /// Its next events are before this compact revision.
+    Compacted(i64),
+    /// The cluster has another history now, with this revision.
+    Restored(i64),
+    Failed(RpcError),
 }
 
 /// A request to the task of a source.
@@ -90,6 +106,7 @@ pub(super) struct Plan {
     pub(super) user: Arc<User>,
     pub(super) needs_leader: bool,
     pub(super) next: i64,
+    pub(super) header: ResponseHeader,
     /// Whether there may be events to catch up on.
     pub(super) is_behind: bool,
     pub(super) prev_kv: bool,
@@ -115,13 +132,15 @@ struct Source {
     needs_leader: bool,
     tail_start: i64,
     position: i64,
-    /// The newest revision that the store is known to have had.
-    reached: i64,
+    /// The header with the newest revision that the store is known to have had.
+    header: ResponseHeader,
     /// The source is catching up until `position` reaches this revision.
     behind_until: i64,
     tail: VecDeque<Kept>,
     tail_bytes: usize,
     receivers: BTreeMap<u64, Receiver>,
+    /// The receivers that wait for progress.
+    awaiting: BTreeSet<u64>,
     /// Ends the upstream watch when it is dropped.
     commands: mpsc::UnboundedSender<Command>,
 }
@@ -137,47 +156,40 @@ impl Watched {
         start: Start,
     ) -> Option<(Plan, mpsc::UnboundedReceiver<Command>)> {
         let found = self.sources.iter_mut().find(|source| source.suits(&receiver, start));
-        let reached = match start {
-            Start::Now(mut header) => {
-                let oldest = found.as_ref().map_or(0, |source| source.tail_start);
-                receiver.next = oldest.max(header.revision + 1);
-                header.revision = receiver.next - 1;
-                receiver.answer(WatchResponse { created: true, ..answer_at(header) });
-                header.revision
-            }
-            Start::At(header) => {
-                receiver.answer(WatchResponse { created: true, ..answer_at(header) });
-                header.revision
-            }
-            // A parked receiver always counts as lagging.
-            Start::Again => i64::MAX,
-        };
+        if let Start::Now = start {
+            let oldest = found.as_ref().map_or(0, |source| source.tail_start);
+            receiver.next = oldest.max(receiver.header.revision + 1);
+            receiver.header.revision = receiver.next - 1;
+        }
+        let header = receiver.header;
+        if let Start::Now | Start::At = start {
+            receiver.answer(WatchResponse { created: true, ..answer_at(header) });
+        }
         if let Some(source) = found {
             source.add(range, id, receiver);
             return None;
         }
         self.sources_made += 1;
         let (commands, inbox) = mpsc::unbounded_channel();
+        let first = receiver.next.min(header.revision + 1);
         let source = Source {
             id: self.sources_made,
             user: receiver.user.clone(),
             prev_kv: receiver.options.prev_kv,
             // If the leader is lost, the source restarts for the watches that do not require a leader.
             needs_leader: true,
-            tail_start: receiver.next,
-            position: receiver.next - 1,
-            reached: if start.is_again() { 0 } else { reached },
-            behind_until: reached,
+            tail_start: first,
+            position: first - 1,
+            header,
+            // A parked receiver always counts as lagging.
+            behind_until: if let Start::Again = start { i64::MAX } else { header.revision },
+            awaiting: BTreeSet::new(),
             tail: VecDeque::new(),
             tail_bytes: 0,
             receivers: BTreeMap::from([(id, receiver)]),
             commands,
         };
-        let mut plan = source.plan();
-        if let Start::Now(_) = start {
-            // Members send no progress to a watch with a future start revision. Start one revision earlier; receivers skip it.
-            plan.next -= 1;
-        }
+        let plan = source.plan();
         self.sources.push(source);
         Some((plan, inbox))
     }
@@ -186,6 +198,7 @@ impl Watched {
     pub(super) fn leave(&mut self, receiver: u64) {
         for source in &mut self.sources {
             source.receivers.remove(&receiver);
+            source.awaiting.remove(&receiver);
         }
         self.drop_idle();
     }
@@ -205,12 +218,22 @@ impl Watched {
     }
 
     /// Sends a progress request on the receiver's upstream watch.
-    pub(super) fn request_progress(&self, receiver: u64) {
-        let mut sources = self.sources.iter();
+    pub(super) fn request_progress(&mut self, receiver: u64) {
+        let mut sources = self.sources.iter_mut();
         if let Some(source) = sources.find(|source| source.receivers.contains_key(&receiver)) {
+            source.awaiting.insert(receiver);
             // Fails when the upstream watch has just ended.
             let _ = source.commands.send(Command::Progress);
         }
+    }
+
+    /// Records that a source has got all events up to `revision`. Returns whether it still needs a
+    /// progress notification: a member ignores a request while any watch of the stream lags.
+    pub(super) fn advance(&mut self, source: u64, revision: i64) -> bool {
+        self.sources.iter_mut().find(|other| other.id == source).is_some_and(|source| {
+            source.advance(revision);
+            !source.awaiting.is_empty() || source.position < source.behind_until
+        })
     }
 
     /// Delivers an upstream response. `all_sources` counts the sources of all ranges. Returns how many receivers shared its events.
@@ -218,18 +241,22 @@ impl Watched {
         &mut self,
         range: &KeyRange,
         source: u64,
-        answer: WatchResponse,
+        mut answer: WatchResponse,
         all_sources: usize,
     ) -> usize {
         let Some(source) = self.sources.iter_mut().find(|other| other.id == source) else {
             return 0;
         };
         let header = answer.header.unwrap_or_default();
-        source.reached = source.reached.max(header.revision);
-        let Some(batch) = Batch::new(answer.header, answer.events) else {
+        source.header.revision = source.header.revision.max(header.revision);
+        if answer.events.is_empty() {
             source.progress(answer.watch_id, header);
-            return 0;
-        };
+        }
+        // The upstream watch may have started one revision early.
+        answer
+            .events
+            .retain(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision > source.position));
+        let Some(batch) = Batch::new(answer.header, answer.events) else { return 0 };
         let receivers = source.receivers.len();
         source.deliver(range, batch, all_sources);
         if self.sources.len() > 1 {
@@ -239,10 +266,10 @@ impl Watched {
         receivers
     }
 
-    /// Detaches other users' receivers from a source, if their user or the source's user has a throughput limit.
+    /// Detaches other users' receivers from a source, if their user or the source's user has a limit.
     pub(super) fn separate_users(&mut self, range: &KeyRange, source: u64) {
         let Some(source) = self.sources.iter_mut().find(|other| other.id == source) else { return };
-        let user = source.user.clone();
+        let (user, header) = (source.user.clone(), source.header);
         if source.receivers.values().any(|receiver| receiver.user.id() != user.id()) {
             user.check_limit(LIMIT_POLL);
             // Receivers are checked less often: there may be many, and their limits delay no other user.
@@ -252,7 +279,7 @@ impl Watched {
                 .for_each(|receiver| receiver.user.check_limit(10 * LIMIT_POLL));
             source.end(
                 |receiver| !user.shares_with(&receiver.user),
-                |receiver| receiver.clone().park(range),
+                |receiver| receiver.clone().park(range, header),
             );
             self.drop_idle();
         }
@@ -265,6 +292,7 @@ impl Watched {
             let old = self.sources.remove(position);
             let target = self.sources.iter_mut().find(|source| source.can_replace(&old));
             if let Some(target) = target {
+                target.awaiting.extend(old.awaiting);
                 for (id, receiver) in old.receivers {
                     target.add(range, id, receiver);
                 }
@@ -275,17 +303,17 @@ impl Watched {
         }
     }
 
-    /// Handles the end of an upstream watch, with the error `after` or for a restart. Ends the affected receivers, and returns the
-    /// plan for the remaining ones, if any. `compacted` is the compact revision if the error is `Compacted`.
-    pub(super) fn resume(
-        &mut self,
-        source: u64,
-        after: Option<&RpcError>,
-        compacted: i64,
-    ) -> Option<Plan> {
+    /// Handles the end of an upstream watch. Ends the affected receivers, and returns the plan for
+    /// the remaining ones, if any.
+    pub(super) fn resume(&mut self, source: u64, end: &End) -> Option<Plan> {
         let source = self.sources.iter_mut().find(|other| other.id == source)?;
-        if let Some(error) = after {
-            source.fail(error, compacted);
+        match end {
+            End::Restart => {}
+            End::Compacted(revision) => source.compacted(*revision),
+            End::Restored(revision) => {
+                source.end(|_| true, |receiver| receiver.cancel(*revision, RESTORED_REASON));
+            }
+            End::Failed(error) => source.fail(error),
         }
         let plan = (!source.receivers.is_empty()).then(|| source.plan());
         self.drop_idle();
@@ -293,20 +321,12 @@ impl Watched {
     }
 }
 
-impl Start {
-    fn is_again(self) -> bool {
-        matches!(self, Start::Again)
-    }
-}
-
 impl Source {
     /// Whether this source can deliver all events that a new receiver needs, without a long catch-up.
     fn suits(&self, receiver: &Receiver, start: Start) -> bool {
         let next = match start {
-            // A watch with a future start revision cannot serve "from now".
-            Start::Now(_) if self.tail_start > self.reached + 1 => return false,
-            Start::Now(header) => self.tail_start.max(header.revision + 1),
-            Start::At(_) | Start::Again => receiver.next,
+            Start::Now => self.tail_start.max(receiver.header.revision + 1),
+            Start::At | Start::Again => receiver.next,
         };
         let is_soon = self.position >= self.behind_until || next - self.position <= SKIPPED_MAX;
         self.user.shares_with(&receiver.user)
@@ -327,10 +347,11 @@ impl Source {
         if receiver.needs_leader && !std::mem::replace(&mut self.needs_leader, true) {
             let _ = self.commands.send(Command::Leader);
         }
+        self.header.revision = self.header.revision.max(receiver.header.revision);
         let missed = self.tail.partition_point(|kept| kept.last_revision < receiver.next);
         for kept in self.tail.range(missed..) {
             if !receiver.put(&mut kept.batch()) {
-                return receiver.park(range);
+                return receiver.park(range, self.header);
             }
         }
         receiver.next = receiver.next.max(self.position + 1);
@@ -346,7 +367,7 @@ impl Source {
         }
         for id in full {
             if let Some(receiver) = self.receivers.remove(&id) {
-                receiver.park(range);
+                receiver.park(range, self.header);
             }
         }
         self.position = batch.last_revision();
@@ -365,70 +386,62 @@ impl Source {
     /// Handles a progress notification: the cluster has sent all events up to the revision of `header`.
     fn progress(&mut self, watch_id: i64, header: ResponseHeader) {
         self.behind_until = 0;
-        let is_requested = watch_id < 0;
-        for receiver in self.receivers.values_mut() {
-            if receiver.next > header.revision + 1 {
-                continue;
-            }
-            if is_requested {
-                receiver.outbox.progressed(receiver.watch_id, header);
-            } else if receiver.options.progress {
-                receiver.answer(answer_at(header));
-            }
+        let applies = |receiver: &Receiver| receiver.next <= header.revision + 1;
+        if watch_id >= 0 {
+            let notified = self.receivers.values().filter(|it| it.options.progress && applies(it));
+            notified.for_each(|receiver| receiver.answer(answer_at(header)));
+            return self.advance(header.revision);
         }
-        // Old servers answer progress requests too early, so requested progress is forwarded but does not advance `position`.
-        if !is_requested {
-            self.position = self.position.max(header.revision);
-            let next = self.position + 1;
-            self.receivers
-                .values_mut()
-                .for_each(|receiver| receiver.next = receiver.next.max(next));
+        // Old members answer requests too early, so the client library decides about `advance`.
+        self.awaiting.retain(|id| {
+            let Some(receiver) = self.receivers.get(id) else { return false };
+            if applies(receiver) {
+                receiver.outbox.progressed(receiver.watch_id, header);
+            }
+            // A lagging member will catch up. A watch that starts in the future gets no answer.
+            !applies(receiver) && receiver.next <= self.header.revision + 1
+        });
+    }
+
+    fn advance(&mut self, revision: i64) {
+        if revision > self.position {
+            self.position = revision;
+            self.header.revision = self.header.revision.max(revision);
+            self.receivers.values_mut().for_each(|it| it.next = it.next.max(revision + 1));
         }
     }
 
-    fn fail(&mut self, error: &RpcError, compacted: i64) {
+    fn compacted(&mut self, revision: i64) {
+        self.end(|it| it.next < revision || revision == 0, |it| it.cancel(revision, ""));
+        self.header.revision = self.header.revision.max(revision);
+        if self.position + 1 < revision {
+            // The kept events precede the compacted gap, so they are discarded.
+            (self.tail_start, self.position) = (revision, revision - 1);
+            (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
+        }
+    }
+
+    /// A refusal ends only the watches of the source's user. The next user's token takes over.
+    fn fail(&mut self, error: &RpcError) {
         let user = self.user.clone();
         let is_of_user = |receiver: &Receiver| Arc::ptr_eq(&receiver.user, &user);
         match error {
-            RpcError::Compacted => {
-                self.end(
-                    |receiver| receiver.next < compacted || compacted == 0,
-                    |receiver| {
-                        receiver.answer(WatchResponse {
-                            canceled: true,
-                            compact_revision: compacted,
-                            ..WatchResponse::default()
-                        });
-                    },
-                );
-                if self.position + 1 < compacted {
-                    // The kept events precede the compacted gap, so they are discarded.
-                    (self.tail_start, self.position) = (compacted, compacted - 1);
-                    (self.tail, self.tail_bytes) = (VecDeque::new(), 0);
-                }
-            }
             RpcError::NoLeader => {
                 self.needs_leader = false;
                 let end = |receiver: &Receiver| receiver.outbox.end(RpcError::NoLeader);
                 self.end(|receiver| receiver.needs_leader, end);
             }
-            // Users or roles have changed. The retry is checked against the current permissions.
-            RpcError::AuthOldRevision => {}
-            RpcError::InvalidAuthToken | RpcError::UserEmpty => {
+            RpcError::InvalidAuthToken | RpcError::AuthOldRevision | RpcError::UserEmpty => {
                 // The client opens another stream, with a new token.
                 let error =
                     RpcError::other(Code::Unavailable, "the token of this stream has expired");
                 self.end(is_of_user, |receiver| receiver.outbox.end(error.clone()));
             }
-            RpcError::PermissionDenied => self.end(is_of_user, |receiver| receiver.cancel(error)),
-            // The user has too many watches.
-            error if error.code() == Code::ResourceExhausted => {
-                self.end(is_of_user, |receiver| receiver.cancel(error));
-            }
-            error => self.end(|_| true, |receiver| receiver.cancel(error)),
+            error => self.end(is_of_user, |receiver| receiver.cancel(0, error.message())),
         }
         if !self.receivers.values().any(is_of_user)
-            && let Some(next) = self.receivers.values().next()
+            // The newest receiver is the least likely to have an expired token.
+&& let Some(next) = self.receivers.values().next_back()
         {
             self.user = next.user.clone();
         }
@@ -451,7 +464,8 @@ impl Source {
             id: self.id,
             user: self.user.clone(),
             needs_leader: self.needs_leader,
-            next: self.position + 1,
+            next: (self.position + 1).min(self.header.revision),
+            header: self.header,
             is_behind: self.position < self.behind_until,
             prev_kv: self.prev_kv,
         }
@@ -479,12 +493,19 @@ impl Receiver {
         self.outbox.put_control(&WatchResponse { header, watch_id: self.watch_id, ..answer });
     }
 
-    fn cancel(&self, error: &RpcError) {
-        let cancel_reason = error.message().to_owned();
-        self.answer(WatchResponse { canceled: true, cancel_reason, ..WatchResponse::default() });
+    fn cancel(&self, compact_revision: i64, reason: &str) {
+        let cancel_reason = reason.to_owned();
+        self.answer(WatchResponse {
+            canceled: true,
+            compact_revision,
+            cancel_reason,
+            ..WatchResponse::default()
+        });
+        self.outbox.canceled(self.watch_id);
     }
 
-    fn park(self, range: &KeyRange) {
+    fn park(mut self, range: &KeyRange, header: ResponseHeader) {
+        self.header.revision = self.header.revision.max(header.revision);
         self.outbox.clone().park(range.clone(), self);
     }
 }

@@ -102,7 +102,12 @@ impl Stream {
         }
         let range = KeyRange::of_request(request.key.clone(), request.range_end.clone());
         let Some(range) = range else { return self.outbox.refuse(None, EMPTY_RANGE) };
-        let result = self.user.may_read(&range.key, &range.end, self.needs_leader);
+        let result = self.user.clone().may_watch(
+            range.key.clone(),
+            range.end.clone(),
+            request.start_revision,
+            self.needs_leader,
+        );
         self.checked = Some(PendingCreate { request, range, result: Box::pin(result) });
     }
 
@@ -143,10 +148,22 @@ impl Stream {
             needs_leader: self.needs_leader,
             options: Options::of(request),
             next: request.start_revision,
+            header,
         };
-        let start =
-            if request.start_revision == 0 { Start::Now(header) } else { Start::At(header) };
+        self.join(
+            range,
+            receiver,
+            if request.start_revision == 0 { Start::Now } else { Start::At },
+        );
+    }
+
+    fn join(&mut self, range: KeyRange, receiver: Receiver, start: Start) {
+        let watch_id = receiver.watch_id;
+        let awaits_progress = self.outbox.also_await(watch_id);
         let receiver_id = self.watches.join(&range, receiver, start);
+        if awaits_progress {
+            self.watches.request_progress(&range, receiver_id);
+        }
         self.receivers.insert(watch_id, (range, receiver_id));
     }
 
@@ -170,7 +187,7 @@ impl Stream {
     }
 
     fn request_progress(&self) {
-        self.outbox.await_progress(self.receivers.keys().copied().collect());
+        self.outbox.await_progress(self.receivers.keys().copied());
         for (range, receiver_id) in self.receivers.values() {
             self.watches.request_progress(range, *receiver_id);
         }
@@ -179,9 +196,7 @@ impl Stream {
     /// Resumes the parked watches.
     fn resume(&mut self) {
         for (range, receiver) in self.outbox.unpark() {
-            let watch_id = receiver.watch_id;
-            let receiver_id = self.watches.join(&range, receiver, Start::Again);
-            self.receivers.insert(watch_id, (range, receiver_id));
+            self.join(range, receiver, Start::Again);
         }
     }
 }

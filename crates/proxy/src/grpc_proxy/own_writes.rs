@@ -1,0 +1,69 @@
+//! Read-your-writes for serializable reads: any member may serve them, also one that lags.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use bytes::Bytes;
+use prost::Message;
+use retcd_api::error::RpcError;
+use retcd_api::etcdserverpb::ResponseHeader;
+
+/// The revision of the newest write through this proxy.
+#[derive(Default)]
+pub(super) struct OwnWrites(AtomicI64);
+
+/// The first field of every response.
+#[derive(Message)]
+struct AnyResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<ResponseHeader>,
+}
+
+impl OwnWrites {
+    /// Records the response to a write, before its client gets it.
+    pub(super) fn record(&self, response: &Bytes) {
+        self.0.fetch_max(revision(response), Ordering::AcqRel);
+    }
+
+    /// Runs the first read, and the second if the first one lacks a recorded write.
+    pub(super) async fn read(
+        &self,
+        serializable: impl Future<Output = Result<Bytes, RpcError>>,
+        linearizable: impl Future<Output = Result<Bytes, RpcError>>,
+    ) -> Result<Bytes, RpcError> {
+        let written = self.0.load(Ordering::Acquire);
+        let response = serializable.await?;
+        if revision(&response) >= written {
+            return Ok(response);
+        }
+        let response = linearizable.await?;
+        // The current revision is lower only after a restore.
+        let current = revision(&response).min(written);
+        let _ = self.0.compare_exchange(written, current, Ordering::AcqRel, Ordering::Relaxed);
+        Ok(response)
+    }
+}
+
+fn revision(response: &[u8]) -> i64 {
+    AnyResponse::decode(response).ok().and_then(|it| it.header).map_or(0, |it| it.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(revision: i64) -> Bytes {
+        let header = Some(ResponseHeader { revision, ..Default::default() });
+        AnyResponse { header }.encode_to_vec().into()
+    }
+
+    #[tokio::test]
+    async fn only_a_read_that_lacks_a_write_is_repeated() {
+        let writes = OwnWrites::default();
+        writes.record(&at(7));
+        // The third cluster is restored.
+        for (member, cluster, expected) in [(7, 9, 7), (6, 9, 9), (2, 3, 3), (3, 4, 3)] {
+            let read = writes.read(async { Ok(at(member)) }, async { Ok(at(cluster)) }).await;
+            assert_eq!(read, Ok(at(expected)));
+        }
+    }
+}
