@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use retcd_api::certificates::{Authorities, ServerVerifier, certified_key, provider};
+use retcd_api::certificates::{Authorities, ServerVerifier, certified_key, provider, read_file};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -45,7 +45,8 @@ impl Handshake {
         let config = if security.cert.is_empty() {
             builder.with_no_client_auth()
         } else {
-            let key = PrivateKeyDer::from_pem_file(&security.key).map_err(io::Error::other)?;
+            let key = PrivateKeyDer::from_pem_slice(&read_file(security.key.as_ref())?)
+                .map_err(io::Error::other)?;
             let identity = certified_key(read_certificates(&security.cert)?, key, &provider)
                 .map_err(io::Error::other)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
@@ -70,7 +71,8 @@ impl Handshake {
 
 /// The certificates of a PEM file.
 pub(crate) fn read_certificates(file: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(io::Error::other)
+    let text = read_file(file.as_ref())?;
+    CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(io::Error::other)
 }
 
 #[derive(Debug)]

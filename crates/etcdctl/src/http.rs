@@ -49,6 +49,12 @@ pub(crate) async fn dial(endpoint: &str) -> io::Result<(Box<dyn Stream>, &str)> 
     }
     let rest = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     let address = rest.split('/').next().unwrap_or_default();
+    if address.starts_with(':') {
+        return Ok((
+            Box::new(TcpStream::connect(format!("localhost{address}")).await?),
+            "localhost",
+        ));
+    }
     Ok((Box::new(TcpStream::connect(address).await?), address))
 }
 

@@ -12,7 +12,7 @@
 //!   doctor/        facts about a cluster, and the rules that find its problems
 //!   console/       the server of `etcdctl console`           overview/      release and load of an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
-//!   lock_queue.rs  the queue that `lock` and `elect` wait in
+//!   lease_session.rs  the session of `lock` and `elect`
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
@@ -38,7 +38,7 @@ mod handshake;
 mod http;
 mod input;
 mod interrupts;
-mod lock_queue;
+mod lease_session;
 mod log;
 #[cfg(test)]
 mod manual;

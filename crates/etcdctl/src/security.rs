@@ -86,8 +86,7 @@ fn require_readable(file: &str) -> Result<(), Failure> {
     if file.is_empty() {
         return Ok(());
     }
-    let opened = std::fs::File::open(file);
-    opened
+    retcd_api::certificates::read_file(file.as_ref())
         .map(|_| ())
         .map_err(|error| Failure::bad_args(format!("open {file}: {}", os_error(&error))))
 }

@@ -1,13 +1,13 @@
 //! `elect`: campaigns in a named election, or observes its leaders.
 
-use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{RangeResponse, WatchCreateRequest};
 use retcd_api::mvccpb::{KeyValue, event::EventType};
-use retcd_client::{Client, cancellation, concurrency, prefix_end};
+use retcd_client::concurrency::Election;
+use retcd_client::{Client, Get, cancellation, prefix_end};
 
 use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::lock_queue::{LockQueue, QueuedKey, grant_lease, revision};
+use crate::lease_session::{self, read_key, revision};
 use crate::print::{Printer, Reply};
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
@@ -15,6 +15,7 @@ use retcd_command_line::{Exit, Failure};
 
 /// Seconds after which the leadership of a process that died ends.
 const TTL: i64 = 60;
+const EXPIRED: &str = "elect: session expired";
 
 pub(super) const COMMAND: Command = Command {
     operands: "<election-name> [proposal]",
@@ -43,38 +44,22 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 async fn campaign(session: &Session, name: &[u8], proposal: &[u8]) -> Result<(), Failure> {
-    let client = session.connector().client.clone();
     let mut interrupts = Interrupts::listen()?;
-    let lease = grant_lease(session.connector(), TTL, &mut interrupts).await?;
-    let keep_alive = concurrency::Session::with_lease(&client, lease);
-    let joined = LockQueue::new(name).join(&client, proposal, lease).await;
-    let key = joined.map_err(|error| failure::request(&error))?;
-    let elected = tokio::select! {
-        elected = wait_until_elected(&client, &key) => elected,
-        () = keep_alive.done() => Err(expired()),
-        () = interrupts.next() => Err(Failure::new(Exit::Error, RpcError::ContextCanceled.message())),
-    };
-    let result = match elected.and_then(|own| session.print(&Reply::Range(&own))) {
-        Ok(()) => tokio::select! {
+    let lease = lease_session::start(session.connector(), TTL, &mut interrupts).await?;
+    let attempt = Box::pin(async {
+        let leadership = Election::from_bytes(&lease, name).campaign(proposal).await?;
+        Ok((read_key(&lease, leadership.key(), leadership.create_revision()).await?, leadership))
+    });
+    let lead = async {
+        let (own, _leadership) =
+            lease_session::acquire(&lease, &mut interrupts, EXPIRED, attempt).await?;
+        session.print(&Reply::Range(&own))?;
+        tokio::select! {
             () = interrupts.next() => Ok(()),
-            () = keep_alive.done() => Err(expired()),
-        },
-        Err(failure) => Err(failure),
+            () = lease.done() => Err(Failure::new(Exit::Error, EXPIRED)),
+        }
     };
-    let resigned = key.release(&session.client(), lease).await;
-    // The first error is the one to report.
-    result?;
-    resigned.map_err(|error| failure::request(&error))
-}
-
-async fn wait_until_elected(client: &Client, key: &QueuedKey) -> Result<RangeResponse, Failure> {
-    key.wait_until_first(client).await.map_err(|error| failure::request(&error))?;
-    let own = key.read(client).await.map_err(|error| failure::request(&error))?;
-    own.ok_or_else(expired)
-}
-
-fn expired() -> Failure {
-    Failure::new(Exit::Error, "elect: session expired")
+    lead.await.and(lease_session::close(&lease, &session.client()).await)
 }
 
 async fn listen(session: &Session, name: &[u8]) -> Result<(), Failure> {
@@ -88,12 +73,12 @@ async fn listen(session: &Session, name: &[u8]) -> Result<(), Failure> {
 
 /// Prints each leader, until that fails.
 async fn observe(client: &Client, printer: Printer, name: &[u8]) -> Failure {
-    let queue = LockQueue::new(name);
+    let prefix = [name, b"/"].concat();
     loop {
         let observed = async {
-            let reply =
-                queue.first(client).await.map_err(|error| failure::caused_by(lost(), &error))?;
-            observe_leader(client, printer, &queue, reply).await
+            let reply = client.range(Get::prefix(&prefix).oldest_first().limit(1)).await;
+            let reply = reply.map_err(|error| failure::caused_by(lost(), &error))?;
+            observe_leader(client, printer, &prefix, reply).await
         };
         if let Err(failure) = observed.await {
             return failure;
@@ -109,14 +94,14 @@ fn lost() -> Failure {
 async fn observe_leader(
     client: &Client,
     printer: Printer,
-    queue: &LockQueue,
+    prefix: &[u8],
     mut reply: RangeResponse,
 ) -> Result<(), Failure> {
     let mut seen_at = revision(reply.header.as_ref());
     let leader = if let Some(kv) = reply.kvs.first() {
         kv.clone()
     } else {
-        let kv = next_candidate(client, &queue.prefix, seen_at + 1).await?;
+        let Some(kv) = next_candidate(client, prefix, seen_at + 1).await? else { return Ok(()) };
         seen_at = kv.mod_revision;
         kv
     };
@@ -149,12 +134,12 @@ async fn observe_leader(
     }
 }
 
-/// Waits for a key in an empty queue.
+/// Waits for a key in an empty queue. `None` if the events are compacted.
 async fn next_candidate(
     client: &Client,
     prefix: &[u8],
     start_revision: i64,
-) -> Result<KeyValue, Failure> {
+) -> Result<Option<KeyValue>, Failure> {
     let mut watcher = client.watcher();
     let request = WatchCreateRequest {
         key: prefix.to_vec().into(),
@@ -166,11 +151,11 @@ async fn next_candidate(
     loop {
         let news = watcher.next().await.map_err(|_| lost())?;
         if cancellation(&news).is_some() {
-            return Err(lost());
+            return if news.compact_revision == 0 { Err(lost()) } else { Ok(None) };
         }
         let mut puts = news.events.into_iter().filter(|event| event.r#type() == EventType::Put);
         if let Some(kv) = puts.next().and_then(|event| event.kv) {
-            return Ok(kv);
+            return Ok(Some(kv));
         }
     }
 }

@@ -9,14 +9,12 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::RangeResponse;
-use retcd_client::Client;
-use retcd_client::concurrency;
+use retcd_client::concurrency::{self, Locked, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
-use crate::failure;
 use crate::interrupts::Interrupts;
-use crate::lock_queue::{LockQueue, QueuedKey, grant_lease, revision};
+use crate::lease_session::{self, read_key, revision};
 use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::{Action, Command, Flag, Invocation};
@@ -32,7 +30,8 @@ pub(super) const COMMAND: Command = Command {
     short: "Acquires a named lock",
     long: "Acquires a named lock.\n\n\
            It is held until an interrupt, or while the given command runs, whose exit code is passed on. If the lease is \
-           lost, another client may get the lock: then the command is terminated (SIGTERM, and SIGKILL after 5 seconds).",
+           lost, another client may get the lock: then the command is terminated (SIGTERM, and SIGKILL after 5 seconds). \
+           Its child processes get no signal, so a script should pass it on.",
     flags: &[Flag::int_of(
         "ttl",
         "10",
@@ -62,37 +61,21 @@ async fn lock(
     program: &[Vec<u8>],
     ttl: i64,
 ) -> Result<(), Failure> {
-    let client = session.connector().client.clone();
     let mut interrupts = Interrupts::listen()?;
-    let lease = grant_lease(session.connector(), ttl, &mut interrupts).await?;
-    let keep_alive = concurrency::Session::with_lease(&client, lease);
-    let joined = LockQueue::new(name).join(&client, b"", lease).await;
-    let key = joined.map_err(|error| failure::request(&error))?;
-    let held = tokio::select! {
-        held = acquire(&client, &key) => held,
-        () = keep_alive.done() => Err(expired()),
-        () = interrupts.next() => Err(Failure::new(Exit::Error, RpcError::ContextCanceled.message())),
-    };
-    let result = match held {
+    let lease = lease_session::start(session.connector(), ttl, &mut interrupts).await?;
+    let attempt = Box::pin(async {
+        let locked = Mutex::from_bytes(&lease, name).lock().await?;
+        Ok((read_key(&lease, locked.key(), locked.fencing_token()).await?, locked))
+    });
+    let expired = RpcError::SessionExpired.message();
+    let result = match lease_session::acquire(&lease, &mut interrupts, expired, attempt).await {
         Err(failure) => Err(failure),
-        Ok(held) if program.is_empty() => hold(session, &held, &keep_alive, &mut interrupts).await,
-        Ok(held) => execute(program, &key, &held, &keep_alive).await,
+        Ok((held, _locked)) if program.is_empty() => {
+            hold(session, &held, &lease, &mut interrupts).await
+        }
+        Ok((held, locked)) => execute(program, &locked, &held, &lease).await,
     };
-    let released = key.release(&session.client(), lease).await;
-    // The first error is the one to report.
-    result?;
-    released.map_err(|error| failure::request(&error))
-}
-
-/// Waits for the lock, and makes sure that the lease was not lost meanwhile.
-async fn acquire(client: &Client, key: &QueuedKey) -> Result<RangeResponse, Failure> {
-    key.wait_until_first(client).await.map_err(|error| failure::request(&error))?;
-    let own = key.read(client).await.map_err(|error| failure::request(&error))?;
-    own.ok_or_else(expired)
-}
-
-fn expired() -> Failure {
-    Failure::new(Exit::Error, RpcError::SessionExpired.message())
+    result.and(lease_session::close(&lease, &session.client()).await)
 }
 
 async fn hold(
@@ -111,7 +94,7 @@ async fn hold(
 /// Runs the command to its end, or until the lease is lost: then another client may hold the lock.
 async fn execute(
     program: &[Vec<u8>],
-    key: &QueuedKey,
+    locked: &Locked,
     held: &RangeResponse,
     keep_alive: &concurrency::Session,
 ) -> Result<(), Failure> {
@@ -120,7 +103,7 @@ async fn execute(
     let mut command = tokio::process::Command::new(to_os(&program[0]));
     command
         .args(program[1..].iter().map(to_os))
-        .env("ETCD_LOCK_KEY", to_os(&key.name))
+        .env("ETCD_LOCK_KEY", to_os(&locked.key().to_vec()))
         .env("ETCD_LOCK_REV", revision(held.header.as_ref()).to_string())
         .stdin(Stdio::null());
     let status = match descriptors::with_first_limit(|| command.spawn()) {

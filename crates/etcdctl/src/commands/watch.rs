@@ -334,6 +334,9 @@ fn changes(event: &Event) -> String {
 fn show(printer: Printer, reply: &WatchResponse) -> Result<(), Failure> {
     if let Some(reason) = cancellation(reply) {
         eprintln!("watch was canceled ({reason})");
+        if reply.cancel_reason == retcd_api::RESTORED_REASON {
+            eprintln!("{}", reply.cancel_reason);
+        }
     }
     if is_progress_notify(reply) {
         let revision = reply.header.map_or(0, |header| header.revision);

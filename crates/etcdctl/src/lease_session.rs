@@ -1,0 +1,77 @@
+//! The steps that `lock` and `elect` share around the client library's recipes.
+
+use bytes::Bytes;
+use retcd_client::concurrency::{Error, Session};
+use retcd_client::{Client, Get, RangeResponse, ResponseHeader, RpcError};
+use retcd_command_line::{Exit, Failure};
+
+use crate::connector::Connector;
+use crate::interrupts::Interrupts;
+use crate::{diagnosis, failure};
+
+/// Starts a session. This waits for a cluster without a time limit, so it reports the reason for a
+/// delay, and can be interrupted.
+pub(crate) async fn start(
+    connector: &Connector,
+    ttl: i64,
+    interrupts: &mut Interrupts,
+) -> Result<Session, Failure> {
+    let interrupted = async {
+        tokio::select! {
+            () = diagnosis::report_delay(connector.clone(), || true) => interrupts.next().await,
+            () = interrupts.next() => {}
+        }
+    };
+    tokio::select! {
+        started = Session::with_ttl(&connector.client, ttl) => {
+            started.map_err(|error| failure::request(&error))
+        }
+        () = interrupted => Err(canceled()),
+    }
+}
+
+/// Waits for a lock or an election. `expired` is the message for a lost session.
+pub(crate) async fn acquire<T>(
+    session: &Session,
+    interrupts: &mut Interrupts,
+    expired: &str,
+    attempt: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Failure> {
+    let outcome = tokio::select! {
+        outcome = attempt => outcome,
+        () = session.done() => Err(Error::SessionExpired),
+        () = interrupts.next() => return Err(canceled()),
+    };
+    outcome.map_err(|error| match error {
+        Error::Client(error) => failure::request(&error),
+        _ => Failure::new(Exit::Error, expired),
+    })
+}
+
+/// Reads the key of a lock or a leadership, for the output.
+pub(crate) async fn read_key(
+    session: &Session,
+    key: &Bytes,
+    create_revision: i64,
+) -> Result<RangeResponse, Error> {
+    let reply = session.client().range(Get::key(key)).await?;
+    let is_own = reply.kvs.first().is_some_and(|kv| kv.create_revision == create_revision);
+    if is_own { Ok(reply) } else { Err(Error::SessionExpired) }
+}
+
+/// Revokes the lease, which deletes the key. `client` has the command's timeout.
+pub(crate) async fn close(session: &Session, client: &Client) -> Result<(), Failure> {
+    session.orphan().await;
+    match client.lease_revoke(session.lease()).await {
+        Ok(_) | Err(retcd_client::Error::Rpc(RpcError::LeaseNotFound)) => Ok(()),
+        Err(error) => Err(failure::request(&error)),
+    }
+}
+
+pub(crate) fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+fn canceled() -> Failure {
+    Failure::error(&RpcError::ContextCanceled.message())
+}
