@@ -52,6 +52,11 @@ client-cost:
     sleep 1; interop/client-cost/target/release/client-cost 127.0.0.1:2379; \
     kill $server; wait $server; rm -r "$dir"
 
+# Tests the client library and the gRPC proxy during faults: `just applications run --minutes 10`.
+applications *ARGS:
+    cargo build --release --locked --bins
+    target/release/etcd-applications {{ARGS}}
+
 # Tests whole lifetimes of clusters against a release build: `just lifecycle run --for 10m`. docs/internals/lifecycle.md is the manual.
 lifecycle *ARGS:
     cargo build --release --locked --bins

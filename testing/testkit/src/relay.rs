@@ -130,6 +130,8 @@ async fn serve(
     modes: watch::Receiver<Mode>,
 ) {
     let Ok(server) = TcpStream::connect(&*server).await else { return };
+    // Fails only for a connection that is closed already.
+    let _ = (client.set_nodelay(true), server.set_nodelay(true));
     match tls {
         None => forward(client, server, modes).await,
         Some(tls) => {

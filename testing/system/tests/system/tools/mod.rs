@@ -1,5 +1,6 @@
-//! The benchmark and the lifecycle tester.
+//! The benchmark and the testers of applications and lifecycles.
 
+mod applications;
 mod bench_conditions;
 mod bench_workloads;
 mod lifecycle;

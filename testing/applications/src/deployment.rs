@@ -1,0 +1,147 @@
+//! Three members behind relays, and the faults of one of them.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use retcd_client::Client;
+use retcd_testkit::wait::until;
+use retcd_testkit::{
+    Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, RelayMode, clean_command,
+};
+
+pub(crate) const MEMBERS: usize = 3;
+pub(crate) const PASSWORD: &str = "password";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// SIGTERM.
+    Stop,
+    /// SIGKILL.
+    Kill,
+    /// SIGSTOP.
+    Freeze,
+    /// Packets to and from the other members are dropped. Clients still reach the member.
+    CutOff,
+    /// As `CutOff`, but the connections to the other members are reset.
+    Reject,
+    /// Packets to and from clients are delayed until the fault ends.
+    BlackHole,
+}
+
+impl Fault {
+    pub(crate) const ALL: [Fault; 6] =
+        [Fault::Stop, Fault::Kill, Fault::Freeze, Fault::CutOff, Fault::Reject, Fault::BlackHole];
+}
+
+pub(crate) struct Deployment {
+    pub(crate) cluster: Cluster,
+    programs: PathBuf,
+    /// Each member's relays, with the member's slot.
+    relays: Vec<(usize, Relay)>,
+    /// An administrator's client for each member, which bypasses the relays.
+    pub(crate) admins: Vec<Client>,
+}
+
+impl Deployment {
+    pub(crate) async fn start(programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
+        let member = MemberPlan::of(&programs.join("etcd")).with_args(flags);
+        let cluster = Cluster::start(Plan::of(vec![member; MEMBERS]).with_links()).await;
+        let admin = |slot| {
+            let builder = Client::builder([cluster.endpoint(slot)]).credentials("root", PASSWORD);
+            builder.timeout(Duration::from_secs(10)).build()
+        };
+        let admins = (0..MEMBERS).map(admin).collect::<Result<_, _>>()?;
+        let mut deployment =
+            Deployment { cluster, programs: programs.to_owned(), relays: Vec::new(), admins };
+        (0..MEMBERS).for_each(|slot| deployment.register_process(slot));
+        Ok(deployment)
+    }
+
+    /// Starts a relay for each member, with mTLS if there is a CA. Returns their endpoints.
+    pub(crate) async fn endpoints(&mut self, ca: Option<&Authority>) -> Vec<String> {
+        let mut endpoints = Vec::new();
+        for slot in 0..MEMBERS {
+            let tls = ca.map(|ca| ca.acceptor("server", &["h2"], true));
+            let relay = Relay::start_with(&self.cluster.endpoint(slot), tls).await;
+            endpoints.push(relay.endpoint());
+            self.relays.push((slot, relay));
+        }
+        endpoints
+    }
+
+    /// Waits until all members serve linearizable reads, and returns the leader.
+    pub(crate) async fn leader(&self) -> usize {
+        until(CLUSTER_TIMEOUT, async || {
+            let mut leader = None;
+            for (slot, admin) in self.admins.iter().enumerate() {
+                admin.log_in_now().await?;
+                admin.range(retcd_client::Get::key("health")).await?;
+                let status = admin.status().await?;
+                if status.header.is_some_and(|header| header.member_id == status.leader) {
+                    leader = Some(slot);
+                }
+            }
+            leader.context("no member leads")
+        })
+        .await
+    }
+
+    pub(crate) async fn inject(&mut self, fault: Fault, slot: usize) {
+        let others = self.cluster.others(&[slot]);
+        let cut = |how| self.cluster.links().between(&[slot], &others, how);
+        match fault {
+            Fault::CutOff => cut(retcd_testkit::Fault::Silent),
+            Fault::Reject => cut(retcd_testkit::Fault::Refused),
+            Fault::Stop => self.cluster.stop(slot).await,
+            Fault::Kill => self.cluster.kill(slot),
+            Fault::Freeze => self.cluster.pause(slot),
+            Fault::BlackHole => self.set_relays(slot, RelayMode::Silence),
+        }
+    }
+
+    pub(crate) fn heal(&mut self, fault: Fault, slot: usize) {
+        match fault {
+            Fault::Stop | Fault::Kill => self.start_again(slot),
+            Fault::Freeze => self.cluster.resume(slot),
+            Fault::CutOff | Fault::Reject => self.cluster.links().heal(),
+            Fault::BlackHole => self.set_relays(slot, RelayMode::Pass),
+        }
+    }
+
+    /// Replaces the data of all members. The cluster ID derives from `token`.
+    pub(crate) fn restore(&mut self, snapshot: &Path, token: &str) -> anyhow::Result<()> {
+        let flags: Vec<_> = (0..MEMBERS).map(|slot| self.cluster.flags(slot)).collect();
+        let entries: Vec<_> = flags.iter().map(retcd_testkit::ServerFlags::cluster_entry).collect();
+        (0..MEMBERS).for_each(|slot| self.cluster.kill(slot));
+        for member in &flags {
+            std::fs::remove_dir_all(&member.data_dir)?;
+            let output = clean_command(&self.programs.join("etcdutl"))
+                .args(["snapshot", "restore"])
+                .arg(snapshot)
+                .arg("--data-dir")
+                .arg(&member.data_dir)
+                .args(["--name", &member.name, "--initial-cluster", &entries.join(",")])
+                .args(["--initial-advertise-peer-urls", &member.advertised_peer_url])
+                .args(["--initial-cluster-token", token])
+                .output()?;
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        }
+        (0..MEMBERS).for_each(|slot| self.start_again(slot));
+        Ok(())
+    }
+
+    fn start_again(&mut self, slot: usize) {
+        self.cluster.start_again(slot);
+        self.register_process(slot);
+    }
+
+    fn register_process(&mut self, slot: usize) {
+        let id = self.cluster.process(slot).id();
+        self.cluster.links().register_process(id, slot);
+    }
+
+    fn set_relays(&self, slot: usize, mode: RelayMode) {
+        self.relays.iter().filter(|(of, _)| *of == slot).for_each(|(_, relay)| relay.set(mode));
+    }
+}
