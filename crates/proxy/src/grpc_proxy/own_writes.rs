@@ -1,15 +1,21 @@
 //! Read-your-writes for serializable reads: any member may serve them, also one that lags.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-
 use bytes::Bytes;
+use parking_lot::Mutex;
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::ResponseHeader;
 
 /// The revision of the newest write through this proxy.
 #[derive(Default)]
-pub(super) struct OwnWrites(AtomicI64);
+pub(super) struct OwnWrites(Mutex<Written>);
+
+#[derive(Clone, Copy, Default)]
+struct Written {
+    revision: i64,
+    /// The number of writes. After a restore they do not raise `revision`.
+    count: u64,
+}
 
 /// The first field of every response.
 #[derive(Message)]
@@ -21,7 +27,9 @@ struct AnyResponse {
 impl OwnWrites {
     /// Records the response to a write, before its client gets it.
     pub(super) fn record(&self, response: &Bytes) {
-        self.0.fetch_max(revision(response), Ordering::AcqRel);
+        let revision = revision(response);
+        let mut written = self.0.lock();
+        *written = Written { revision: written.revision.max(revision), count: written.count + 1 };
     }
 
     /// Runs the first read, and the second if the first one lacks a recorded write.
@@ -30,15 +38,18 @@ impl OwnWrites {
         serializable: impl Future<Output = Result<Bytes, RpcError>>,
         linearizable: impl Future<Output = Result<Bytes, RpcError>>,
     ) -> Result<Bytes, RpcError> {
-        let written = self.0.load(Ordering::Acquire);
+        let before = *self.0.lock();
         let response = serializable.await?;
-        if revision(&response) >= written {
+        if revision(&response) >= before.revision {
             return Ok(response);
         }
         let response = linearizable.await?;
-        // The current revision is lower only after a restore.
-        let current = revision(&response).min(written);
-        let _ = self.0.compare_exchange(written, current, Ordering::AcqRel, Ordering::Relaxed);
+        // The current revision is lower only after a restore. A concurrent write may be above it.
+        let current = revision(&response);
+        let mut written = self.0.lock();
+        if written.count == before.count {
+            written.revision = written.revision.min(current);
+        }
         Ok(response)
     }
 }
@@ -54,6 +65,18 @@ mod tests {
     fn at(revision: i64) -> Bytes {
         let header = Some(ResponseHeader { revision, ..Default::default() });
         AnyResponse { header }.encode_to_vec().into()
+    }
+
+    #[tokio::test]
+    async fn a_write_during_the_first_read_after_a_restore_is_not_forgotten() {
+        let writes = OwnWrites::default();
+        writes.record(&at(70));
+        let overtaken = async {
+            writes.record(&at(4));
+            Ok(at(3))
+        };
+        writes.read(async { Ok(at(3)) }, overtaken).await.unwrap();
+        assert_eq!(writes.read(async { Ok(at(3)) }, async { Ok(at(4)) }).await, Ok(at(4)));
     }
 
     #[tokio::test]
