@@ -34,10 +34,10 @@ const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const PROPOSALS: [&str; 3] =
     [AUTHENTICATE, "/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseRevoke"];
 
-/// When a call is retried. Every call is if its request was certainly not sent.
+/// When a call is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// Not otherwise: the request might have been applied.
+    /// Only if the request was certainly not sent. Otherwise it might have been applied.
     Once,
     /// Also after `NoLeader`, which a member returns for a KV write only before it proposes it.
     Write,
