@@ -23,6 +23,8 @@ const NAME_BYTES_MAX: usize = 512;
 /// The value that leaves an amount unchanged.
 const UNCHANGED: i64 = -1;
 const AGREEMENT_POLL: Duration = Duration::from_secs(1);
+/// The polls for which a follower leaves the agreement to the leader, which may lack the limits.
+const FOLLOWER_POLLS: u32 = 3;
 
 pub(super) async fn list(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     let caller = guard::require_authenticated(&services.calls, metadata).await?;
@@ -121,18 +123,28 @@ fn check_cluster(services: &Services, others: usize) -> Result<(), RpcError> {
 async fn propose(services: &Services, stored: StoredLimits) -> Result<(), RpcError> {
     let request =
         LimitsSetRequest { based_on: stored.version, limits: stored.encode_to_vec().into() };
-    services.node.proposer.propose_limits(&request)?.await.map(drop)
+    services.node.proposer.propose_limits(&request)?.await?;
+    if stored.version == 0 && stored.limits.is_empty() {
+        // An empty list also has version 0, so a concurrent agreement may have restored the old
+        // limits. The repeated proposal is then aborted, and the caller starts over.
+        services.node.proposer.propose_limits(&request)?.await?;
+    }
+    Ok(())
 }
 
 /// Proposes this member's limits again whenever all members support limits but have no agreed version. Runs until it is dropped.
 pub(crate) async fn keep_agreed(services: Arc<Services>) {
-    let reader = &services.reader;
+    let (reader, mut due_polls) = (&services.reader, 0);
     loop {
         tokio::time::sleep(AGREEMENT_POLL).await;
         let is_due =
             || reader.has_limits() && reader.all_know_limits() && reader.limits().version() == 0;
+        due_polls = if is_due() { due_polls + 1 } else { 0 };
+        // A follower's proposal may arrive late, after another agreement and a removal.
+        let has_turn =
+            due_polls > if services.node.status.is_leader() { 0 } else { FOLLOWER_POLLS };
         // Without the read barrier, a lagging member could restore limits that were removed.
-        if is_due() && services.node.reads.read_barrier().await.is_ok() && is_due() {
+        if has_turn && services.node.reads.read_barrier().await.is_ok() && is_due() {
             let stored = StoredLimits { version: 0, ..reader.limits().stored() };
             // The proposal is rejected if another member's was applied first.
             let _ = propose(&services, stored).await;
