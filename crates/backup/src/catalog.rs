@@ -2,22 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message;
-
 use crate::names::{CopyName, History, LogName, Position};
-use crate::section::{self, SectionType};
-use crate::tail::{Batch, last_of};
-use crate::{Error, Keys, Store};
-
-/// How often the list is read again when objects vanish: a member joins small ones meanwhile.
-const LISTINGS_MAX: usize = 5;
-
-/// The content of a section of the log.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Batches {
-    #[prost(message, repeated, tag = "1")]
-    pub(crate) batches: Vec<Batch>,
-}
+use crate::{Error, Store};
 
 /// A copy of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +11,8 @@ pub struct Copy {
     pub(crate) name: CopyName,
     /// Compressed.
     pub bytes: u64,
+    /// The number of parts before the first missing one.
+    pub(crate) parts: u32,
 }
 
 impl Copy {
@@ -52,8 +40,9 @@ pub(crate) struct LogObject {
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     pub history: History,
-    /// When the first and the last object were written, in milliseconds since 1970.
-    pub(crate) written_ms: Option<(i64, i64)>,
+    /// When the last object was written, by the store's clock. It only tells a member that another
+    /// one is writing.
+    pub(crate) changed_ms: Option<i64>,
     /// Complete ones, in the order of the log.
     pub copies: Vec<Copy>,
     /// Copies without an end: being written, or left by a member that stopped. With the time of their last change.
@@ -72,6 +61,7 @@ impl Catalog {
         let mut histories: Vec<History> =
             names.iter().filter_map(|name| name.parse().ok()).collect();
         histories.sort();
+        histories.dedup();
         Ok(histories)
     }
 
@@ -85,8 +75,9 @@ impl Catalog {
             let Ok(name) = state.parse::<CopyName>() else { continue };
             let copy = copies.entry(state.to_owned());
             let (copy, is_complete, changed_ms) =
-                copy.or_insert((Copy { name, bytes: 0 }, false, i64::MIN));
+                copy.or_insert((Copy { name, bytes: 0, parts: 0 }, false, i64::MIN));
             copy.bytes += object.bytes;
+            copy.parts += u32::from(part == crate::copy::part_name(copy.parts));
             *is_complete |= part == crate::copy::COMPLETE;
             *changed_ms = object.changed_ms.max(*changed_ms);
             times.push(object.changed_ms);
@@ -108,7 +99,7 @@ impl Catalog {
             }
         }
         catalog.log.sort_by_key(|object| object.name.before.index);
-        catalog.written_ms = times.iter().copied().min().zip(times.iter().copied().max());
+        catalog.changed_ms = times.into_iter().max();
         Ok(catalog)
     }
 
@@ -140,120 +131,15 @@ impl Catalog {
         copies.map(|copy| self.reach(copy)).fold(self.reach(Position::default()), Position::max)
     }
 
+    pub(crate) fn newest_copy(&self) -> Option<Position> {
+        self.copies.last().map(Copy::position)
+    }
+
     /// What it takes, compressed.
     pub fn bytes(&self) -> u64 {
         let log: u64 = self.log.iter().map(|object| object.bytes).sum();
         log + self.copies.iter().map(|copy| copy.bytes).sum::<u64>()
     }
-}
-
-/// Reads the log behind a copy.
-pub struct LogReader<'a> {
-    store: &'a Store,
-    keys: Option<&'a Keys>,
-    catalog: Catalog,
-    at: Position,
-}
-
-impl<'a> LogReader<'a> {
-    pub fn new(store: &'a Store, keys: Option<&'a Keys>, catalog: Catalog, from: Position) -> Self {
-        LogReader { store, keys, catalog, at: from }
-    }
-
-    /// The next batches, in order and without a gap; `None` at the end.
-    ///
-    /// # Errors
-    /// A damaged object; the store does not answer.
-    pub async fn next(&mut self) -> Result<Option<Vec<Batch>>, Error> {
-        for _ in 0..LISTINGS_MAX {
-            let mut next: Vec<LogName> =
-                self.catalog.log.iter().map(|object| object.name).collect();
-            next.retain(|name| name.continues(self.at));
-            next.sort_by_key(|name| std::cmp::Reverse(name.last));
-            let mut has_vanished = false;
-            for name in next {
-                let batches = match self.read(&name).await {
-                    Ok(Some(batches)) => batches,
-                    Ok(None) => {
-                        has_vanished = true;
-                        continue;
-                    }
-                    // It counts as little as if it were not there.
-                    Err(Error::Unencrypted { .. }) => continue,
-                    Err(error) => return Err(error),
-                };
-                let batches = behind(batches, self.at);
-                if let Some(last) = batches.last() {
-                    self.at = last_of(last);
-                    return Ok(Some(batches));
-                }
-            }
-            if !has_vanished {
-                return Ok(None);
-            }
-            self.catalog = Catalog::read(self.store, self.catalog.history).await?;
-        }
-        Ok(None)
-    }
-
-    pub(crate) async fn read(&self, object: &LogName) -> Result<Option<Vec<Batch>>, Error> {
-        self.read_sections(object, Some(object.before.index)).await
-    }
-
-    /// Reads the last section alone: all of a joined object take much more memory than it has bytes.
-    pub(crate) async fn read_end(&self, object: &LogName) -> Result<Option<Vec<Batch>>, Error> {
-        self.read_sections(object, None).await
-    }
-
-    /// `before`: the entry before the first one; `None` for the last section.
-    async fn read_sections(
-        &self,
-        object: &LogName,
-        before: Option<u64>,
-    ) -> Result<Option<Vec<Batch>>, Error> {
-        let name = format!("{}/log/{object}", self.catalog.history);
-        let Some(bytes) = self.store.get(&name).await? else { return Ok(None) };
-        let damaged = |reason| Error::Damaged { name: name.clone(), reason };
-        let mut rest = if before.is_some() { &bytes[..] } else { section::last(&bytes) };
-        let mut all = Vec::new();
-        let mut next = before;
-        while !rest.is_empty() {
-            let (head, content) = section::open(&mut rest, self.keys, &name)?;
-            let before = next.get_or_insert(head.index);
-            if (head.kind, head.cluster_id, head.index)
-                != (SectionType::Log, self.catalog.history.cluster_id, *before)
-            {
-                return Err(damaged("a section of it belongs elsewhere"));
-            }
-            let Batches { batches } = Batches::decode(&content[..])
-                .map_err(|_| damaged("its entries cannot be decoded"))?;
-            for entry in batches.iter().flat_map(|batch| &batch.entries) {
-                *before += 1;
-                if entry.index != *before {
-                    return Err(damaged("entries are missing in it"));
-                }
-            }
-            all.extend(batches.into_iter().filter(|batch| !batch.entries.is_empty()));
-        }
-        if all.last().map(last_of) != Some(object.last) {
-            return Err(damaged("its end is missing"));
-        }
-        Ok(Some(all))
-    }
-}
-
-/// The entries behind a position; none if it is not in this log.
-fn behind(mut batches: Vec<Batch>, at: Position) -> Vec<Batch> {
-    let known =
-        batches.iter().flat_map(|batch| &batch.entries).find(|entry| entry.index == at.index);
-    if known.is_some_and(|entry| entry.term != at.term) {
-        return Vec::new();
-    }
-    for batch in &mut batches {
-        batch.entries.retain(|entry| entry.index > at.index);
-    }
-    batches.retain(|batch| !batch.entries.is_empty());
-    batches
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use retcd_conversion::{BboltFile, RecordReceiver, Replay};
+use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::backend::Options;
 use retcd_storage::backend::stream::is_stream;
 use retcd_storage::encryption::{self, ScratchFile};
@@ -18,9 +19,9 @@ use tokio_stream::{Stream, StreamExt};
 use crate::catalog::Copy;
 use crate::names::{CopyName, History};
 use crate::section::{self, Head, SectionType};
-use crate::{Error, Keys, Store};
+use crate::{Error, Keys, Manifest, Store};
 
-/// Its part number is the number of parts.
+/// Its part number is the number of parts. Its content is a [`Manifest`], or empty before 0.2.3.
 pub(crate) const COMPLETE: &str = "complete";
 /// Written before a copy: so the database is not read for a store that refuses it. Not a part of any copy.
 pub(crate) const PROBE: &str = "probe";
@@ -66,16 +67,17 @@ pub(crate) async fn write(
     keys: Option<&Keys>,
     history: History,
     snapshot: Snapshot,
+    manifest: &Manifest,
     is_given_up: &AtomicBool,
 ) -> Result<CopyName, Error> {
     let Snapshot { index, term, revision, time_ms, .. } = snapshot;
     let name = CopyName { index, term, revision, time_ms };
     let dir = format!("{history}/copies/{name}");
-    if store.get(&format!("{dir}/{COMPLETE}")).await?.is_some() {
+    if is_complete(store, history, &name).await? {
         // The same state at the same time. What is removed below must not be this one.
         return Ok(name);
     }
-    let written = write_parts(store, keys, history, &dir, snapshot, is_given_up).await;
+    let written = write_parts(store, keys, history, &dir, snapshot, manifest, is_given_up).await;
     if written.is_err()
         && let Err(error) = remove(store, &dir).await
     {
@@ -99,6 +101,7 @@ async fn write_parts(
     history: History,
     dir: &str,
     mut snapshot: Snapshot,
+    manifest: &Manifest,
     is_given_up: &AtomicBool,
 ) -> Result<(), Error> {
     let (cluster_id, index) = (history.cluster_id, snapshot.index);
@@ -130,10 +133,18 @@ async fn write_parts(
         let reason = "parts of it have vanished while it was written";
         return Err(Error::Damaged { name: dir.to_owned(), reason });
     }
-    put(parts, COMPLETE, &[]).await
+    put(parts, COMPLETE, &serde_json::to_vec(manifest).expect("numbers have a JSON form")).await
 }
 
-fn part_name(part: u32) -> String {
+pub(crate) async fn is_complete(
+    store: &Store,
+    history: History,
+    copy: &CopyName,
+) -> Result<bool, Error> {
+    Ok(store.get(&format!("{history}/copies/{copy}/{COMPLETE}")).await?.is_some())
+}
+
+pub(crate) fn part_name(part: u32) -> String {
     format!("{part:06}")
 }
 
@@ -176,14 +187,26 @@ pub(crate) async fn read_parts(
     Ok(())
 }
 
-/// Reads the end of a copy alone: whether it was encrypted with one of these keys.
+/// Reads only the end of a copy, and checks its key, its history, and that all parts are listed.
 pub(crate) async fn check(
     store: &Store,
     keys: Option<&Keys>,
     history: History,
     copy: &Copy,
-) -> Result<(), Error> {
-    read_part(store, keys, history, copy, COMPLETE).await.map(drop)
+    record: Option<&HistoryRecord>,
+) -> Result<Option<Manifest>, Error> {
+    let (parts, content) = read_part(store, keys, history, copy, COMPLETE).await?;
+    // A listing may have missed the last parts of a copy that was completed meanwhile.
+    for part in copy.parts..parts {
+        read_part(store, keys, history, copy, &part_name(part)).await?;
+    }
+    let manifest: Option<Manifest> = serde_json::from_slice(&content).ok();
+    let records = manifest.as_ref().zip(record);
+    if records.is_some_and(|(found, own)| own.contradiction(&found.history).is_some()) {
+        let name = format!("{history}/copies/{}", copy.name);
+        return Err(Error::Damaged { name, reason: "it belongs to another history" });
+    }
+    Ok(manifest)
 }
 
 /// The number of a part, and its content.

@@ -1,6 +1,13 @@
-use std::path::PathBuf;
+//! Why a backup cannot be written, read or restored as requested.
 
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use retcd_go_format::time::format_rfc3339;
 use retcd_state_machine::backend::Failure;
+
+use crate::names::History;
+use crate::plan::Point;
 
 /// Why a backup cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -47,14 +54,45 @@ pub enum Error {
     #[error("there is no backup at {location}")]
     Nothing { location: String },
 
-    #[error("there are backups of several clusters ({clusters}): choose one with --cluster")]
-    SeveralClusters { clusters: String },
+    #[error("there is no backup of cluster {history} at this location, only of {others}")]
+    NoSuchHistory { history: History, others: String },
 
-    #[error("the backup does not reach that far back: it begins at revision {revision}")]
-    TooEarly { revision: i64 },
+    #[error(
+        "there are backups of several clusters or histories that do not continue each other; \
+         choose one with --cluster:{histories}"
+    )]
+    SeveralHistories { histories: String },
 
-    #[error("the backup ends at revision {revision}")]
-    TooLate { revision: i64 },
+    #[error("{0}. Earlier histories can be chosen with --cluster; see `etcdutl backup list`")]
+    InLaterHistory(Box<Error>),
+
+    #[error(
+        "{history} has the logs of two clusters from entry {index} on, as after a disk was cloned; \
+         those entries are not used"
+    )]
+    Forked { history: History, index: u64 },
+
+    #[error("the backup of cluster {history} has no usable copy of the database")]
+    NoCopy { history: History },
+
+    #[error(
+        "cluster {history} can be restored, but has no hash to compare with: an older release has \
+         written the backup, or its head is new or lost"
+    )]
+    NoHash { history: History },
+
+    #[error("the backup does not reach that far back: it begins at revision {revision}{}", time_ms.map(|it| format!(" of {}", format_time(it))).unwrap_or_default())]
+    TooEarly { revision: i64, time_ms: Option<i64> },
+
+    #[error(
+        "cluster {history}: {shortfall}. With --accept-data-loss, a restore gives revision {} of {}",
+        point.revision,
+        format_time(point.time_ms)
+    )]
+    Short { history: History, point: Point, shortfall: Shortfall },
+
+    #[error("the usable part of the backup has no deletion of {key}: {shortfall}")]
+    DeletionUnknown { key: String, shortfall: Shortfall },
 
     #[error("the backup has no deletion of {key}")]
     NeverDeleted { key: String },
@@ -78,7 +116,34 @@ pub enum Error {
     Failure(#[from] Failure),
 }
 
+/// Why a restored state is not known to be the requested one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Shortfall {
+    #[error("the log has a gap at entry {index}, where a file is missing or unusable")]
+    Gap { index: u64 },
+    #[error("the backup ends at revision {revision}")]
+    EndsAtRevision { revision: i64 },
+    #[error("the backup ends at {}, so later writes may be missing", format_time(*time_ms))]
+    EndsAtTime { time_ms: i64 },
+    #[error("the next writes were backed up after a restart, and may be older than that time")]
+    UnknownTimes,
+    #[error("entry {index} replays to revision {found}, but the cluster had revision {recorded}")]
+    Diverged { index: u64, recorded: i64, found: i64 },
+    #[error("the restored state differs from the cluster's hash at revision {revision}")]
+    OtherHash { revision: i64 },
+}
+
+/// Formats milliseconds since 1970 as RFC 3339.
+pub fn format_time(time_ms: i64) -> String {
+    format_rfc3339(UNIX_EPOCH + Duration::from_millis(u64::try_from(time_ms).unwrap_or_default()))
+}
+
 impl Error {
+    /// Whether an object may be intact, and only a key or a permission is lacking.
+    pub(crate) fn is_obstacle(&self) -> bool {
+        self.is_about_keys() || matches!(self, Error::Store { .. })
+    }
+
     /// The member must not write, and trying again changes nothing until it is given the key.
     pub(crate) fn is_about_keys(&self) -> bool {
         matches!(self, Error::Encrypted | Error::OtherKey { .. })

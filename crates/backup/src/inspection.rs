@@ -1,78 +1,56 @@
-//! [`Inspection`]: compares what a writer believes to have stored with the names of what is there.
+//! [`Inspection`]: compares what a writer believes to have stored with what can be restored.
 
 use crate::names::{History, Position};
-use crate::{Catalog, Error, Store, lineage};
+use crate::plan::Plan;
+use crate::writer::Member;
+use crate::{Catalog, Error, Keys, Store, lineage};
 
-/// The names in a store, read by a writer that believed a restore to come so far.
 pub(crate) struct Inspection {
+    /// How far the writer believed a restore to come.
     pub(crate) believed: Position,
-    /// Of the cluster; the newest one comes last.
-    pub(crate) histories: Vec<History>,
-    /// Of the history that it writes.
+    /// The earlier histories with the same cluster ID.
+    pub(crate) earlier: Vec<History>,
+    /// All objects of the writer's history.
     pub(crate) catalog: Catalog,
+    pub(crate) finding: Finding,
 }
 
-/// What the names say.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Finding {
     Expected,
     /// Another member has begun a newer history.
     Newer,
-    /// The store has lost something. This is how far a restore comes.
+    /// The store has lost entries or its newest copy. This is how far a restore comes.
     Lost(Position),
 }
 
 pub(crate) async fn inspect(
     store: &Store,
+    keys: Option<&Keys>,
+    member: &impl Member,
     history: History,
     believed: Position,
+    believed_copy: Option<Position>,
 ) -> Result<Inspection, Error> {
     let mut catalog = Catalog::read(store, history).await?;
     if catalog.restorable_end() < believed {
         // Objects may have been joined while their names were read.
         catalog = Catalog::read(store, history).await?;
     }
-    let histories = lineage::histories(store, history.cluster_id).await?;
-    Ok(Inspection { believed, histories, catalog })
-}
-
-impl Inspection {
-    pub(crate) fn compare(&self) -> Finding {
-        let end = self.catalog.restorable_end();
-        if self.histories.last().is_some_and(|newest| *newest > self.catalog.history) {
-            Finding::Newer
-        } else if end < self.believed {
-            Finding::Lost(end)
-        } else {
-            Finding::Expected
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::catalog::LogObject;
-    use crate::names::LogName;
-
-    #[test]
-    fn what_is_missing_is_found_by_names() {
-        let at = |index| Position { term: u64::from(index > 0), index };
-        let object = |(first, last)| LogObject {
-            name: LogName { before: at(first), last: at(last) },
-            bytes: 1,
-        };
-        let found = |objects: &[(u64, u64)], believed, newest| {
-            let history = |earlier| History { cluster_id: 7, earlier };
-            let log = objects.iter().copied().map(object).collect();
-            let catalog = Catalog { history: history(1), log, ..Catalog::default() };
-            let histories = (0..=newest).map(history).collect();
-            Inspection { believed: at(believed), histories, catalog }.compare()
-        };
-        assert_eq!(found(&[(0, 10), (10, 30)], 30, 1), Finding::Expected);
-        assert_eq!(found(&[(0, 10), (10, 30)], 20, 1), Finding::Expected, "more came meanwhile");
-        assert_eq!(found(&[(0, 10), (20, 30)], 30, 1), Finding::Lost(at(10)));
-        assert_eq!(found(&[], 30, 0), Finding::Lost(Position::default()));
-        assert_eq!(found(&[(0, 10)], 30, 2), Finding::Newer);
-    }
+    let mut plan = Plan::of(store, keys, catalog.clone());
+    plan.check_newest_copy().await?;
+    let mut earlier = lineage::histories(store, history.cluster_id).await?;
+    let newer = earlier.split_off(earlier.partition_point(|it| *it <= history));
+    earlier.retain(|it| *it != history);
+    let end = plan.reachable_end();
+    let finding = if lineage::newest_possible(store, keys, member, &newer).await?.is_some() {
+        Finding::Newer
+    } else if end < believed || plan.usable.newest_copy() < believed_copy {
+        Finding::Lost(end)
+    } else {
+        Finding::Expected
+    };
+    // An unusable copy must not make the older ones expire.
+    catalog.copies = plan.usable.copies;
+    Ok(Inspection { believed, earlier, catalog, finding })
 }

@@ -3,17 +3,17 @@
 //! ```text
 //! <location>/<history>/copies/<state>/000000 …, complete    the record stream, in parts; the last object says that all are there
 //! <location>/<history>/log/<first>-<last>-<terms>           committed entries with the times at which they were applied
+//! <location>/<history>/head/latest                          history, progress and a state hash
 //! ```
 //!
-//! One member writes: the leader, or another one if the backup stays behind ([`writer`]). Two that write at the same time do no harm:
-//! committed entries are the same everywhere, and [`Catalog`] finds a way through objects that overlap. It follows the terms, as Raft
-//! does, so a log that was cut off by `--force-new-cluster` is never mixed with the one that went on.
+//! One member writes: the leader, or another one if the backup stays behind ([`writer`]). Two
+//! members that write at the same time do no harm, since committed entries are the same everywhere.
 //!
-//! A cluster that is created again may have the id of the one before it, and entries at the same places of its log. It begins another
-//! [`History`]: a member goes on with the newest one only if its own log has the last entry of that.
+//! A cluster that is created again, rolled back or cloned has the same ID, but other entries at the
+//! same indexes. It gets a directory of its own ([`History`], `lineage.rs`).
 //!
-//! A restore loads the last copy before the wanted moment and applies the entries after it, by the same state machine as a member
-//! ([`restore`]).
+//! The [planner](plan) decides what can be restored. A [restore] loads a copy and applies the
+//! entries after it, with the same state machine as a member.
 //!
 //! Every object consists of sections, each compressed, with a checksum, and encrypted if there is a key (`section.rs`). A history is
 //! encrypted as a whole: with a key, nothing else is trusted, and who lacks the key writes nothing (`lineage.rs`).
@@ -24,11 +24,14 @@
 mod catalog;
 mod copy;
 mod error;
+mod head;
 mod inspection;
 mod keys;
 mod lineage;
+mod log;
 mod names;
 mod place;
+pub mod plan;
 pub mod restore;
 mod retry;
 mod section;
@@ -39,8 +42,9 @@ mod tail;
 mod upkeep;
 pub mod writer;
 
-pub use catalog::{Catalog, Copy, LogReader};
-pub use error::Error;
+pub use catalog::{Catalog, Copy};
+pub use error::{Error, Shortfall, format_time};
+pub use head::{Manifest, Proof, is_running};
 pub use keys::Keys;
 pub use names::{History, Position};
 pub use place::{BackupLocation, invite};

@@ -1,22 +1,54 @@
 //! Which history in the store is that of a member's log.
 //!
-//! The id of a cluster does not tell: one that is created again with the same names and URLs has the same id, and other entries at the same places
-//! of its log. But the entries of two logs are equal only if all before them are, since each request has an id of its own.
+//! A cluster that is created again with the same names and URLs has the same ID. A member skips the
+//! directories whose heads conflict with its history, and continues the newest other one if its own
+//! log has that directory's last entry. Each request has a random ID, so two logs that share an
+//! entry share all entries before it.
 
 use retcd_api::raftpb::Entry;
 
-use crate::catalog::{Catalog, LogReader};
-use crate::copy;
-use crate::names::{History, Position};
+use crate::catalog::Catalog;
+use crate::head::{Head, Slot};
+use crate::log::{LogReader, Sections};
+use crate::names::History;
+use crate::plan::Plan;
 use crate::tail::Tail;
 use crate::writer::Member;
-use crate::{Batch, Error, Keys, Store, section};
+use crate::{Error, Keys, Store, copy, section};
 
 /// The histories of a cluster; the newest one comes last.
 pub(crate) async fn histories(store: &Store, cluster_id: u64) -> Result<Vec<History>, Error> {
     let mut histories = Catalog::histories(store).await?;
     histories.retain(|history| history.cluster_id == cluster_id);
     Ok(histories)
+}
+
+/// The last of `histories` that no other cluster is known to have written.
+pub(crate) async fn newest_possible(
+    store: &Store,
+    keys: Option<&Keys>,
+    member: &impl Member,
+    histories: &[History],
+) -> Result<Option<History>, Error> {
+    for history in histories.iter().copied().rev() {
+        let is_foreign = match Head::read_if_usable(store, keys, history, Slot::Latest).await? {
+            Some(head) => is_foreign(&head, member).await?,
+            None => false,
+        };
+        if !is_foreign && Head::read_if_usable(store, keys, history, Slot::Rival).await?.is_none() {
+            return Ok(Some(history));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether another cluster has written a head.
+pub(crate) async fn is_foreign(head: &Head, member: &impl Member) -> Result<bool, Error> {
+    if member.manifest().history.applied() < head.applied() && !member.catch_up().await {
+        return Err(Error::Behind);
+    }
+    let own = member.manifest().history;
+    Ok(own.applied() < head.applied() || own.conflict(&head.manifest.history).is_some())
 }
 
 /// What a store has for a member.
@@ -45,41 +77,35 @@ impl<M: Member> Own<'_, M> {
         store: &Store,
         newest: Option<Catalog>,
     ) -> Result<Found, Error> {
-        let Some(mut catalog) = newest else { return Ok(Found::Nothing { earlier: 0 }) };
+        let Some(catalog) = newest else { return Ok(Found::Nothing { earlier: 0 }) };
         check_key(store, self.keys, &catalog).await?;
         // Everything in there was committed before. So if this member does not have it after that, it never will.
         if !self.member.catch_up().await {
             return Err(Error::Behind);
         }
         // A directory is there before its first file: another member is writing that, or was stopped while it did.
-        if catalog.written_ms.is_none() {
+        if catalog.changed_ms.is_none() {
             return Ok(Found::Nothing { earlier: catalog.history.earlier });
         }
         if !self.has_end(store, &catalog).await? {
             return Ok(Found::Nothing { earlier: catalog.history.earlier + 1 });
         }
-        // A copy that nobody could restore with these keys does not count. All before the first good one are of no interest.
-        while let Some(newest) = catalog.copies.last() {
-            match copy::check(store, self.keys, catalog.history, newest).await {
-                Ok(()) => break,
-                Err(error @ Error::Store { .. }) => return Err(error),
-                Err(_) => catalog.copies.pop(),
-            };
-        }
-        Ok(Found::Own(catalog))
+        let mut plan = Plan::of(store, self.keys, catalog);
+        plan.check_newest_copy().await?;
+        Ok(Found::Own(plan.usable))
     }
 
     async fn has_end(&self, store: &Store, catalog: &Catalog) -> Result<bool, Error> {
         let Some(object) = catalog.log.iter().max_by_key(|object| object.name.last) else {
             return Ok(false);
         };
-        let log = LogReader::new(store, self.keys, catalog.clone(), Position::default());
+        let log = LogReader { store, keys: self.keys, history: catalog.history, record: None };
         let is_telling = |entry: &&Entry| !entry.data.is_empty();
         let read = async {
-            match log.read_end(&object.name).await? {
+            match log.read(&object.name, Sections::Last).await? {
                 // A new leader's first entry is empty, and could be in both.
-                Some(end) if !entries(&end).any(|entry| is_telling(&entry)) => {
-                    log.read(&object.name).await
+                Some(end) if !end.entries().any(|entry| is_telling(&entry)) => {
+                    log.read(&object.name, Sections::All).await
                 }
                 end => Ok(end),
             }
@@ -92,8 +118,8 @@ impl<M: Member> Own<'_, M> {
             Err(Error::Unencrypted { .. } | Error::Damaged { .. }) => return Ok(false),
             Err(error) => return Err(error),
         };
-        let telling = entries(&end).find(is_telling);
-        Ok(entries(&end).take(1).chain(telling).all(|entry| self.has(entry)))
+        let telling = end.entries().rfind(is_telling);
+        Ok(end.entries().rev().take(1).chain(telling).all(|entry| self.has(entry)))
     }
 
     fn has(&self, entry: &Entry) -> bool {
@@ -139,6 +165,7 @@ async fn is_encrypted(
     if names.is_empty() {
         // The first copy is being written.
         names.push(format!("{history}/copies/{}", copy::PROBE));
+        names.push(Slot::Latest.name(history));
         for (copy, _) in &catalog.incomplete {
             let dir = format!("{history}/copies/{copy}");
             let first = store.list(&dir).await?.into_iter().next();
@@ -159,9 +186,4 @@ async fn is_encrypted(
         }
     }
     refusal.map_or(Ok(false), Err)
-}
-
-/// From the last one on.
-fn entries(batches: &[Batch]) -> impl Iterator<Item = &Entry> {
-    batches.iter().flat_map(|batch| &batch.entries).rev()
 }

@@ -3,15 +3,17 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 /// A place in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Position {
     pub term: u64,
     pub index: u64,
 }
 
-/// What a cluster has lived through. One that is created again, empty or from a snapshot, has its old id if its members have the same
-/// names and URLs, but begins another history: `48276a8f75b6a87-2` is the second one.
+/// The name of a history's directory. Several histories can have the same cluster ID:
+/// `48276a8f75b6a87-2` is the second one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct History {
     pub cluster_id: u64,

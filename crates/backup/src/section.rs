@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  0  magic       "RBK1"
-//!  4  kind        1 entries of the log, 2 a part of a database
+//!  4  kind        1 entries of the log, 2 a part of a database, 3 a head
 //!  5  is encrypted
 //!  6  unused
 //!  8  cluster id
@@ -44,6 +44,7 @@ pub(crate) struct Head {
 pub(crate) enum SectionType {
     Log = 1,
     Copy = 2,
+    Head = 3,
 }
 
 /// Appends a section.
@@ -125,6 +126,7 @@ pub(crate) fn open(
     let kind = match section[4] {
         1 => SectionType::Log,
         2 => SectionType::Copy,
+        3 => SectionType::Head,
         _ => return Err(damaged("it is of an unknown kind: a newer release has written it")),
     };
     let head = Head { kind, cluster_id: long(8), index: long(16), part: number(24) };

@@ -116,6 +116,10 @@ impl Store {
         &self.location
     }
 
+    pub(crate) fn is_directory(&self) -> bool {
+        !self.location.contains("://")
+    }
+
     async fn root(&self) -> Result<&Path, Error> {
         let Some(earlier) = &self.earlier_root else { return Ok(&self.root) };
         if let Some(found) = self.found_root.get() {
@@ -269,7 +273,7 @@ pub(crate) fn directory(location: &str) -> Result<Option<String>, String> {
 impl Store {
     /// A store of a test.
     pub(crate) fn over(objects: Arc<dyn ObjectStore>) -> Self {
-        Store::new(objects, Path::default(), None, "test".to_owned())
+        Store::new(objects, Path::default(), None, "test://".to_owned())
     }
 }
 

@@ -33,6 +33,9 @@ pub struct Batch {
     pub revision: i64,
     #[prost(message, repeated, tag = "3")]
     pub entries: Vec<Entry>,
+    /// The entries are from before a restart, and may have been acknowledged long before `time_ms`.
+    #[prost(bool, tag = "4")]
+    pub is_late: bool,
 }
 
 /// The commit thread puts entries in, and the backup takes them out.
@@ -47,6 +50,7 @@ struct Entries {
     before_revision: Option<i64>,
     batches: VecDeque<Batch>,
     bytes: usize,
+    logged_before_start: u64,
     /// What the store has.
     stored: Position,
     /// When entries were applied, also those that are not here any more: the store may lose what it had. By a clock that nobody sets.
@@ -70,9 +74,15 @@ impl Tail {
             before_revision: Some(revision),
             batches: VecDeque::new(),
             bytes: 0,
+            logged_before_start: 0,
             stored: Position::default(),
             times: VecDeque::new(),
         }))
+    }
+
+    /// Sets the last entry that the member's log had at its start.
+    pub fn set_logged_before_start(&self, index: u64) {
+        self.0.lock().logged_before_start = index;
     }
 
     /// Adds entries that were applied together.
@@ -90,13 +100,15 @@ impl Tail {
                 before_revision: None,
                 batches: VecDeque::new(),
                 bytes: 0,
+                logged_before_start: tail.logged_before_start,
                 stored: tail.stored,
                 times: std::mem::take(&mut tail.times),
             };
         }
         tail.note_time(first.index, now);
         tail.bytes += bytes_of(entries);
-        tail.batches.push_back(Batch { time_ms, revision, entries: entries.to_vec() });
+        let is_late = first.index <= tail.logged_before_start;
+        tail.batches.push_back(Batch { time_ms, revision, entries: entries.to_vec(), is_late });
         while tail.bytes > BYTES_MAX && tail.batches.len() > 1 {
             tail.drop_first();
         }
@@ -157,12 +169,13 @@ impl Tail {
         batch.map(|batch| batch.revision)
     }
 
-    /// Adds all entries between `before` and the first one. They count as applied together with that.
+    /// Adds all entries between `before` and the first one. They get the time of that one.
     pub(crate) fn prepend(&self, before: Position, entries: Vec<Entry>) {
         let mut tail = self.0.lock();
         let is_last = entries.last().is_some_and(|last| last.index == tail.before.index);
         let Some(first) = tail.batches.front().filter(|_| is_last) else { return };
-        let batch = Batch { entries, ..*first };
+        let revision = tail.before_revision.unwrap_or(first.revision);
+        let batch = Batch { time_ms: first.time_ms, revision, entries, is_late: true };
         tail.bytes += bytes_of(&batch.entries);
         (tail.before, tail.before_revision) = (before, None);
         tail.batches.push_front(batch);

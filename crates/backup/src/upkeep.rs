@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::catalog::{Catalog, Copy, LogObject, LogReader};
-use crate::names::{History, LogName, Position};
+use crate::catalog::{Catalog, Copy, LogObject};
+use crate::head::{Head, Slot};
+use crate::log::{LogReader, Sections};
+use crate::names::{History, LogName};
+use crate::writer::now_ms;
 use crate::{Error, Keys, Store, copy, section};
 
 /// So many objects are joined to one, or more.
@@ -15,6 +18,8 @@ const JOINED_MIN: usize = 32;
 const JOINED_BYTES: u64 = 8 << 20;
 /// What is left of a copy whose writer has stopped is removed when it was seen for so long without a change.
 const INCOMPLETE_AGE: Duration = Duration::from_secs(60 * 60);
+/// A history whose head is younger than this has a running writer.
+const IDLE_MIN: Duration = Duration::from_secs(30);
 /// More often than this no copies are expected.
 const COPY_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
@@ -29,7 +34,7 @@ pub struct Retention {
 
 /// What the upkeep goes by. No clock decides alone what is old: it may have been set by mistake.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Plan {
+pub(crate) struct Policy {
     pub(crate) retention: Retention,
     /// Between two copies.
     pub(crate) copy_interval: Duration,
@@ -61,18 +66,24 @@ pub(crate) async fn tidy(
     catalog: Catalog,
     earlier: &[History],
     leftovers: &[String],
-    plan: Plan,
+    policy: Policy,
 ) -> Result<(), Error> {
     let history = catalog.history;
     for name in leftovers {
         copy::remove(store, &format!("{history}/copies/{name}")).await?;
     }
-    if is_outlived(&catalog.copies, plan) {
+    if is_outlived(&catalog.copies, policy) {
         for earlier in earlier {
-            remove_history(store, *earlier).await?;
+            // A clone of this cluster, or its original, may still write there.
+            let head = Head::read_if_usable(store, keys, *earlier, Slot::Latest).await?;
+            let idle_ms = now_ms() - head.map_or(0, |head| head.time_ms);
+            let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or_default());
+            if idle >= policy.retention.age.max(IDLE_MIN) {
+                remove_history(store, *earlier).await?;
+            }
         }
     }
-    let (old, kept) = catalog.copies.split_at(expired(&catalog.copies, plan));
+    let (old, kept) = catalog.copies.split_at(expired(&catalog.copies, policy));
     for copy in old {
         tracing::info!(revision = copy.revision(), "removing an old copy from the backup");
         copy::remove(store, &format!("{history}/copies/{}", copy.name)).await?;
@@ -93,8 +104,8 @@ pub(crate) async fn tidy(
     for (name, by) in &covered {
         // Its name alone is no proof that it has these entries.
         if !readable.contains(&by.last) {
-            let reader = LogReader::new(store, keys, catalog.clone(), Position::default());
-            match reader.read(by).await {
+            let reader = LogReader { store, keys, history, record: None };
+            match reader.read(by, Sections::All).await {
                 Ok(Some(_)) => readable.insert(by.last),
                 Err(error @ Error::Store { .. }) => return Err(error),
                 Ok(None) | Err(_) => continue,
@@ -121,6 +132,9 @@ async fn remove_history(store: &Store, history: History) -> Result<(), Error> {
     for object in &catalog.log {
         store.remove(&log_name(history, &object.name)).await?;
     }
+    for slot in Slot::BOTH {
+        store.remove(&slot.name(history)).await?;
+    }
     Ok(())
 }
 
@@ -143,20 +157,20 @@ fn ages(copies: &[Copy], copy_interval: Duration) -> Vec<Duration> {
 }
 
 /// How many of the copies, which are in the order of the log, are too old. The newest one never is.
-fn expired(copies: &[Copy], plan: Plan) -> usize {
-    let Retention { age, copies: copies_max } = plan.retention;
+fn expired(copies: &[Copy], policy: Policy) -> usize {
+    let Retention { age, copies: copies_max } = policy.retention;
     // The last copy before the begin is needed to restore it.
-    let ages = ages(copies, plan.copy_interval);
+    let ages = ages(copies, policy.copy_interval);
     let by_age = ages.iter().rposition(|known| *known >= age).unwrap_or(0);
     let by_count = if copies_max == 0 { 0 } else { copies.len().saturating_sub(copies_max) };
     by_age.max(by_count)
 }
 
 /// Whether the present history, which has these copies, is so old that those before it are not needed.
-fn is_outlived(copies: &[Copy], plan: Plan) -> bool {
-    let written = ages(copies, plan.copy_interval).first().copied().unwrap_or_default();
+fn is_outlived(copies: &[Copy], policy: Policy) -> bool {
+    let written = ages(copies, policy.copy_interval).first().copied().unwrap_or_default();
     // Of a limited number of copies the first ones are gone.
-    !copies.is_empty() && written.max(plan.watched) >= plan.retention.age
+    !copies.is_empty() && written.max(policy.watched) >= policy.retention.age
 }
 
 /// Objects whose entries are in another one, with that: left when a member stopped before it had removed what it joined, or written by two.
@@ -244,14 +258,14 @@ mod tests {
     fn copies(hours: &[i64]) -> Vec<Copy> {
         let copy = |(index, hours): (u64, &i64)| {
             let time_ms = hours * 3_600_000;
-            Copy { name: CopyName { index, term: 1, revision: 1, time_ms }, bytes: 1 }
+            Copy { name: CopyName { index, term: 1, revision: 1, time_ms }, bytes: 1, parts: 1 }
         };
         (1..).zip(hours).map(copy).collect()
     }
 
-    fn keep(hours: u32, copies: usize) -> Plan {
+    fn keep(hours: u32, copies: usize) -> Policy {
         let retention = Retention { age: HOUR * hours, copies };
-        Plan { retention, copy_interval: HOUR, watched: Duration::ZERO }
+        Policy { retention, copy_interval: HOUR, watched: Duration::ZERO }
     }
 
     #[test]
@@ -295,7 +309,7 @@ mod tests {
         assert!(is_outlived(&copies(&hours), keep(24, 0)));
         assert!(!is_outlived(&copies(&hours[..24]), keep(24, 0)));
         assert!(!is_outlived(&[], keep(0, 0)), "there is nothing else");
-        let watched = Plan { watched: HOUR * 24, ..keep(24, 2) };
+        let watched = Policy { watched: HOUR * 24, ..keep(24, 2) };
         assert!(is_outlived(&copies(&[30, 31]), watched));
     }
 

@@ -16,6 +16,9 @@ pub enum Error {
     UnknownPeer(u64),
     #[error("malformed raft message: {0}")]
     Malformed(&'static str),
+    /// An observer's source has committed another entry than the observer.
+    #[error("member {source_id:x} has committed another entry at index {index} than this member")]
+    Diverged { source_id: u64, index: u64 },
     /// A membership change that no configuration allows, such as the removal of the last voter.
     #[error("impossible membership change: {0}")]
     ImpossibleConfChange(String),

@@ -270,6 +270,15 @@ impl Library {
         progress.next_idx = progress.next_idx.max(index + 1);
     }
 
+    /// Forgets what a member has acknowledged, and replicates to it as to a new member. A lower
+    /// match index never lowers the commit index.
+    pub(crate) fn reset_progress(&mut self, to: u64) {
+        let Some(progress) = self.0.raft.mut_prs().get_mut(to) else { return };
+        progress.matched = 0;
+        progress.become_probe();
+        self.send_append(to);
+    }
+
     pub(crate) fn report_unreachable(&mut self, id: u64) {
         self.0.report_unreachable(id);
     }

@@ -191,6 +191,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::Malformed`], [`Error::LocalMessage`] and [`Error::UnknownPeer`]; the message is dropped.
+    /// After [`Error::Diverged`] the member must stop.
     pub fn step(&mut self, message: raftpb::Message) -> Result<(), Error> {
         if let Some(request) = Subscribe::read(&message) {
             self.step_subscription(message.from, request);
@@ -526,8 +527,16 @@ impl Node {
                 self.notices.responded(&message);
                 self.note_commit_of(&message);
                 // Such a rejection is stale, unless the follower's disk has lost the entries.
-                if self.library.rejects_matched(&message) && !self.report_of(from).is_damaged {
-                    return Ok(());
+                if self.library.rejects_matched(&message) {
+                    if !self.report_of(from).is_damaged {
+                        return Ok(());
+                    }
+                    // The follower's database may not match its log either, so it gets a snapshot.
+                    if !self.is_arbiter() {
+                        self.compact_first_entry();
+                        self.library.reset_progress(from);
+                        return Ok(());
+                    }
                 }
             }
             MessageType::MsgHeartbeatResponse if message.term == self.term() => {

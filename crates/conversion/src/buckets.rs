@@ -11,14 +11,14 @@ use crate::Error;
 use crate::check::{Checker, Found};
 
 /// The resident memory of read pages is released each time after this many bytes.
-const TRIM_BYTES: usize = 8 << 20;
+pub(crate) const TRIM_BYTES: usize = 8 << 20;
 
 /// Who reads a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recipient {
     /// It goes on with the same log.
     Member,
-    /// It gets what etcd's databases have, and the limits.
+    /// It gets what etcd's databases have, the limits and the history record.
     Client,
 }
 
@@ -34,9 +34,10 @@ pub fn write<S: Sink>(
     })
 }
 
-/// Whether etcd's databases do not have this entry.
+/// Whether this entry must not pass through etcd, which would keep it without updating it. The
+/// history record may, since without its index it only names a presumed history.
 pub(crate) fn is_own(bucket: Bucket, key: &[u8]) -> bool {
-    bucket == Bucket::Meta && meta::is_own(key)
+    bucket == Bucket::Meta && meta::is_own(key) && key != meta::HISTORY
 }
 
 /// What to do with an entry.

@@ -133,10 +133,10 @@ fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result
 
 /// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the
 /// directories to be empty.
-pub(crate) fn or_remove(
+pub(crate) fn or_remove<T>(
     to: &Layout,
-    fill: impl FnOnce() -> Result<(), Error>,
-) -> Result<(), Error> {
+    fill: impl FnOnce() -> Result<T, Error>,
+) -> Result<T, Error> {
     fill().inspect_err(|_| {
         for dir in [to.wal_dir(), to.member_dir()] {
             // The first error is returned.

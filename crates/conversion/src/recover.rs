@@ -17,13 +17,14 @@ use retcd_api::raftpb::Entry;
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::{Backend, MemoryBackend};
 use retcd_state_machine::cluster::Member;
+use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::schema::{Bucket, meta};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::RealFs;
-use retcd_storage::wal::{self, Fragment, Salvaged, salvage};
+use retcd_storage::wal::{self, Fragment, Salvaged, history_mark, salvage};
 
-use crate::{Error, Replay, buckets, open_stored};
+use crate::{Error, LEARNER_LIMIT_GUESSES, LearnerLimit, Replay, buckets, open_stored};
 
 /// Term and index of an entry: the later one has more.
 type Position = (u64, u64);
@@ -77,7 +78,20 @@ pub fn read_all(layouts: &[Layout], keys: &Keys) -> Result<Vec<Remains>, Error> 
             _ => all.push(remains),
         }
     }
+    check_histories(layouts, &all)?;
     Ok(all)
+}
+
+/// Checks that the intact databases and the WAL directories record the same history.
+fn check_histories(layouts: &[Layout], remains: &[Remains]) -> Result<(), Error> {
+    let databases = remains.iter().filter_map(|remains| remains.database.as_ref().ok());
+    let records = databases.map(|database| HistoryRecord::read(&*database.backend));
+    let records = records.collect::<Result<Vec<_>, _>>()?;
+    let marks = layouts.iter().flat_map(|layout| history_mark::read(&RealFs, &layout.wal_dir()));
+    let mut ids: Vec<_> = marks.chain(records.iter().filter_map(HistoryRecord::id)).collect();
+    ids.dedup();
+    let conflicts = |one: &HistoryRecord| records.iter().any(|other| one.conflict(other).is_some());
+    if ids.len() > 1 || records.iter().any(conflicts) { Err(Error::OtherHistory) } else { Ok(()) }
 }
 
 impl Remains {
@@ -199,6 +213,20 @@ pub struct Way<'a> {
 }
 
 impl Way<'_> {
+    fn replay(&self, path: &Path, keys: &Keys) -> Result<Replay, Error> {
+        for guess in LEARNER_LIMIT_GUESSES {
+            let mut replay = Replay::of(&*self.backend, path, keys)?;
+            replay.learner_limit = LearnerLimit::guessing(guess);
+            for entries in &self.entries {
+                replay.apply(entries)?;
+            }
+            if !replay.learner_limit.is_refuted() {
+                return Ok(replay);
+            }
+        }
+        unreachable!("the last guess refuses no learner")
+    }
+
     /// The last entry that some directory knows of, if a gap or damage keeps this way from reaching it.
     pub fn unreached(&self, remains: &[Remains]) -> Option<u64> {
         remains.iter().filter_map(|remains| remains.beyond(self.end)).max()
@@ -277,10 +305,7 @@ pub fn recover(
     path: &Path,
     keys: &Keys,
 ) -> Result<Recovered, Error> {
-    let mut replay = Replay::of(&*way.backend, path, keys)?;
-    for entries in &way.entries {
-        replay.apply(entries)?;
-    }
+    let replay = way.replay(path, keys)?;
     let revision = replay.reader().revision();
     if remains.iter().any(|remains| remains.revision > revision) {
         return Err(Error::OtherHistory);

@@ -10,13 +10,14 @@ use retcd_state_machine::{Applied, Config, Reader, StateMachine};
 use retcd_storage::backend::{LmdbBackend, Loader, Options};
 use retcd_storage::encryption::Keys;
 
-use crate::{Error, load};
+use crate::{Error, LEARNER_LIMIT_GUESSES, LearnerLimit, hash_pinned, load};
 
 /// Applied bytes at which they are written to the database.
 const FLUSH_BYTES: usize = 16 << 20;
 const EVICT_KEYS: usize = 4096;
 
 pub struct Replay {
+    pub learner_limit: LearnerLimit,
     machine: StateMachine,
     reader: Reader,
     backend: Arc<LmdbBackend>,
@@ -41,10 +42,14 @@ impl Replay {
     pub fn of_loaded(loader: Loader, path: &Path, keys: &Keys) -> Result<Self, Error> {
         loader.finish()?;
         let backend = Arc::new(LmdbBackend::open(path, Options::with_keys(keys))?);
-        let config = Config { quota_bytes: None, learners_max: usize::MAX, ..Config::default() };
+        let mut config =
+            Config { quota_bytes: None, learners_max: usize::MAX, ..Config::default() };
+        // The restored members raise short TTLs to their own minimum.
+        config.lease.min_ttl_secs = 1;
+        let learner_limit = LearnerLimit::guessing(LEARNER_LIMIT_GUESSES[0]);
         let machine = StateMachine::open(backend.clone(), config)?;
         let reader = machine.reader();
-        Ok(Replay { machine, reader, backend, results: Vec::new() })
+        Ok(Replay { learner_limit, machine, reader, backend, results: Vec::new() })
     }
 
     pub fn reader(&self) -> &Reader {
@@ -55,21 +60,33 @@ impl Replay {
     ///
     /// # Errors
     /// I/O; an entry that no member could apply.
-    pub fn apply(&mut self, mut entries: &[Entry]) -> Result<(), Failure> {
-        while !entries.is_empty() {
-            // The state is not written before Raft's members are known as of a change.
-            let change = entries.iter().position(|entry| entry.r#type() != EntryType::EntryNormal);
-            let (batch, rest) = entries.split_at(change.map_or(entries.len(), |at| at + 1));
-            entries = rest;
+    pub fn apply(&mut self, entries: &[Entry]) -> Result<(), Failure> {
+        let is_normal = |entry: &Entry| entry.r#type() == EntryType::EntryNormal;
+        // Each membership change is a batch of its own.
+        for batch in entries.chunk_by(|one, next| is_normal(one) && is_normal(next)) {
+            let refused = batch.iter().find(|it| self.learner_limit.refuses(it, &self.reader));
+            let empty =
+                refused.map(|it| [Entry { term: it.term, index: it.index, ..Entry::default() }]);
+            let batch = empty.as_ref().map_or(batch, |empty| &empty[..]);
             self.machine.apply(batch, |_| false, Duration::ZERO, &mut self.results)?;
             self.results.clear();
-            if change.is_some() {
+            if !is_normal(&batch[0]) {
+                // The state is not written before Raft's members are known as of a change.
                 // They are replaced by those of the new cluster.
                 let members = self.machine.conf_state().unwrap_or_default();
                 self.machine.set_conf_state(&members);
             }
         }
         if self.reader.pending_bytes() >= FLUSH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// The [hash](retcd_state_machine::state_hash) of the current state.
+    ///
+    /// # Errors
+    /// I/O.
+    pub fn hash(&mut self) -> Result<u64, Failure> {
+        self.flush()?;
+        Ok(hash_pinned(&self.backend.pin()?, &|| false)?.hash)
     }
 
     /// Ends, with everything in the database.

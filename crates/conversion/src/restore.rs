@@ -10,14 +10,16 @@ use retcd_api::raftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, Entr
 use retcd_api::{etcdserverpb, walpb};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::Member;
+use retcd_state_machine::history::{Fork, HistoryRecord};
 use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::{self, Bucket, cluster, meta};
+use retcd_state_machine::state_hash::{StateHash, state_hash};
 use retcd_storage::backend::{Loader, Options};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Fs, RealFs};
 use retcd_storage::snapshot::Snapshots;
-use retcd_storage::wal::{self, EntryRef, Wal};
+use retcd_storage::wal::{self, EntryRef, Wal, history_mark};
 
 use crate::adopt::sync_dir;
 use crate::check::REVISION_MAX;
@@ -35,12 +37,21 @@ pub struct NewCluster {
     pub members: Vec<Member>,
     /// The member whose data dir it is.
     pub own: u64,
+    /// The ID of the replaced cluster, if its members must stop when they reach the new one.
+    pub fenced_cluster: Option<u64>,
+}
+
+/// An increase of the revision, so that clients never see a lower one than before. All older
+/// revisions are compacted.
+#[derive(Debug, Clone, Copy)]
+pub enum Bump {
+    /// Counted from the newest stored record, as in etcd.
+    By(u64),
+    To(i64),
 }
 
 /// Makes a data dir from a database. The directories are missing or empty; the log is written last.
-///
-/// `bump`: the number by which the revision is increased, so that clients never see a lower one than before. All older
-/// revisions are compacted then.
+/// Returns the record of the new history.
 ///
 /// # Errors
 /// The file is damaged; I/O. What was written is removed then.
@@ -48,9 +59,9 @@ pub fn restore(
     snapshot: &dyn Backend,
     to: &Layout,
     new: &NewCluster,
-    bump: Option<u64>,
+    bump: Option<Bump>,
     keys: &Keys,
-) -> Result<(), Error> {
+) -> Result<HistoryRecord, Error> {
     or_remove(to, || fill(snapshot, to, new, bump, keys))
 }
 
@@ -58,19 +69,36 @@ fn fill(
     snapshot: &dyn Backend,
     to: &Layout,
     new: &NewCluster,
-    bump: Option<u64>,
+    bump: Option<Bump>,
     keys: &Keys,
-) -> Result<(), Error> {
+) -> Result<HistoryRecord, Error> {
     let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let snap_dir = to.snap_dir();
     fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
 
     let mut loader = Loader::create(&to.backend_path(), &Options::with_keys(keys))?;
-    let found = buckets::load_some(snapshot, &mut loader, &is_kept)?;
-    if let Some(bump) = bump {
-        bump_revision(&mut loader, &found, bump)?;
-    }
+    let (found, hashed) = std::thread::scope(|scope| {
+        let hashed = scope.spawn(|| state_hash(&|bucket, visit| snapshot.scan(bucket, &[], visit)));
+        (buckets::load_some(snapshot, &mut loader, &is_kept), hashed.join())
+    });
+    let found = found?;
+    let StateHash { revision, hash } = hashed.unwrap_or_else(|it| std::panic::resume_unwind(it))?;
+    let start_revision = match bump {
+        Some(bump) => bump_revision(&mut loader, &found, bump)?.max(revision),
+        None => revision,
+    };
     let first = FirstEntries::of(new);
+    let parent = HistoryRecord::read(snapshot)?;
+    let fork = Fork {
+        parent: parent.presumed_id(),
+        mark: parent.last_mark(),
+        index: found.index,
+        revision,
+        fenced_cluster: new.fenced_cluster,
+    };
+    let history = HistoryRecord::restored(new.id, hash, start_revision, first.commit, fork);
+    loader.put(Bucket::Meta, meta::HISTORY, &history.to_json())?;
+    loader.put(Bucket::Meta, meta::HISTORY_INDEX, &first.commit.to_be_bytes())?;
     for member in &new.members {
         let id = format!("{:x}", member.id);
         loader.put(Bucket::Members, id.as_bytes(), &member.to_json())?;
@@ -84,7 +112,11 @@ fn fill(
     sync_dir(&snap_dir)?;
     let version = snapshot.get(Bucket::Cluster, cluster::VERSION)?;
     let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-    first.write(fs, to, new, version, keys)
+    let wal_dir = to.wal_dir();
+    fs.create_dir_all(&wal_dir).map_err(Error::io("create", &wal_dir))?;
+    history_mark::write(&*fs, &wal_dir, &history)?;
+    first.write(fs, to, new, version, keys)?;
+    Ok(history)
 }
 
 /// Whether the new cluster gets this entry of the snapshot.
@@ -96,8 +128,12 @@ pub(crate) fn is_kept(bucket: Bucket, key: &[u8]) -> bool {
 }
 
 /// Increases the revision as etcd does: by an empty record at the new revision and a scheduled compaction up to it.
-fn bump_revision(loader: &mut Loader, found: &Found, bump: u64) -> Result<(), Error> {
+fn bump_revision(loader: &mut Loader, found: &Found, bump: Bump) -> Result<i64, Error> {
     let revision = found.revision.main;
+    let bump = match bump {
+        Bump::By(bump) => bump,
+        Bump::To(target) => target.abs_diff(revision),
+    };
     let main = revision.saturating_add_unsigned(bump);
     if main > REVISION_MAX {
         return Err(Error::Bump { revision, bump });
@@ -110,7 +146,7 @@ fn bump_revision(loader: &mut Loader, found: &Found, bump: u64) -> Result<(), Er
         new_latest_revision = main,
         "bumping the revision and marking earlier ones as compacted"
     );
-    Ok(())
+    Ok(main)
 }
 
 /// The first log entries, which are the same on every member of the new cluster.

@@ -362,7 +362,8 @@ fn a_restored_member_publishes_its_rules_level_without_resetting_the_others() {
     content.get_mut(&Bucket::Meta).unwrap().insert(meta::RULES_LEVELS.to_vec(), levels.into());
     let (root, from) = dir_with(&bbolt_file(&content));
     let to = Layout::new(root.path().join("restored"), None);
-    let cluster = NewCluster { id: 1, members: vec![member(ID, false)], own: ID };
+    let cluster =
+        NewCluster { id: 1, members: vec![member(ID, false)], own: ID, fenced_cluster: None };
     let snapshot = BboltFile::open(&from.backend_path()).unwrap();
     restore(&snapshot, &to, &cluster, None, &Keys::default()).unwrap();
     let backend = LmdbBackend::open(&to.backend_path(), Options::default()).unwrap();

@@ -13,6 +13,7 @@ use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::cluster::{Member, Vacancy};
+use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
@@ -56,6 +57,16 @@ pub trait Inbox: Send + Sync + 'static {
 
     /// A peer reports that this member was removed from the cluster. May be called more than once.
     fn local_removed(&self);
+
+    /// Which history this member's state belongs to.
+    fn history(&self) -> HistoryRecord;
+
+    /// A peer has refused this member for its history; see
+    /// [`foreign_peers`](crate::Network::foreign_peers).
+    fn history_refused(&self);
+
+    /// The cluster at the peer URL `by` has replaced this member's cluster.
+    fn local_fenced(&self, by: &str);
 }
 
 /// Handlers for non-Raft requests from other members.

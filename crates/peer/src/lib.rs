@@ -38,6 +38,7 @@
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | retcd only: transfers of raw database files |
 //! | `read_notices` | retcd only: notices of reads, which trigger watch progress notifications on other members |
+//! | `histories` | retcd only: refuses members of another history, and fences a replaced one |
 //! | `callbacks` | the traits by which the transport calls the member |
 //! | `wire/` | formats |
 
@@ -47,6 +48,7 @@ mod chunks;
 pub mod client;
 mod database_fetch;
 mod database_offer;
+mod histories;
 mod ids;
 pub mod joining;
 mod kept_connections;

@@ -9,6 +9,7 @@ use retcd_config::logging;
 use retcd_net::Dialer;
 use retcd_ports::connection_limit::ConnectionLimit;
 use retcd_ports::listeners::TlsMode;
+use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::watch::Topic;
 use retcd_telemetry::metrics::Metrics;
 use tokio::runtime::Handle;
@@ -41,6 +42,7 @@ impl Network {
             metrics,
             peers: RwLock::default(),
             has_work: Notify::new(),
+            history_changed: Notify::new(),
             runtime: OnceLock::new(),
             callbacks: RwLock::default(),
             fetch: Mutex::default(),
@@ -172,6 +174,23 @@ impl Network {
                 read_notices::announce(&self.shared, peer, topic, revision);
             }
         }
+    }
+
+    /// Compares this member's history again with those of the connected peers.
+    pub fn note_history_change(&self) {
+        self.shared.history_changed.notify_waiters();
+    }
+
+    /// Completes at the next [`note_history_change`](Self::note_history_change).
+    pub fn history_changed(&self) -> impl Future<Output = ()> {
+        self.shared.history_changed.notified()
+    }
+
+    /// The members that refuse this one for its history, with their own records.
+    pub fn foreign_peers(&self) -> Vec<(u64, HistoryRecord)> {
+        let peers = self.shared.peers.read();
+        let members = peers.members.values();
+        members.filter_map(|peer| Some((peer.id, peer.foreign_history.lock().clone()?))).collect()
     }
 
     /// The number and size of queued messages, summed over all peers.

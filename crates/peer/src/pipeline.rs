@@ -12,6 +12,7 @@ use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
 use tokio::time::timeout;
 
+use super::histories;
 use super::shared::{Peer, Shared};
 use super::wire::headers::{Mismatch, Removed};
 
@@ -134,6 +135,7 @@ pub(crate) fn post_request(
     body: RequestBody,
 ) -> Request<RequestBody> {
     let mut headers: HeaderMap = shared.identity.headers();
+    histories::add_header(shared, &mut headers);
     headers.insert(CONTENT_TYPE, content_type);
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;

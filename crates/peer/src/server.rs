@@ -25,14 +25,15 @@ use retcd_net::http_connection::WriteGuard;
 use retcd_net::listener::{Listener, Socket};
 use retcd_ports::connection_limit::{AcceptFailures, ConnectionLimit};
 use retcd_ports::listeners::TlsMode;
+use retcd_state_machine::history::HistoryRecord;
 
 use super::shared::{Peer, Refusal, Shared};
 use super::snapshot_stream::{self, ReceiveError};
 use super::stream_response::write_headers;
 use super::wire::frame::MESSAGE_BYTES_MAX;
-use super::wire::headers::{self, CLUSTER_ID, RAFT_TO, SERVER_VERSION, with_cluster_id};
+use super::wire::headers::{self, CLUSTER_ID, Mismatch, RAFT_TO, SERVER_VERSION, with_cluster_id};
 use super::wire::stream_kind::StreamKind;
-use super::{body, own_requests, probe, requests, stream_writer, tasks};
+use super::{body, histories, own_requests, probe, requests, stream_writer, tasks};
 
 /// Timeout for reading a request's headers, including the idle time since the previous request. Far longer than any round trip.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,9 +77,15 @@ async fn serve_socket(shared: Arc<Shared>, socket: Socket, tls_mode: &TlsMode) {
 async fn serve(shared: Arc<Shared>, socket: Stream, remote: String) {
     let remote: Arc<str> = remote.into();
     let ended = match serve_requests(&shared, socket, &remote).await {
-        Ok(Some((socket, StreamRequest { peer, kind }))) => {
-            let head = stream_head(shared.identity.cluster);
-            stream_writer::run(&shared, &peer, kind, socket, &head).await.map_err(|e| e.to_string())
+        Ok(Some((socket, StreamRequest { peer, kind, history }))) => {
+            let head = stream_head(&shared);
+            tokio::select! {
+                biased;
+                () = histories::until_conflict(&shared, history) => Err(Mismatch::History.to_string()),
+                ended = stream_writer::run(&shared, &peer, kind, socket, &head) => {
+                    ended.map_err(|error| error.to_string())
+                }
+            }
         }
         Ok(None) => Ok(()),
         Err(error) => Err(error.to_string()),
@@ -92,6 +99,7 @@ async fn serve(shared: Arc<Shared>, socket: Stream, remote: String) {
 struct StreamRequest {
     peer: Arc<Peer>,
     kind: StreamKind,
+    history: Option<HistoryRecord>,
 }
 
 /// Answers requests until the connection ends or a stream is requested, which takes the socket over.
@@ -131,9 +139,10 @@ async fn serve_requests(
 }
 
 /// The status line and headers of a stream response.
-fn stream_head(cluster: u64) -> Vec<u8> {
-    let mut response = with_cluster_id(cluster, Response::new(()));
+fn stream_head(shared: &Shared) -> Vec<u8> {
+    let mut response = with_cluster_id(shared.identity.cluster, Response::new(()));
     let headers = response.headers_mut();
+    histories::add_header(shared, headers);
     headers.insert(SERVER_VERSION, HeaderValue::from_static(ETCD_VERSION));
     headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     let date = HeaderValue::from_str(&httpdate::fmt_http_date(SystemTime::now()));
@@ -175,6 +184,13 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
         "/raft/probing" => probe::answer(),
         path if path.starts_with("/raft/stream/") => {
             let answer = match check(shared, &head.method, &Method::GET, &head.headers) {
+                Some(_) if histories::is_fenced(shared, &head.headers) => {
+                    tracing::warn!(
+                        remote_address = remote,
+                        "fenced a member of the replaced cluster"
+                    );
+                    Answer::Response(error(StatusCode::GONE, histories::FENCED))
+                }
                 Some(refusal) => Answer::Response(refusal),
                 None => stream(shared, path, &head),
             };
@@ -188,7 +204,8 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
     Answer::Response(response)
 }
 
-/// Returns an error response if the request has the wrong method, or comes from another cluster or an incompatible version.
+/// Returns an error response if the request has the wrong method, or comes from another cluster,
+/// another history or an incompatible version.
 fn check(
     shared: &Shared,
     method: &Method,
@@ -198,7 +215,9 @@ fn check(
     if method != expected {
         return Some(method_not_allowed(expected));
     }
-    let mismatch = headers::check(headers, shared.identity.cluster).err()?;
+    let mismatch = headers::check(headers, shared.identity.cluster).err();
+    let mismatch =
+        mismatch.or_else(|| histories::is_foreign(shared, headers).then_some(Mismatch::History))?;
     tracing::warn!(
         local_member_id = %format!("{:x}", shared.identity.member),
         local_member_cluster_id = %format!("{:x}", shared.identity.cluster),
@@ -207,7 +226,11 @@ fn check(
         error = %mismatch,
         "refused a request of another member"
     );
-    Some(error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string()))
+    let mut response = error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string());
+    if mismatch == Mismatch::History {
+        histories::add_header(shared, response.headers_mut());
+    }
+    Some(response)
 }
 
 /// Like [`check`], but also adds an unknown sender as a remote, so that Raft can respond to it.
@@ -350,5 +373,5 @@ fn stream(shared: &Arc<Shared>, path: &str, head: &Parts) -> Answer {
         // Chunked transfer encoding requires HTTP/1.1.
         return refusal(StatusCode::HTTP_VERSION_NOT_SUPPORTED, "HTTP Version Not Supported");
     }
-    Answer::Stream(StreamRequest { peer, kind })
+    Answer::Stream(StreamRequest { peer, kind, history: histories::of_sender(headers) })
 }

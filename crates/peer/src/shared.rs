@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_net::Dialer;
+use retcd_state_machine::history::HistoryRecord;
 use retcd_telemetry::metrics::Metrics;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -65,6 +66,7 @@ pub(crate) struct Shared {
     pub(super) peers: RwLock<Peers>,
     /// Wakes [`notify_senders`](super::network::notify_senders).
     pub(super) has_work: Notify,
+    pub(super) history_changed: Notify,
     /// Set by [`Network::start`](super::Network::start).
     pub(super) runtime: OnceLock<Handle>,
     /// `Some` from [`Network::start`](super::Network::start) until [`Network::release`](super::Network::release).
@@ -101,6 +103,8 @@ pub(crate) struct Peer {
     pub status: Status,
     pub metrics: PeerMetrics,
     pub read_notices: Mutex<ReadNotices>,
+    /// Its record, if it has refused the last stream request for this member's history.
+    pub foreign_history: Mutex<Option<HistoryRecord>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -198,6 +202,7 @@ impl Shared {
             status: Status::new(id, Arc::new(status)),
             metrics: PeerMetrics::new(&self.metrics, id),
             read_notices: Mutex::default(),
+            foreign_history: Mutex::default(),
             stop: self.stop.child_token(),
         }))
     }

@@ -5,6 +5,7 @@
 //! for its timeout. A dial that times out proves nothing.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,10 @@ use bytes::BytesMut;
 use http::StatusCode;
 use retcd_net::http_connection as connection;
 use retcd_net::url::Url;
+use retcd_state_machine::history::HistoryRecord;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
+use super::histories;
 use super::shared::{Peer, Shared};
 use super::stream_response::StreamResponse;
 use super::wire::append;
@@ -49,6 +52,10 @@ enum Error {
     Unknown,
     #[error("{0}")]
     Mismatch(Mismatch),
+    #[error("the peer has {0}")]
+    OtherHistory(Box<HistoryRecord>),
+    #[error("the cluster at {0} has replaced this member's cluster")]
+    Fenced(String),
     #[error("unexpected status {0}")]
     Status(StatusCode),
     #[error("received nothing for {0:?}")]
@@ -110,6 +117,10 @@ impl Reader<'_> {
         let limit = self.shared.settings.dial_timeout;
         let opened = timeout(limit, self.open_at(&url)).await;
         let opened = opened.unwrap_or(Err(Error::Silent(limit)));
+        *self.peer.foreign_history.lock() = match &opened {
+            Err(Error::OtherHistory(record)) => Some((**record).clone()),
+            _ => None,
+        };
         if opened.is_err() {
             self.peer.urls.avoid(&url);
         }
@@ -122,12 +133,21 @@ impl Reader<'_> {
         let path = format!("{}/{:x}", self.kind.path(), identity.member);
         let mut headers = identity.headers();
         headers.insert(RAFT_TO, headers::id_value(self.peer.id));
-        let answer = StreamResponse::get(socket, url, &path, &headers).await?;
+        histories::add_header(self.shared, &mut headers);
+        let mut answer = StreamResponse::get(socket, url, &path, &headers).await?;
         match answer.status {
             StatusCode::OK => Ok(answer),
-            StatusCode::GONE => Err(Removed.into()),
+            StatusCode::GONE => match answer.into_text().await {
+                Ok(text) if text.trim_end() == histories::FENCED => {
+                    Err(Error::Fenced(url.to_string()))
+                }
+                _ => Err(Removed.into()),
+            },
             StatusCode::NOT_FOUND => Err(Error::Unknown),
             StatusCode::PRECONDITION_FAILED => {
+                if let Some(record) = answer.history.take() {
+                    return Err(Error::OtherHistory(record.into()));
+                }
                 let text = answer.into_text().await?;
                 let reason = Mismatch::from_text(&text);
                 Err(reason.map_or(Error::Status(StatusCode::PRECONDITION_FAILED), Error::Mismatch))
@@ -181,6 +201,7 @@ impl Reader<'_> {
         let pause = limit / SILENCE_CHECKS;
         let mut check = interval_at(Instant::now() + pause, pause);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut conflict = pin!(histories::until_conflict(self.shared, stream.history.take()));
         // The first messages may have come with the head of the response.
         let mut received = stream.buffer.len();
         loop {
@@ -192,6 +213,7 @@ impl Reader<'_> {
             received = loop {
                 tokio::select! {
                     biased;
+                    () = &mut conflict => return Error::Mismatch(Mismatch::History),
                     result = stream.receive() => match result {
                         Ok(0) if stream.buffer.is_empty() => return Error::Ended,
                         Ok(0) => return frame::Error::Truncated.into(),
@@ -236,6 +258,8 @@ impl Reader<'_> {
         let remote_peer_id = format!("{:x}", self.peer.id);
         match error {
             Error::Removed(_) => self.shared.inbox().local_removed(),
+            Error::Fenced(by) => self.shared.inbox().local_fenced(by),
+            Error::OtherHistory(_) => self.shared.inbox().history_refused(),
             Error::Mismatch(Mismatch::Version) if is_new => {
                 tracing::warn!(
                     local_member_id,

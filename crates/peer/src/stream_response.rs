@@ -10,8 +10,10 @@ use retcd_http_server::http1::body::Decoder;
 use retcd_net::Stream;
 use retcd_net::http_connection::host;
 use retcd_net::url::Url;
+use retcd_state_machine::history::HistoryRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::histories;
 use super::wire::chunked::InPlace;
 
 /// The buffer space for each read from the socket.
@@ -28,6 +30,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct StreamResponse {
     pub status: StatusCode,
+    pub history: Option<HistoryRecord>,
     socket: Stream,
     body: InPlace,
     /// The body is not chunked and has no `Content-Length`.
@@ -52,10 +55,10 @@ impl StreamResponse {
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Err(ended("connection closed before message completed"));
             }
-            if let Some((status, body)) = take_head(&mut buffer)? {
+            if let Some(Head { status, body, history }) = take_head(&mut buffer)? {
                 let ends_at_close = body.is_none();
                 let body = InPlace::new(body.unwrap_or(Decoder::Length(u64::MAX)));
-                let mut response = Self { status, socket, body, ends_at_close, buffer };
+                let mut response = Self { status, history, socket, body, ends_at_close, buffer };
                 response.decode(0)?;
                 return Ok(response);
             }
@@ -134,8 +137,14 @@ pub(crate) fn write_headers(head: &mut Vec<u8>, headers: &HeaderMap) {
     head.extend_from_slice(b"\r\n");
 }
 
+struct Head {
+    status: StatusCode,
+    body: Option<Decoder>,
+    history: Option<HistoryRecord>,
+}
+
 /// Takes the head of a response off the buffer; `None` while it is incomplete.
-fn take_head(buffer: &mut BytesMut) -> io::Result<Option<(StatusCode, Option<Decoder>)>> {
+fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
     let invalid = |error: &dyn std::fmt::Display| {
         io::Error::new(io::ErrorKind::InvalidData, error.to_string())
     };
@@ -162,8 +171,9 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<(StatusCode, Option<Dec
     } else {
         None
     };
+    let history = value(&histories::HEADER).and_then(|it| HistoryRecord::from_json(it.as_bytes()));
     buffer.advance(len);
-    Ok(Some((status, body)))
+    Ok(Some(Head { status, body, history }))
 }
 
 #[cfg(test)]

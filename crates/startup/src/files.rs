@@ -21,6 +21,7 @@ use retcd_telemetry::reminder::Reminder;
 
 use crate::bootstrap::{self, Boot};
 use crate::context::StartContext;
+use crate::fence;
 use crate::member_profile::MemberProfile;
 use crate::replacement::{self, Prepared};
 use crate::waiting_ports::WaitingPorts;
@@ -45,6 +46,8 @@ pub enum Error {
     Unforced { damage: String },
     #[error(transparent)]
     Replacement(#[from] replacement::Error),
+    #[error(transparent)]
+    Fenced(#[from] fence::Fenced),
 }
 
 impl Error {
@@ -104,6 +107,7 @@ pub fn boot(
     restarts: u64,
 ) -> Result<(Boot, Arc<LmdbBackend>), Error> {
     let layout = data_dir.layout();
+    fence::check(layout)?;
     let try_boot = |prepared| try_boot(config, data_dir, context, prepared, restarts);
     if !damage.is_enabled() {
         let booted = if config.joining.urls.is_empty() {

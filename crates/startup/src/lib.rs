@@ -7,7 +7,7 @@
 //! | check the file of users | [`auth_file`] |
 //! | wait for the disk, and refuse another member's data | [`mounts`], [`exclusive_dir`] |
 //! | find the kind of member | [`member_profile`], [`shadow_record`] |
-//! | lock and read the data directory | [`files`] |
+//! | lock and read the data directory | [`files`], [`fence`] |
 //! | join with `--join`, or replace a member with damaged files | [`replacement`] |
 //! | open or create the log, with one file per way to start | [`bootstrap`] |
 //!
@@ -21,6 +21,7 @@ mod context;
 mod discovery;
 mod etcd_members;
 pub mod exclusive_dir;
+pub mod fence;
 pub mod files;
 pub mod lifeline;
 pub mod member_profile;

@@ -20,6 +20,7 @@ use crate::check::{charge, txn_keys};
 use crate::cluster::Cluster;
 use crate::entry::decode_parts;
 use crate::flush::meta_change;
+use crate::history::HistoryRecord;
 use crate::lease::{GrantError, Lessor};
 use crate::limits::{LimitTable, capacity};
 use crate::machine::{Applied, LongEntry, Response};
@@ -85,6 +86,10 @@ impl<'l> Applier<'_, 'l> {
         if let Some(change) = self.store.auth.take_first_revision() {
             self.store.pending.push(change);
         }
+        if entry.index > self.store.applied_index + 1 {
+            // The index in a database of etcd 3.4 may be behind its Raft snapshot.
+            self.change_history(|history| *history = history.resumed(entry.index - 1));
+        }
         let applied = match entry.r#type() {
             EntryType::EntryNormal => self.normal(entry, is_awaited)?,
             EntryType::EntryConfChange => Some(self.conf_change(entry)?),
@@ -126,13 +131,16 @@ impl<'l> Applier<'_, 'l> {
             } else {
                 let request = v2::Request::decode(&entry.data)
                     .ok_or_else(|| Failure::because(format!("log entry {}", entry.index), error))?;
-                self.v2_request(request, entry.index)?;
+                self.v2_request(request, entry)?;
                 return Ok(Some(applied));
             }
         }
         let header_id = request.header.as_ref().map_or(0, |header| header.id);
         applied.request_id = if header_id != 0 { header_id } else { request.id };
         applied.is_publication = request.cluster_member_attr_set.is_some();
+        if applied.is_publication {
+            self.change_history(|history| history.add_publication(entry));
+        }
         if !self.shared.config.holds_keys
             && (touches_data(&request) || request.lease_checkpoint.is_some())
         {
@@ -173,9 +181,11 @@ impl<'l> Applier<'_, 'l> {
         Ok(Some(applied))
     }
 
-    fn v2_request(&mut self, request: v2::Request, index: u64) -> Result<(), Failure> {
+    fn v2_request(&mut self, request: v2::Request, entry: &Entry) -> Result<(), Failure> {
+        let index = entry.index;
         match request {
             v2::Request::Metadata { path, value } => {
+                self.change_history(|history| history.add_publication(entry));
                 let changes = self.cluster().apply_v2(&path, &value);
                 self.queue_changes(changes);
                 Ok(())
@@ -517,6 +527,11 @@ impl<'l> Applier<'_, 'l> {
             is_publication: false,
             is_skipped: false,
         })
+    }
+
+    fn change_history(&mut self, change: impl FnOnce(&mut HistoryRecord)) {
+        change(Arc::make_mut(&mut self.store.history));
+        self.queue_changes([self.store.history.change()]);
     }
 
     fn cluster(&mut self) -> &mut Cluster {

@@ -133,6 +133,7 @@ impl Pending {
         };
         changes.push(meta_change(meta::CONSISTENT_INDEX, index.to_be_bytes().to_vec()));
         changes.push(meta_change(meta::TERM, mark.term.to_be_bytes().to_vec()));
+        changes.push(meta_change(meta::HISTORY_INDEX, index.to_be_bytes().to_vec()));
         let rules_index = if mark.knows_rules { index } else { 0 };
         changes.push(meta_change(meta::RULES_INDEX, rules_index.to_be_bytes().to_vec()));
         changes

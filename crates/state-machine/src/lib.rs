@@ -30,6 +30,7 @@
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
 //! | `member_history`, `v2` | the members according to a log of etcd; entries of the v2 API |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
+//! | `history`, `state_hash` | which history the state belongs to; a hash of the state |
 //! | `backup` | what the cluster remembers of its continuous backup |
 //! | `store`, `store_lock`, `flush`, `cache`, `recent_reads`, `open` | the state in memory, its way to disk and back |
 //! | `backend`, `schema` | the interface to the database, and its buckets |
@@ -52,6 +53,7 @@ pub mod cluster;
 mod durable;
 pub mod entry;
 mod flush;
+pub mod history;
 pub mod lease;
 pub mod limits;
 pub mod machine;
@@ -64,6 +66,7 @@ pub mod rejection;
 pub mod rules;
 pub mod schema;
 pub mod stamps;
+pub mod state_hash;
 mod store;
 mod store_lock;
 pub mod v2;

@@ -115,7 +115,7 @@ impl StateMachine {
         let mut lessor = Lessor::new(config.lease.clone());
         let size = backend.size()?;
         let recent_reads = Arc::new(RecentReads::new(config.cache_bytes));
-        let store = open(backend, &mut lessor, Arc::clone(&recent_reads))?;
+        let store = open(backend, &mut lessor, Arc::clone(&recent_reads), config.holds_keys)?;
         let gauges = Gauges::default();
         gauges.update(&store);
         gauges.set_size(size);
@@ -243,7 +243,7 @@ impl StateMachine {
         let size = backend.size()?;
         let mut lessor = Lessor::new(self.shared.config.lease.clone());
         let recent_reads = Arc::clone(&self.shared.recent_reads);
-        let mut state = open(backend, &mut lessor, recent_reads)?;
+        let mut state = open(backend, &mut lessor, recent_reads, self.shared.config.holds_keys)?;
         let mut store = self.shared.store.write();
         state.generation = store.generation + 1;
         *self.shared.lessor.lock() = lessor;

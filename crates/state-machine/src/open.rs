@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message;
-use retcd_api::etcdserverpb::AlarmMember;
+use retcd_api::etcdserverpb::{AlarmMember, AlarmType};
 use retcd_api::leasepb;
 use retcd_mutants::{Mutant, is_on};
 
@@ -22,6 +22,7 @@ use crate::backend::{Backend, Failure};
 use crate::backup::Backup;
 use crate::cluster::Cluster;
 use crate::flush::Pending;
+use crate::history::HistoryRecord;
 use crate::lease::Lessor;
 use crate::limits::LimitTable;
 use crate::mvcc::index::{Entry, Index, Version};
@@ -39,6 +40,7 @@ pub(crate) fn open(
     backend: Arc<dyn Backend>,
     lessor: &mut Lessor,
     recent_reads: Arc<RecentReads>,
+    holds_keys: bool,
 ) -> Result<Store, Failure> {
     let rows = Rows::read(&*backend)?;
     let finished = compact_revision(&*backend, meta::FINISHED_COMPACT_REVISION)?;
@@ -64,7 +66,21 @@ pub(crate) fn open(
     if let Some(conf_state) = conf_state.as_ref().filter(|it| !it.voters.is_empty()) {
         cluster.follow(conf_state).into_iter().for_each(|change| pending.push(change));
     }
+    let applied_term = number(&*backend, meta::TERM)?;
+    // A log begins with one entry of term 1 per member.
+    let is_at_start = applied_term == 1 && applied_index <= cluster.members().count() as u64;
+    let start_revision = is_at_start.then_some(revision);
+    let (mut history, mut change) = HistoryRecord::open(&*backend, holds_keys, start_revision)?;
+    let alarms = stored_alarms(&*backend)?;
+    if is_at_start {
+        let members = alarms.list(AlarmType::Nospace).into_iter().map(|alarm| alarm.member_id);
+        change = history.set_restored_alarms(members).or(change);
+    }
+    if let Some(change) = change {
+        pending.push(change);
+    }
     Ok(Store {
+        history: history.into(),
         limits: Arc::new(limits),
         stamps: stamps::Unflushed::default(),
         index,
@@ -75,10 +91,10 @@ pub(crate) fn open(
         compacted,
         compactions,
         applied_index,
-        applied_term: number(&*backend, meta::TERM)?,
+        applied_term,
         conf_state,
         cluster: cluster.into(),
-        alarms: stored_alarms(&*backend)?.into(),
+        alarms: alarms.into(),
         auth: stored_auth(&*backend)?.into(),
         cached_bytes: 0,
         recent_reads,

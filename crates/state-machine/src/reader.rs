@@ -24,6 +24,7 @@ use crate::backend::{Backend, Batch, Encoded, Failure, Size};
 use crate::backup::Backup;
 use crate::cluster::{Downgrade, Member};
 use crate::flush::Flush;
+use crate::history::HistoryRecord;
 use crate::lease::Lessor;
 use crate::machine::Response;
 use crate::mvcc::cost::{self, LONG_KEYS};
@@ -585,6 +586,13 @@ impl Reader {
             }
             level => level.min(NEWEST_LEVEL),
         }
+    }
+
+    /// Which history the applied state belongs to.
+    pub fn history_record(&self) -> HistoryRecord {
+        // The index is read first, so that the record has all marks up to it.
+        let applied = self.applied_index();
+        HistoryRecord::clone(&self.metadata().history).at(applied)
     }
 
     /// What the cluster remembers of its continuous backup.

@@ -110,12 +110,17 @@ pub mod meta {
     pub const BACKUP: &[u8] = b"backup";
     /// `retcdpb.StoredLimits`, while there are [limits](crate::limits). Not in etcd's databases.
     pub const LIMITS: &[u8] = b"limits";
+    /// JSON: the [history record](crate::history). Snapshots and exports keep it.
+    pub const HISTORY: &[u8] = b"history";
+    /// Equal to `consistent_index` while that record is up to date: 8 bytes, big endian.
+    pub const HISTORY_INDEX: &[u8] = b"historyIndex";
     /// Followed by the number of a block of [stamps](crate::stamps): 8 bytes, big endian. Not in etcd's databases.
     pub const STAMPS: &[u8] = b"who/";
 
     /// Whether etcd's databases do not have this key.
     pub fn is_own(key: &[u8]) -> bool {
-        [RULES_LEVELS, RULES_INDEX, BACKUP, LIMITS].contains(&key) || key.starts_with(STAMPS)
+        [RULES_LEVELS, RULES_INDEX, BACKUP, LIMITS, HISTORY, HISTORY_INDEX].contains(&key)
+            || key.starts_with(STAMPS)
     }
 }
 

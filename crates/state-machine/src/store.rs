@@ -16,6 +16,7 @@ use crate::backend::{Backend, Encoded, Size};
 use crate::cache::CacheCursors;
 use crate::cluster::Cluster;
 use crate::flush::Pending;
+use crate::history::HistoryRecord;
 use crate::lease::Lessor;
 use crate::limits::LimitTable;
 use crate::machine::Config;
@@ -49,10 +50,11 @@ pub(crate) struct Store {
     pub(crate) applied_index: u64,
     pub(crate) applied_term: u64,
     pub(crate) conf_state: Option<ConfState>,
-    /// These three are shared with the [`Metadata`], and copied on write.
+    /// These four are shared with the [`Metadata`], and copied on write.
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) auth: Arc<Auth>,
+    pub(crate) history: Arc<HistoryRecord>,
     pub(crate) limits: Arc<LimitTable>,
     pub(crate) stamps: stamps::Unflushed,
     /// Bytes of the values in the index.
@@ -160,23 +162,30 @@ impl Shared {
     }
 }
 
-/// Members, alarms and users as of the last batch.
+/// Members, alarms, users and the history record as of the last batch.
 pub(crate) struct Metadata {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) auth: Arc<Auth>,
+    pub(crate) history: Arc<HistoryRecord>,
 }
 
 impl Metadata {
     pub(crate) fn of(store: &Store) -> Self {
-        let Store { cluster, alarms, auth, .. } = store;
-        Metadata { cluster: cluster.clone(), alarms: alarms.clone(), auth: auth.clone() }
+        let Store { cluster, alarms, auth, history, .. } = store;
+        Metadata {
+            cluster: cluster.clone(),
+            alarms: alarms.clone(),
+            auth: auth.clone(),
+            history: history.clone(),
+        }
     }
 
     fn is_of(&self, store: &Store) -> bool {
         Arc::ptr_eq(&self.cluster, &store.cluster)
             && Arc::ptr_eq(&self.alarms, &store.alarms)
             && Arc::ptr_eq(&self.auth, &store.auth)
+            && Arc::ptr_eq(&self.history, &store.history)
     }
 }
 

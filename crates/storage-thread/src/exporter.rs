@@ -17,6 +17,7 @@ use retcd_replica::with_snapshot;
 use retcd_state_machine::DurableState;
 use retcd_state_machine::backend::Failure;
 use retcd_state_machine::schema::meta;
+use retcd_state_machine::state_hash::StateHash;
 use retcd_storage::backend::Pinned;
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -93,6 +94,30 @@ impl Exporter {
         })?;
         let memory = self.storage.memory().reserve(Use::Snapshots, EXPORT_BYTES)?;
         self.export(permit, memory, destination).await
+    }
+
+    /// Hashes the current state on a blocking thread, which ends early if the call is dropped.
+    ///
+    /// # Errors
+    /// A failure of the disk; nothing was applied yet; the member stops.
+    pub async fn hash(&self) -> Result<(DurableState, StateHash), RpcError> {
+        let pinned = self.storage.pin().await?.map_err(|failure| unknown(&failure))?;
+        let database = OpenDatabase::new(pinned, self.metrics.clone());
+        let state = durable_state(&database.pinned).map_err(|failure| unknown(&failure))?;
+        let state = state.ok_or_else(|| unknown(&Error::Empty))?;
+        let (sender, hashed) = oneshot::channel();
+        tokio::task::spawn_blocking(move || {
+            let hash = retcd_conversion::hash_pinned(&database.pinned, &|| sender.is_closed());
+            drop(database);
+            let _ = sender.send(hash);
+        });
+        let hash = hashed.await.map_err(|_| RpcError::Stopped)?.map_err(|failure| {
+            if failure.is_damage {
+                self.damage.report(failure.to_string());
+            }
+            unknown(&failure)
+        })?;
+        Ok((state, hash))
     }
 
     async fn export(

@@ -114,7 +114,9 @@ restore:
   toRevision: ""
   toTime: ""
   beforeDelete: ""
-  # The cluster ID, if the backup has several. By default the newest.
+  # Restores as much as possible if the backup does not reach that state.
+  acceptDataLoss: false
+  # The cluster as `etcdutl backup list` names it, if the backup has several.
   cluster: ""
   # As under `backup`, and by default the same.
   existingClaim: ""

@@ -94,6 +94,23 @@ impl Node {
         }
     }
 
+    /// Checks that relayed entries, and the one before them, match this observer's committed
+    /// entries. They differ if the voters' disks were rolled back.
+    fn check_continuity(&self, relayed: &eraftpb::Message) -> Result<(), Error> {
+        let commit = self.commit_index();
+        let differs = |(index, term): &(u64, u64)| match self.term_of(*index) {
+            Some(own) => own != *term,
+            // The entry is compacted, but terms never decrease along a log.
+            None => self.term_of(commit).is_some_and(|last| *term > last),
+        };
+        let entries = relayed.entries.iter().map(|entry| (entry.index, entry.term));
+        let positions = std::iter::once((relayed.index, relayed.log_term)).chain(entries);
+        match positions.take_while(|(index, _)| *index <= commit).find(differs) {
+            Some((index, _)) => Err(Error::Diverged { source_id: relayed.from, index }),
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn step_relayed(&mut self, mut message: raftpb::Message) -> Result<(), Error> {
         if !self.is_observer() || message.from != self.relay.subscription.source {
             return Ok(());
@@ -108,6 +125,8 @@ impl Node {
         message.set_type(raftpb::MessageType::MsgApp);
         let message = convert::message_to_raft(message)?;
         check::message(&message, id)?;
+        self.check_continuity(&message)?;
+        let subscription = &mut self.relay.subscription;
         subscription.silence = Some(0);
         subscription.commit = subscription.commit.max(message.commit);
         if message.index > commit {

@@ -381,3 +381,26 @@ fn after_a_torn_write_a_member_does_not_count_on_the_voters_of_two_changes_ago()
     asked.sort_unstable();
     assert_eq!(asked, [1, 3, 4]);
 }
+
+#[test]
+fn an_observer_refuses_relayed_entries_that_do_not_continue_its_log() {
+    let initial = InitialState {
+        hard_state: HardState { term: 2, vote: 0, commit: 3 },
+        conf_state: ConfState { learners: vec![2], ..voters(&[1]) },
+        entries: vec![entry(1, 1), entry(2, 2), entry(3, 2)],
+        applied: 3,
+        ..InitialState::default()
+    };
+    let mut node = Node::new(&Config::new(2, 1), initial).unwrap();
+    node.set_kinds(vec![2], Vec::new());
+    node.tick();
+    let relayed = |after, entries| Message { r#type: 7002, ..append(1, 3, after, entries, 4) };
+    let diverged = |index| Err(Error::Diverged { source_id: 1, index });
+    assert_eq!(node.step(relayed((3, 3), vec![entry(4, 3)])), diverged(3));
+    assert_eq!(node.step(relayed((2, 2), vec![entry(3, 3), entry(4, 3)])), diverged(3));
+    node.compact_log(3);
+    assert_eq!(node.step(relayed((2, 3), Vec::new())), diverged(2));
+    assert_eq!(node.commit_index(), 3);
+    node.step(relayed((3, 2), vec![entry(4, 3)])).unwrap();
+    assert_eq!(node.commit_index(), 4);
+}

@@ -1,16 +1,13 @@
-//! `backup list`, `backup verify`, `backup init`: what a continuous backup has, whether all of it can be read, and where a new one may begin.
+//! `backup list` and `backup init`, and the flags and warnings of all commands that read a backup.
 
-use std::fmt::Write;
-use std::time::{Duration, SystemTime};
-
-use retcd_backup::restore::{Backup, Point, Span};
-use retcd_backup::{History, Keys, Store};
+use retcd_backup::plan::{Location, Point, Span, Surveyed};
+use retcd_backup::{History, Keys, Store, format_time};
 use retcd_command_line::table::draw;
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation, write_out};
 use retcd_go_format::json;
-use retcd_go_format::time::format_rfc3339;
 
+use crate::log;
 use crate::print::Format;
 
 pub(super) const KEY_FILE: Flag =
@@ -21,20 +18,18 @@ pub(super) const ALLOW_UNENCRYPTED: Flag = Flag::bool(
     "with a key, also trust unencrypted data from before the backup was encrypted",
 );
 
+pub(super) const CLUSTER: Flag =
+    Flag::text("cluster", "", "cluster as `backup list` names it, if the location has several");
+
+/// With a wrong key, every file is unusable.
+const FAULT_WARNINGS_MAX: usize = 10;
+
 pub(super) const LIST: Command = Command {
     operands: "<directory or URL>",
     short: "Lists the points in time that can be restored",
     flags: &[KEY_FILE, ALLOW_UNENCRYPTED],
     takes_files: true,
     ..Command::new("list", "", Action::Run(list))
-};
-
-pub(super) const VERIFY: Command = Command {
-    operands: "<directory or URL>",
-    short: "Reads a whole backup and reports damage",
-    flags: &[KEY_FILE, ALLOW_UNENCRYPTED],
-    takes_files: true,
-    ..Command::new("verify", "", Action::Run(verify))
 };
 
 pub(super) const INIT: Command = Command {
@@ -64,9 +59,64 @@ pub(super) fn wait_for<T>(
     runtime.block_on(request).map_err(|error| Failure::error(&error))
 }
 
-pub(super) fn time(time_ms: i64) -> String {
-    let since = Duration::from_millis(u64::try_from(time_ms).unwrap_or_default());
-    format_rfc3339(SystemTime::UNIX_EPOCH + since)
+/// The flag `--cluster`.
+pub(super) fn selected(invocation: &Invocation) -> Result<Option<History>, Failure> {
+    let name = invocation.flags.text(CLUSTER.name);
+    let parsed = (!name.is_empty()).then(|| name.to_lowercase().trim_start_matches("0x").parse());
+    parsed.transpose().map_err(|()| {
+        Failure::bad_args(format!(
+            "--cluster {name:?} is not a cluster ID; see `etcdutl backup list`"
+        ))
+    })
+}
+
+/// Warns of histories that cannot be read, and of clusters that ran side by side.
+pub(super) fn warn_of_histories(location: &Location<'_>) {
+    let histories = location.histories.iter();
+    let unreadable = histories.filter_map(|it| Some((it.plan.name(), it.unreadable.as_ref()?)));
+    for (history, error) in unreadable.chain(location.untrusted.iter().map(|it| (it.0, &it.1))) {
+        log::warn(&format!("cluster {history} is skipped: {error}"), &[]);
+    }
+    for [one, other] in location.concurrent() {
+        log::warn(
+            &format!("clusters {one} and {other} have written here at the same time or in turns"),
+            &[],
+        );
+    }
+}
+
+pub(super) fn warn_of_faults(location: &Location<'_>) {
+    for surveyed in location.histories.iter().filter(|it| it.unreadable.is_none()) {
+        let mut faults: Vec<_> = surveyed.plan.faults().iter().map(ToString::to_string).collect();
+        faults.dedup();
+        for fault in faults.iter().take(FAULT_WARNINGS_MAX) {
+            log::warn(fault, &[]);
+        }
+    }
+}
+
+pub(super) fn warn_unless_chain(location: &Location<'_>) {
+    if !location.is_chain() {
+        log::warn("these histories do not continue each other, so a restore needs --cluster", &[]);
+    }
+}
+
+/// Why a restore of the newest state would be refused, by what the plan has read so far.
+pub(super) fn shortfall(surveyed: &Surveyed<'_>) -> Option<String> {
+    let Surveyed { plan, extent, .. } = surveyed;
+    let (history, reached, known) =
+        (plan.name(), plan.reachable_end().index, plan.known_end().index);
+    match extent.spans.last() {
+        None => Some(format!("cluster {history} has no usable copy of the database")),
+        Some(span) => plan.is_short().then(|| {
+            format!(
+                "cluster {history} has a gap after revision {}: its log went on to entry {known}, but \
+                 entry {} is missing or unusable",
+                span.last.revision,
+                reached + 1
+            )
+        }),
+    }
 }
 
 struct Row {
@@ -83,10 +133,24 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let rows = wait_for(async {
         let store = Store::open(&location, false)?;
         let mut rows = Vec::new();
-        for backup in Backup::all(&store, keys.as_ref()).await? {
-            let (history, bytes) = (backup.catalog.history, backup.catalog.bytes());
-            let spans = backup.spans().await?;
-            rows.extend(spans.into_iter().map(|span| Row { history, span, bytes }));
+        let location = Location::read(&store, keys.as_ref()).await?;
+        warn_of_histories(&location);
+        warn_of_faults(&location);
+        warn_unless_chain(&location);
+        for surveyed in location.histories.iter().filter(|it| it.unreadable.is_none()) {
+            let (history, bytes) = (surveyed.plan.name(), surveyed.plan.bytes());
+            // Scripts wait for the first row as the sign of the first copy.
+            if !surveyed.plan.has_had_copy() {
+                log::warn(&format!("cluster {history} has no complete copy of the database"), &[]);
+                continue;
+            }
+            if let Some(shortfall) = shortfall(surveyed) {
+                log::warn(&shortfall, &[]);
+            }
+            rows.extend(surveyed.extent.spans.iter().map(|&span| Row { history, span, bytes }));
+        }
+        if rows.is_empty() {
+            return Err(retcd_backup::Error::Nothing { location: store.location().to_owned() });
         }
         Ok(rows)
     })?;
@@ -101,9 +165,9 @@ fn print(format: Format, rows: &[Row]) -> Result<(), Failure> {
         [
             row.history.to_string(),
             first.revision.to_string(),
-            time(first.time_ms),
+            format_time(first.time_ms),
             last.revision.to_string(),
-            time(last.time_ms),
+            format_time(last.time_ms),
             copies.to_string(),
             size(i64::try_from(row.bytes).unwrap_or(i64::MAX)),
         ]
@@ -127,7 +191,7 @@ fn print(format: Format, rows: &[Row]) -> Result<(), Failure> {
             let point = |point: Point| {
                 json::object(|object| {
                     object.json("revision", point.revision);
-                    object.string("time", &time(point.time_ms));
+                    object.string("time", &format_time(point.time_ms));
                 })
             };
             let row = |row: &Row| {
@@ -143,39 +207,6 @@ fn print(format: Format, rows: &[Row]) -> Result<(), Failure> {
         }
     };
     write_out(text.as_bytes())
-}
-
-fn verify(invocation: &Invocation) -> Result<(), Failure> {
-    let [location] = invocation.args.as_slice() else { return Err(invocation.wrong_count("1")) };
-    let keys = keys(invocation)?;
-    let location = String::from_utf8_lossy(location).into_owned();
-    let mut damages = 0;
-    let text = wait_for(async {
-        let store = Store::open(&location, false)?;
-        let mut text = String::new();
-        for backup in Backup::all(&store, keys.as_ref()).await? {
-            let mut found = 0;
-            let note = &mut |error: &retcd_backup::Error| {
-                found += 1;
-                eprintln!("{error}");
-            };
-            backup.verify(note).await?;
-            damages += found;
-            let spans = backup.spans().await.map_or(0, |spans| spans.len());
-            let state = if found == 0 { "all can be read" } else { "DAMAGED" };
-            let history = backup.catalog.history;
-            let gaps = spans.saturating_sub(1);
-            let bytes = size(i64::try_from(backup.catalog.bytes()).unwrap_or(i64::MAX));
-            let _ = writeln!(text, "cluster {history}: {state}, {gaps} gaps, {bytes}");
-        }
-        Ok(text)
-    })?;
-    write_out(text.as_bytes())?;
-    if damages == 0 {
-        Ok(())
-    } else {
-        Err(Failure::error(&format!("{damages} objects are damaged")))
-    }
 }
 
 fn init(invocation: &Invocation) -> Result<(), Failure> {

@@ -2,14 +2,17 @@
 
 use std::time::{Duration, SystemTime};
 
+use retcd_backup::plan::Location;
 use retcd_backup::restore::{self, Moment, Restored, Work};
-use retcd_backup::{History, Store};
+use retcd_backup::{History, Keys, Manifest, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
+use retcd_conversion::NewCluster;
 use retcd_go_format::{duration, time};
 
-use super::backup::{self, ALLOW_UNENCRYPTED, KEY_FILE, wait_for};
+use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
 use super::restore::{
-    BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, layout, make,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
+    cluster_at, layout, make,
 };
 use crate::file::WorkDir;
 use crate::growth::Growth;
@@ -22,7 +25,7 @@ pub(super) const COMMAND: Command = Command {
         Flag::text("from", "", "location of the backup (the members' --backup-url)").required(),
         KEY_FILE,
         ALLOW_UNENCRYPTED,
-        Flag::text("cluster", "", "cluster ID, if the location has backups of several clusters"),
+        CLUSTER,
         Flag::int_of("to-revision", "0", "revision to restore (default: the newest)"),
         Flag::text(
             "to-time",
@@ -37,6 +40,7 @@ pub(super) const COMMAND: Command = Command {
         PEER_URLS,
         NAME,
         BUMP,
+        ACCEPT_LOSS,
     ],
     ..Command::new("restore", EXTRA, Action::Run(run))
 };
@@ -48,49 +52,129 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = &invocation.flags;
     let moment = moment(invocation)?;
     let keys = backup::keys(invocation)?;
-    let cluster = match flags.text("cluster") {
-        "" => None,
-        name => {
-            Some(name.trim_start_matches("0x").to_lowercase().parse::<History>().map_err(|()| {
-                Failure::bad_args(format!(
-                    "--cluster {name:?} is not a cluster ID; see `etcdutl backup list`"
-                ))
-            })?)
-        }
-    };
+    let only = backup::selected(invocation)?;
+    // Wrong flags fail before the backup is read.
+    cluster_at(invocation, 0, None)?;
     let disk_keys = keys::read(invocation)?;
     let to = layout(invocation)?;
     let work = WorkDir::make(to.data_dir())?;
     let growth = Growth::of("read the backup", work.path(), 0);
-    let restored = wait_for(async {
+    let (restored, revisions) = wait_for(async {
         let store = Store::open(flags.text("from"), false)?;
-        restore::restore(
-            &store,
-            keys.as_ref(),
-            cluster,
-            &moment,
-            Work { dir: work.path(), keys: &disk_keys },
-        )
-        .await
+        let mut location = Location::read(&store, keys.as_ref()).await?;
+        let revisions = UsedRevisions::at(&location);
+        only.map_or(Ok(()), |history| location.select(history))?;
+        backup::warn_of_histories(&location);
+        let work = Work { dir: work.path(), keys: &disk_keys };
+        let restored =
+            restore::restore(&mut location, &moment, flags.bool(ACCEPT_LOSS.name), work).await;
+        backup::warn_of_faults(&location);
+        Ok((restored?, revisions))
     })?;
     drop(growth);
-    let Restored { backend, revision, time_ms, newest_revision } = restored;
-    let made = make(invocation, &to, &*backend, revision, newest_revision, None, &disk_keys)?;
+    let Restored { backend, history, point, is_first_of_revision, shortfall } = restored;
+    if let Some(shortfall) = shortfall {
+        log::warn(&format!("as accepted, data may be lost: {shortfall}"), &[]);
+    }
+    let cluster = cluster_at(invocation, point.revision, None)?;
+    let bumped = match revisions.of_running(invocation, keys.as_ref(), &cluster)? {
+        Some(theirs) if theirs > point.revision => Some(theirs),
+        _ => revisions.next(invocation, point.revision, &cluster),
+    };
+    revisions.warn_if_incomplete(history, &cluster);
+    let (new_revision, id) = make(&to, &*backend, &cluster, bumped, &disk_keys)?;
     drop((backend, work));
+    let (history, revision, time) =
+        (history.to_string(), point.revision.to_string(), format_time(point.time_ms));
     log::info(
         "restored a backup",
         &[
             ("data-dir", &to.data_dir().display().to_string()),
-            ("revision", &revision.to_string()),
-            ("time", &backup::time(time_ms)),
-            ("new-revision", &made.revision.to_string()),
+            ("revision", &revision),
+            ("time", &time),
+            ("new-revision", &new_revision),
+            ("cluster", &history),
+            ("history-id", &id),
         ],
     );
-    if made.members > 1 && moment == Moment::Newest {
-        let revision = revision.to_string();
-        log::info("restore the other members to the same state", &[("--to-revision", &revision)]);
+    if cluster.members.len() > 1 && !matches!(moment, Moment::Revision(_)) {
+        let target = if is_first_of_revision || matches!(moment, Moment::BeforeDelete(_)) {
+            ("--to-revision", &*revision)
+        } else {
+            ("--to-time", &*time)
+        };
+        log::info(
+            "restore the other members to the same state",
+            &[target, ("--cluster", &history)],
+        );
     }
     Ok(())
+}
+
+/// The revisions that clients may have seen in any history at the location.
+struct UsedRevisions {
+    newest: i64,
+    /// Oldest first.
+    manifests: Vec<(History, Manifest)>,
+}
+
+impl UsedRevisions {
+    fn at(location: &Location<'_>) -> Self {
+        let histories = location.histories.iter();
+        let newest = histories.clone().map(|it| it.extent.last.revision).max().unwrap_or(0);
+        let plans = histories.map(|it| &it.plan);
+        let manifests = plans.filter_map(|it| Some((it.name(), it.manifest()?.clone())));
+        UsedRevisions { newest, manifests: manifests.collect() }
+    }
+
+    /// The first revision of a cluster that is restored from `revision`, if that is raised. All
+    /// its hosts must get the same one, although the backup may grow between their restores.
+    fn next(&self, invocation: &Invocation, revision: i64, cluster: &NewCluster) -> Option<i64> {
+        let step = Some(invocation.flags.uint(BUMP.name)).filter(|bump| *bump > 0)?;
+        let newest = self.newest.max(revision);
+        if cluster.members.len() == 1 {
+            return bumped(invocation, newest);
+        }
+        let ahead = newest.abs_diff(revision).div_ceil(step).saturating_mul(step);
+        bumped(invocation, revision.saturating_add_unsigned(ahead))
+    }
+
+    /// The first revision of the other members, if they run already and this one has not started.
+    /// If they are stopped, this is a new attempt on all hosts.
+    fn of_running(
+        &self,
+        invocation: &Invocation,
+        keys: Option<&Keys>,
+        cluster: &NewCluster,
+    ) -> Result<Option<i64>, Failure> {
+        let flags = &invocation.flags;
+        let newest = self.manifests.iter().rfind(|(history, _)| history.cluster_id == cluster.id);
+        let waiting = newest.filter(|(_, it)| it.unstarted.contains(&cluster.own));
+        let Some((history, manifest)) = waiting.filter(|_| flags.uint(BUMP.name) > 0) else {
+            return Ok(None);
+        };
+        log::info("checking whether the other members run", &[("cluster", &history.to_string())]);
+        let runs =
+            async { is_running(&Store::open(flags.text("from"), false)?, keys, *history).await };
+        Ok(wait_for(runs)?.then(|| manifest.history.start_revision()).flatten())
+    }
+
+    /// A late host without a target restores the backup of the cluster that it meant to join.
+    fn warn_if_incomplete(&self, source: History, cluster: &NewCluster) {
+        let manifest = self.manifests.iter().find(|(history, _)| *history == source);
+        let fork =
+            manifest.filter(|(_, it)| !it.unstarted.is_empty()).and_then(|it| it.1.history.fork());
+        if let Some(fork) =
+            fork.filter(|_| cluster.members.len() > 1 && cluster.id != source.cluster_id)
+        {
+            let message = format!(
+                "cluster {source} was restored from revision {} and still lacks a member. This \
+                 restore starts another cluster; to join that one, use the target of its other hosts",
+                fork.revision
+            );
+            log::warn(&message, &[]);
+        }
+    }
 }
 
 fn moment(invocation: &Invocation) -> Result<Moment, Failure> {

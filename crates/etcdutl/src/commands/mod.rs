@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_restore;
+mod backup_verify;
 mod check;
 mod defrag;
 mod export;
@@ -63,7 +64,7 @@ const SNAPSHOT: Command = Command {
 const BACKUP: Command = Command {
     operands: "<subcommand>",
     short: "Manages a continuous backup (etcd --backup-url)",
-    subcommands: &[backup::LIST, backup::VERIFY, backup::INIT],
+    subcommands: &[backup::LIST, backup_verify::COMMAND, backup::INIT],
     ..Command::new("backup", EXTRA, Action::Group)
 };
 

@@ -4,24 +4,27 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, write_out};
-use retcd_conversion::{Recovered, Remains, Way, furthest, read_all, recover};
+use retcd_conversion::{NewCluster, Recovered, Remains, Way, furthest, read_all, recover};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_storage::data_dir::Layout;
 
 use super::restore::{
-    BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, layout, make,
+    ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
+    cluster_at, layout, make,
 };
 use crate::file::{WorkDir, lock_member, path_of, require_exists};
 use crate::growth::Growth;
 use crate::{keys, log};
 
-const ACCEPT_LOSS: Flag =
-    Flag::bool("accept-data-loss", "continue even if entries were lost in damaged files");
+const FENCE: Flag = Flag::bool(
+    "fence",
+    "stop the old cluster's members permanently once they reach the new cluster",
+);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<old data directory>[:<its log directory>]... --data-dir {output dir} [options]",
     short: "Recovers from quorum loss: creates a new cluster from the remaining data directories",
-    flags: &[DATA_DIR, WAL_DIR, INITIAL_CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, ACCEPT_LOSS],
+    flags: &[DATA_DIR, WAL_DIR, INITIAL_CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, ACCEPT_LOSS, FENCE],
     takes_files: true,
     ..Command::new("recover", EXTRA, Action::Run(run))
 };
@@ -76,17 +79,38 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let Recovered { backend, revision, members, .. } = recovered;
     let former = former_member(&remains, &members);
-    let made = make(invocation, &to, &*backend, revision, revision, former, &keys)?;
+    let mut cluster = cluster_at(invocation, revision, former)?;
+    if invocation.flags.bool(FENCE.name) {
+        cluster.fenced_cluster = Some(cluster_to_fence(&remains, &members, &cluster)?);
+    }
+    let (new_revision, id) = make(&to, &*backend, &cluster, bumped(invocation, revision), &keys)?;
+    let own = cluster.members.iter().find(|member| member.id == cluster.own);
     log::info(
         "recovered a cluster",
         &[
             ("data-dir", &to.data_dir().display().to_string()),
             ("revision", &revision.to_string()),
-            ("new-revision", &made.revision.to_string()),
-            ("peer-urls", &made.peer_urls.join(",")),
+            ("new-revision", &new_revision),
+            ("peer-urls", &own.map(|own| own.peer_urls.join(",")).unwrap_or_default()),
+            ("history-id", &id),
         ],
     );
     Ok(())
+}
+
+/// The old cluster's ID. Warns if its members have no address of the new cluster.
+fn cluster_to_fence(remains: &[Remains], old: &[Member], new: &NewCluster) -> Result<u64, Failure> {
+    let ids = remains.iter().find_map(Remains::ids).ok_or_else(|| {
+        Failure::error(&"--fence needs the old cluster's ID, but no directory has a readable log")
+    })?;
+    let is_known = |url| old.iter().any(|member| member.peer_urls.contains(url));
+    if !new.members.iter().flat_map(|member| &member.peer_urls).any(is_known) {
+        log::warn(
+            "--fence has no effect until the new cluster listens at a peer URL of the old cluster",
+            &[],
+        );
+    }
+    Ok(ids.cluster_id)
 }
 
 /// The directory of the log may follow after a colon, unless the colon belongs to the name.

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use retcd_bbolt::trailer;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation};
-use retcd_conversion::{NewCluster, restore};
+use retcd_conversion::{Bump, NewCluster, restore};
 use retcd_net::{InitialCluster, UrlList};
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::cluster::{Member, cluster_id, first_members};
+use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
@@ -38,6 +39,9 @@ pub(super) const BUMP: Flag = Flag::uint_of(
     "how far to raise the revision above any that clients have seen; 0 continues at the restored revision",
 );
 
+pub(super) const ACCEPT_LOSS: Flag =
+    Flag::bool("accept-data-loss", "continue even if entries are missing or damaged");
+
 pub(super) const COMMAND: Command = Command {
     operands: "<filename> --data-dir {output dir} [options]",
     short: "Restores an etcd member snapshot to an etcd directory",
@@ -65,7 +69,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [file] = invocation.args.as_slice() else {
         return Err(Failure::bad_args("snapshot restore requires exactly one argument"));
     };
-    let bump = Some(flags.uint("bump-revision")).filter(|bump| *bump > 0);
+    let bump = Some(flags.uint("bump-revision")).filter(|bump| *bump > 0).map(Bump::By);
     if bump.is_some() != flags.bool("mark-compacted") {
         return Err(Failure::bad_args("--mark-compacted required if --revision-bump > 0"));
     }
@@ -88,7 +92,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
     let growth = Growth::of("restore", &snap_dir, size.in_use_bytes);
-    restore(&*snapshot.backend, &to, &new_cluster, bump, &keys)
+    let history = restore(&*snapshot.backend, &to, &new_cluster, bump, &keys)
         .map_err(|error| Failure::error(&error))?;
     drop(growth);
     for member in &new_cluster.members {
@@ -101,7 +105,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             ],
         );
     }
-    log::info("restored snapshot", &fields);
+    let id = id_text(&history);
+    log::info("restored snapshot", &[&fields[..], &[("history-id", &id)]].concat());
     Ok(())
 }
 
@@ -129,42 +134,44 @@ fn new_cluster(
     let named = cluster.members().map(|(name, urls)| (name, urls.to_strings()));
     let members = first_members(named, token);
     let own = members.iter().find(|member| member.name == name).map_or(0, |member| member.id);
-    Ok(NewCluster { id: cluster_id(&members), members, own })
+    Ok(NewCluster { id: cluster_id(&members), members, own, fenced_cluster: None })
 }
 
-/// A data directory that was made.
-pub(super) struct Made {
-    /// At which clients go on.
-    pub(super) revision: i64,
-    pub(super) members: usize,
-    pub(super) peer_urls: Vec<String>,
-}
-
-/// Makes the data directory from a state at `revision`. `newest_revision`: the highest one that clients may have seen. `former`:
-/// see [`new_cluster`].
-pub(super) fn make(
+/// The new cluster of `restore` and `recover`, for a state at `revision`. `former`: see
+/// [`new_cluster`].
+pub(super) fn cluster_at(
     invocation: &Invocation,
+    revision: i64,
+    former: Option<&Member>,
+) -> Result<NewCluster, Failure> {
+    // This also keeps members of older releases apart if they were restored to different revisions.
+    let token = format!("{}@{revision}", invocation.flags.text(TOKEN.name));
+    new_cluster(invocation, &token, former)
+}
+
+/// The first revision of the new cluster, if `--bump-revision` raises it above `newest`.
+pub(super) fn bumped(invocation: &Invocation, newest: i64) -> Option<i64> {
+    let bump = invocation.flags.uint(BUMP.name);
+    (bump > 0).then(|| newest.saturating_add_unsigned(bump))
+}
+
+/// Makes the data directory. Returns its first revision and its history ID, for the log.
+pub(super) fn make(
     to: &Layout,
     state: &dyn Backend,
-    revision: i64,
-    newest_revision: i64,
-    former: Option<&Member>,
+    cluster: &NewCluster,
+    bumped: Option<i64>,
     keys: &Keys,
-) -> Result<Made, Failure> {
-    // Members that were made from different states must not find together.
-    let token = format!("{}@{revision}", invocation.flags.text(TOKEN.name));
-    let new_cluster = new_cluster(invocation, &token, former)?;
-    let bump = match invocation.flags.uint(BUMP.name) {
-        0 => None,
-        bump => Some(bump.saturating_add_signed(newest_revision - revision)),
-    };
+) -> Result<(String, String), Failure> {
     let size = state.size().map_err(|error| Failure::error(&error))?;
     let _growth = Growth::of("restore", &to.snap_dir(), size.in_use_bytes);
-    restore(state, to, &new_cluster, bump, keys).map_err(|error| Failure::error(&error))?;
-    let revision = revision.saturating_add_unsigned(bump.unwrap_or_default());
-    let own = new_cluster.members.iter().filter(|member| member.id == new_cluster.own);
-    let peer_urls = own.flat_map(|member| member.peer_urls.clone()).collect();
-    Ok(Made { revision, members: new_cluster.members.len(), peer_urls })
+    let history = restore(state, to, cluster, bumped.map(Bump::To), keys);
+    let history = history.map_err(|error| Failure::error(&error))?;
+    Ok((history.start_revision().unwrap_or_default().to_string(), id_text(&history)))
+}
+
+fn id_text(history: &HistoryRecord) -> String {
+    history.id().map(|id| id.to_string()).unwrap_or_default()
 }
 
 pub(super) fn layout(invocation: &Invocation) -> Result<Layout, Failure> {

@@ -11,6 +11,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_state_machine::cluster::{Member as ClusterMember, Vacancy};
+use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 use tokio::sync::Notify;
@@ -121,6 +122,14 @@ impl Inbox for Recorder {
     fn peer_died(&self, id: u64) {
         self.with(|state| state.died.push(id));
     }
+
+    fn history(&self) -> HistoryRecord {
+        HistoryRecord::default()
+    }
+
+    fn history_refused(&self) {}
+
+    fn local_fenced(&self, _: &str) {}
 
     fn local_removed(&self) {
         self.with(|state| state.local_removals += 1);

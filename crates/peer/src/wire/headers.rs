@@ -75,6 +75,9 @@ pub enum Mismatch {
     Version,
     #[error("cluster ID mismatch")]
     ClusterId,
+    /// A retcd extension.
+    #[error("history mismatch")]
+    History,
 }
 
 /// Why requests of a former member are refused.
@@ -86,7 +89,9 @@ impl Mismatch {
     /// The reason in the body of a 412.
     pub fn from_text(text: &str) -> Option<Self> {
         let text = text.strip_suffix('\n').unwrap_or(text);
-        [Self::Version, Self::ClusterId].into_iter().find(|reason| reason.to_string() == text)
+        [Self::Version, Self::ClusterId, Self::History]
+            .into_iter()
+            .find(|reason| reason.to_string() == text)
     }
 }
 

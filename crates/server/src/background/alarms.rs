@@ -1,4 +1,4 @@
-//! Alarms of removed members, which can no longer disarm them.
+//! Alarms of members that were removed, or replaced by a restore, and can no longer disarm them.
 //!
 //! CORRUPT is disarmed at once: the corrupt data left with the member. NOSPACE stays, since the others store the same keys, until
 //! [`space`](super::space) finds free space. An alarm for member 0 blames no particular member, so only an operator may disarm it.
@@ -15,7 +15,14 @@ use crate::node::{LocalMember, Proposer, Request, Status};
 pub(super) fn of_removed_members(status: &Status, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
     let may_disarm = !status.is_learner() && status.kind() == MemberKind::Full;
-    alarms.retain(|alarm| may_disarm && reader.removed_members().contains(&alarm.member_id));
+    // A restored CORRUPT alarm stays: the data may be that of the corrupt member.
+    let is_removed = |alarm: &pb::AlarmMember| {
+        let id = alarm.member_id;
+        let is_restored = alarm.alarm() == pb::AlarmType::Nospace
+            && reader.history_record().has_restored_alarm(id);
+        reader.removed_members().contains(&id) || is_restored && reader.member(id).is_none()
+    };
+    alarms.retain(|alarm| may_disarm && is_removed(alarm));
     alarms
 }
 

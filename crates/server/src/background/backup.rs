@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use retcd_api::retcdpb::BackupState;
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
-use retcd_backup::{BackupLocation, Error, Keys, Logged, Tail};
+use retcd_backup::{BackupLocation, Error, Keys, Logged, Manifest, Position, Proof, Tail};
 use retcd_config::{self as config, Config};
 use retcd_peer::Chunks;
 use retcd_ports::runtime;
+use retcd_state_machine::state_hash::StateHash;
 use retcd_state_machine::{DurableState, Reader};
 use retcd_storage_thread::{Destination, Export};
 use retcd_telemetry::metrics::Metrics;
@@ -178,6 +179,28 @@ impl writer::Member for Member {
         // Read after the export, so both are upper bounds for the exported state.
         let (revision, time_ms) = (self.reader.revision(), writer::now_ms());
         Ok(Snapshot { index, term, revision, time_ms, file: Box::pin(File(chunks)) })
+    }
+
+    fn manifest(&self) -> Manifest {
+        let history = self.reader.history_record();
+        let unstarted = self.reader.members().into_iter().filter(|it| !it.is_published());
+        let writer = self.config.initial_advertise_peer_urls.to_strings().join(",");
+        Manifest { history, writer, unstarted: unstarted.map(|member| member.id).collect() }
+    }
+
+    fn key_count(&self) -> u64 {
+        self.reader.census().live_versions
+    }
+
+    fn database_bytes(&self) -> u64 {
+        self.reader.size().in_use_bytes + self.reader.pending_bytes() as u64
+    }
+
+    async fn hash(&self) -> Result<Proof, Error> {
+        let hashed = self.node.database.exporter().hash().await;
+        let (DurableState { term, index, .. }, StateHash { revision, hash }) =
+            hashed.map_err(|error| Error::Source(error.message().to_owned()))?;
+        Ok(Proof { position: Position { term, index }, revision, hash })
     }
 
     fn memory(&self) -> Memory {

@@ -7,6 +7,7 @@ mod clock;
 mod compactor;
 mod corruption;
 mod divergence;
+mod history_mark;
 mod leases;
 mod member_repair;
 mod publish;

@@ -40,9 +40,8 @@ pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
     let client_urls = node.local.profile().client_urls.clone();
     let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
     propose_attributes(
-        &node.local,
-        &node.status,
-        &node.proposer,
+        node,
+        reader,
         config,
         &levels_to_publish(&node.local, &node.reads, reader, config).await,
         None,
@@ -90,9 +89,8 @@ pub(crate) async fn publish_backup_copy(
     is_mounted: bool,
 ) {
     propose_attributes(
-        &node.local,
-        &node.status,
-        &node.proposer,
+        node,
+        reader,
         config,
         &levels_to_publish(&node.local, &node.reads, reader, config).await,
         Some(is_mounted),
@@ -130,8 +128,7 @@ pub(crate) async fn keep_rules_published(node: &Node, reader: &Reader, config: &
         if reader.member(node.local.member_id()).is_some() {
             let missing =
                 reader.missing_rules_levels(node.local.member_id(), own_level(reader, config));
-            propose_attributes(&node.local, &node.status, &node.proposer, config, &missing, None)
-                .await;
+            propose_attributes(node, reader, config, &missing, None).await;
         }
     }
 }
@@ -139,13 +136,13 @@ pub(crate) async fn keep_rules_published(node: &Node, reader: &Reader, config: &
 /// Proposes this member's attributes once per feature level. `mounted_backup` is set if the backup has a copy, and tells
 /// whether its directory is a mount point.
 async fn propose_attributes(
-    local: &LocalMember,
-    status: &Status,
-    proposer: &Proposer,
+    node: &Node,
+    reader: &Reader,
     config: &Config,
     rules_levels: &[u32],
     mounted_backup: Option<bool>,
 ) {
+    let Node { local, status, proposer, .. } = node;
     let backup = config.backup.as_ref().map(|backup| membershippb::BackupPlace {
         location: backup.location.clone(),
         is_encrypted: backup.key_file.is_some(),
@@ -163,13 +160,9 @@ async fn propose_attributes(
             backup: backup.clone(),
             is_arbiter: !local.profile().holds_keys,
         };
-        propose_until_done(
-            status,
-            proposer,
-            Request::ClusterMemberAttrSet,
-            &publish.encode_to_vec(),
-        )
-        .await;
+        let mut message = publish.encode_to_vec();
+        reader.history_record().declare(config.learners_max(), &mut message);
+        propose_until_done(status, proposer, Request::ClusterMemberAttrSet, &message).await;
     }
 }
 

@@ -12,7 +12,8 @@ use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
 use super::{
-    alarms, arbiter, clock, corruption, divergence, leases, member_repair, shadow, space, versions,
+    alarms, arbiter, clock, corruption, divergence, history_mark, leases, member_repair, shadow,
+    space, versions,
 };
 use crate::node::{Failures, Node};
 
@@ -36,6 +37,7 @@ pub(crate) fn start(
             config.election_ticks(),
         ));
     }
+    tasks.until_stop(history_mark::write(node.clone(), reader.clone()));
     let writes_checkpoints = config.feature_gates.is_enabled(Gate::LeaseCheckpoint);
     let expiry = leases::expire_leases(
         node.local.clone(),

@@ -148,7 +148,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
     }
 
     fn member_published(&mut self) {
-        self.node.membership.publications_changed.notify_one();
+        self.node.membership.note_publication();
     }
 
     fn log_written(&mut self, write: LogWrite<'_>) {
@@ -184,7 +184,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         );
         if is_done {
             self.node.status.database_installed.notify_waiters();
-            self.node.membership.publications_changed.notify_one();
+            self.node.membership.note_publication();
         }
     }
 }

@@ -38,17 +38,25 @@ impl Failures {
 
     /// Halts the member, and writes a damage note if it is to be replaced. Returns the error for the call that hit the failure.
     pub(crate) fn fail(&self, failure: &Failure) -> RpcError {
+        self.report(failure.to_string(), failure.is_damage);
+        RpcError::Stopped
+    }
+
+    /// Halts a member that must not serve, although its files are intact.
+    pub(super) fn stop(&self, reason: String) {
+        self.report(reason, false);
+    }
+
+    fn report(&self, reason: String, is_damage: bool) {
         // Only the first failure is reported, because it may have caused the later ones. Other callers block here.
         self.failed.get_or_init(|| {
             self.storage.abandon();
-            let reason = failure.to_string();
-            let is_noted = failure.is_damage && self.damage().leave_note(&reason);
+            let is_noted = is_damage && self.damage().leave_note(&reason);
             let failed = Failed { reason, is_noted };
             (self.lifeline.report_failure)(failed.clone());
             failed
         });
         self.lifeline.halt.cancel();
-        RpcError::Stopped
     }
 
     /// Fires when the member must stop immediately.

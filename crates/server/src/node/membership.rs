@@ -65,6 +65,7 @@ impl Membership {
         let members = self.reader.members();
         self.add_peers(&members);
         self.log_changes(members);
+        self.network.note_history_change();
         let removed = self.reader.removed_members();
         let mut peers = self.peers.lock();
         for id in removed.iter().filter(|id| peers.remove(id).is_some()) {
@@ -140,6 +141,12 @@ impl Membership {
     /// Fires when this member was removed from the cluster.
     pub(crate) fn removal(&self) -> &CancellationToken {
         &self.is_removed
+    }
+
+    /// A publication was applied, or a database installed.
+    pub(super) fn note_publication(&self) {
+        self.publications_changed.notify_one();
+        self.network.note_history_change();
     }
 
     /// Completes when the members' published attributes may have changed since the last call. Only one task may wait.

@@ -45,6 +45,7 @@ mod leadership;
 mod local_member;
 pub(crate) mod mailbox;
 mod membership;
+mod other_history;
 mod parked_runtime;
 pub(crate) mod peers;
 pub(crate) mod proposals;

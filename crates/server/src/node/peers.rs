@@ -6,6 +6,7 @@
 
 use retcd_api::raftpb::Message;
 use retcd_peer::Inbox;
+use retcd_state_machine::history::HistoryRecord;
 
 use super::environment::ServerEnvironment;
 use super::handle::Node;
@@ -18,8 +19,12 @@ pub(crate) struct NodeInbox {
 impl Inbox for NodeInbox {
     fn step(&self, message: Message) {
         let accepts_entries = || self.node.database.accepts_entries();
-        if let Err(error) = self.node.replica.step(message, accepts_entries) {
-            tracing::debug!(%error, "dropped a Raft message");
+        match self.node.replica.step(message, accepts_entries) {
+            Ok(()) => {}
+            Err(error @ retcd_consensus::Error::Diverged { .. }) => {
+                self.node.stop_for_history(&error.to_string());
+            }
+            Err(error) => tracing::debug!(%error, "dropped a Raft message"),
         }
     }
 
@@ -56,5 +61,17 @@ impl Inbox for NodeInbox {
 
     fn local_removed(&self) {
         self.node.membership.note_removal();
+    }
+
+    fn history(&self) -> HistoryRecord {
+        self.node.reader.history_record()
+    }
+
+    fn history_refused(&self) {
+        self.node.stop_if_outnumbered();
+    }
+
+    fn local_fenced(&self, by: &str) {
+        self.node.stop_as_fenced(by);
     }
 }

@@ -93,6 +93,7 @@ impl Member {
             cluster_id = %format!("{:x}", ids.cluster),
             local_member_id = %format!("{:x}", ids.member),
             commit_index = raft.commit_index(),
+            history_id = machine.reader().history_record().id().map(tracing::field::display),
             "{}",
             if is_new { "starting local member" } else { "restarting local member" }
         );
@@ -141,6 +142,9 @@ impl Member {
         );
         let applied = Position { term: machine.applied_term(), index: machine.applied_index() };
         let tail = config.backup.is_some().then(|| Arc::new(Tail::new(applied, reader.revision())));
+        if let Some(tail) = &tail {
+            tail.set_logged_before_start(raft.last_index());
+        }
         let node = Node::new(
             ids,
             settings,

@@ -38,6 +38,7 @@ pub(super) fn current(services: &Services) -> Vec<String> {
         conditions.push(format!("a restart of this member would fail: {problem}"));
     }
     conditions.extend(node.local.shadow().and_then(|shadow| shadow.problem()));
+    conditions.extend(node.history_problem());
     let stalls = |it: DiskProblem| {
         format!("{}; check whether its volume is frozen or hangs", it.description())
     };

@@ -34,6 +34,13 @@ pub enum Error {
         .0.display()
     )]
     Leftovers(PathBuf),
+    #[error(
+        "the log in {} belongs to another history than the database {}, which has {history}: use the \
+         WAL directory that was created with the database, or restore again with --wal-dir",
+        dir.display(),
+        database.display()
+    )]
+    OtherHistory { dir: PathBuf, database: PathBuf, history: String },
     #[error("listen for peers: {0}")]
     Listen(#[source] std::io::Error),
     #[error(transparent)]

@@ -7,7 +7,8 @@ use retcd_api::{etcdserverpb, walpb};
 use retcd_consensus::InitialState;
 use retcd_peer::Ids;
 use retcd_state_machine::cluster::Member;
-use retcd_storage::wal::{self, Wal};
+use retcd_state_machine::history::HistoryRecord;
+use retcd_storage::wal::{self, Wal, history_mark};
 
 use super::error::Error;
 use crate::context::StartContext;
@@ -54,5 +55,7 @@ pub(super) fn create_log(
 ) -> Result<Wal, wal::Error> {
     let metadata = etcdserverpb::Metadata { node_id: ids.member, cluster_id: ids.cluster };
     let fs = context.log_fs();
+    // The directory may have the mark of a log that was deleted.
+    history_mark::write(&*fs, dir, &HistoryRecord::default())?;
     Wal::create(fs, dir, &metadata.encode_to_vec(), context.log_options())
 }

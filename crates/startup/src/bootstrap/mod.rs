@@ -16,6 +16,7 @@ mod checks;
 mod error;
 mod existing_cluster;
 mod forced_cluster;
+mod history;
 mod initial_cluster;
 mod log;
 mod new_cluster;

@@ -15,6 +15,7 @@ use super::checks::{check_pin, refuse_old_members};
 use super::error::Error;
 use super::existing_cluster::{Joined, find_running_cluster};
 use super::forced_cluster::{Database, force_new_cluster};
+use super::history::check_history;
 use super::initial_cluster::{FirstMembers, with_members};
 use super::log::{Start, ids_of};
 use crate::context::StartContext;
@@ -33,6 +34,9 @@ pub(super) fn restart(
         context.block_on(refuse_old_members(&old_members, config, context.dialer))?;
     }
     let applied = applied_index(layout, context.keys);
+    if applied > 0 {
+        check_history(layout, context.keys)?;
+    }
     // `--force-new-cluster` needs all entries to find the members that it must remove.
     let forgotten = if config.force_new_cluster { 0 } else { applied };
     let options = wal::Options { applied_index: forgotten, ..context.log_options() };

@@ -39,6 +39,7 @@ mod encrypted;
 mod end_mark;
 mod error;
 mod excerpt;
+pub mod history_mark;
 mod preparation;
 mod reader;
 mod record;

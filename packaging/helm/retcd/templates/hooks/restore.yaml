@@ -55,6 +55,9 @@ spec:
             {{- else }}
             - restore
             - {{ printf "--from=%s" $source | quote }}
+            {{- if $restore.acceptDataLoss }}
+            - --accept-data-loss
+            {{- end }}
             {{- range $key := list "toRevision" "toTime" "beforeDelete" "cluster" }}
             {{- with include "retcd.text" (get $restore $key) }}
             - {{ printf "--%s=%s" (kebabcase $key) . | quote }}

@@ -199,7 +199,8 @@ async fn a_backup_goes_on_after_a_restart_but_not_with_a_new_cluster() {
 
     cluster.kill(slot);
     std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
-    recreate(&cluster, &["restore", "--from", &location, key[0], key[1]]);
+    let (newest, _) = &ends(&location, &key)[1];
+    recreate(&cluster, &["restore", "--from", &location, "--cluster", newest, key[0], key[1]]);
     start_all(&mut cluster).await;
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let kvs = KvClient::new(cluster.channel(slot)).range(all).await.unwrap().into_inner().kvs;

@@ -22,6 +22,7 @@ mod gateway_http;
 mod gateway_watch;
 mod grpc_proxy;
 mod healing;
+mod histories;
 mod hosts;
 mod installations;
 mod joining;

@@ -2,7 +2,7 @@
 //! while clients read and write.
 //!
 //! `tests/data` has one data dir of each format of stored data, made by a release that wrote it, with the answers that this
-//! release gave. The second test needs the programs of the last release.
+//! release gave. It also has backups. The last test needs the programs of the last release.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,6 +33,34 @@ fn data_of_every_format_opens_whole() {
         let answered: String = questions.map(|line| answer(&tool, &member, line)).collect();
         assert_eq!(answered, expected, "{}", path.display());
         tool.expect(&["put", "written", "by this release"]);
+    }
+}
+
+/// In both backups a third learner was refused, and concurrent puts met a limit of one key. A
+/// replay that accepts the learner enforces no limit. Only the newer backup has a hash.
+#[test]
+fn backups_of_every_format_are_restored_exactly() {
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
+    for (release, has_hash) in [("0.2.2", false), ("0.2.3", true)] {
+        let member = Member::start_on(&server_binary(), &[], |dir| {
+            let succeeds =
+                |command: &mut Command| command.current_dir(dir).status().unwrap().success();
+            let etcdutl =
+                |args: &str| succeeds(Command::new(binary("etcdutl")).args(args.split(' ')));
+            let archive = kept.join(format!("backup-{release}.tar.gz"));
+            assert!(succeeds(Command::new("tar").arg("-xzf").arg(archive)));
+            assert!(etcdutl("backup verify backup"));
+            assert_eq!(etcdutl("backup verify backup --restore"), has_hash);
+            assert!(etcdutl("restore --from backup --data-dir data"));
+        });
+        let tool = Tool::new(&binary("etcdctl"), &member.endpoint());
+        let output = |args: &[&str]| String::from_utf8(tool.run(args).stdout).unwrap();
+        let keys = output(&["get", "", "--prefix", "--keys-only"]);
+        let counts = ["copied/", "logged/", "team/"].map(|prefix| keys.matches(prefix).count());
+        assert_eq!(counts, [2, 2, 1], "{release}: {keys}");
+        assert_eq!(output(&["user", "list"]), "app\n");
+        assert!(output(&["lease", "list"]).starts_with("found 1 leases"));
+        assert!(output(&["limit", "list"]).contains("team/"));
     }
 }
 

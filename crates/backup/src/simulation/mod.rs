@@ -2,28 +2,29 @@
 //!
 //! `SEEDS` sets how many sequences of faults are tried (6 when not given).
 
+mod clones;
+mod faulty_store;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use object_store::memory::InMemory;
-use object_store::path::Path;
-use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
-    ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result as StoreResult,
-};
+use object_store::{GetOptions, ObjectStore};
 use parking_lot::Mutex;
 use retcd_api::raftpb::Entry;
+use retcd_state_machine::history::HistoryRecord;
 use retcd_testkit::fixture::Numbers;
 use tokio::task::JoinHandle;
-use tokio_stream::{Stream, StreamExt};
+use tokio_stream::StreamExt;
 
-use crate::restore::Backup;
+use self::faulty_store::{Faults, FaultyStore};
+use crate::plan::{Location, Start, Target};
 use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer, now_ms};
 use crate::{
-    BackupLocation, Catalog, Error, History, Keys, LogReader, Logged, Store, Tail, copy, place,
+    BackupLocation, Catalog, Error, History, Keys, Logged, Manifest, Position, Proof, Store, Tail,
+    copy, place,
 };
 
 const CLUSTER_ID: u64 = 0xabc;
@@ -32,140 +33,13 @@ const LOG_ENTRIES: usize = 20;
 const HOUR: Duration = Duration::from_secs(3600);
 const MINUTE: Duration = Duration::from_secs(60);
 
-type BoxStream<T> = std::pin::Pin<Box<dyn Stream<Item = T> + Send>>;
-
-/// What the store does wrong.
-#[derive(Debug, Default, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "any of them may be true")]
-struct Faults {
-    /// Parts of names that it refuses to write.
-    refuses: Vec<&'static str>,
-    keeps_nothing: bool,
-    deletes_nothing: bool,
-    is_away: bool,
-    never_answers: bool,
-    /// How long a write takes. As in a file system, the object's directory can be seen meanwhile.
-    write_time: Duration,
-}
-
-#[derive(Debug, Default)]
-struct Disk {
-    objects: InMemory,
-    faults: Faults,
-    refused_puts: usize,
-    refused_deletes: usize,
-}
-
-/// A store of a test. Clones share it.
-#[derive(Debug, Default, Clone)]
-struct FaultyStore(Arc<Mutex<Disk>>);
-
-impl fmt::Display for FaultyStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a store of a test")
-    }
-}
-
-fn refusal() -> object_store::Error {
-    object_store::Error::Generic { store: "test", source: "403 AccessDenied".into() }
-}
-
-impl FaultyStore {
-    /// What is in it, unless nobody can reach it.
-    fn objects(&self) -> StoreResult<InMemory> {
-        let disk = self.0.lock();
-        if disk.faults.is_away { Err(refusal()) } else { Ok(disk.objects.clone()) }
-    }
-
-    fn has(&self, faults: Faults) {
-        self.0.lock().faults = faults;
-    }
-
-    fn copy_of_all(&self) -> InMemory {
-        self.0.lock().objects.fork()
-    }
-
-    fn replace_by(&self, objects: InMemory) {
-        self.0.lock().objects = objects;
-    }
-}
-
-#[async_trait::async_trait]
-impl ObjectStore for FaultyStore {
-    async fn put_opts(
-        &self,
-        location: &Path,
-        payload: PutPayload,
-        options: PutOptions,
-    ) -> StoreResult<PutResult> {
-        let objects = self.objects()?;
-        if self.0.lock().faults.never_answers {
-            std::future::pending::<()>().await;
-        }
-        let keeps_nothing = {
-            let mut disk = self.0.lock();
-            if disk.faults.refuses.iter().any(|part| location.as_ref().contains(part)) {
-                disk.refused_puts += 1;
-                return Err(refusal());
-            }
-            disk.faults.keeps_nothing
-        };
-        let objects = if keeps_nothing { InMemory::new() } else { objects };
-        let write_time = self.0.lock().faults.write_time;
-        if !write_time.is_zero() {
-            let history = location.parts().next().unwrap();
-            let unfinished = Path::default().join(history).join("unfinished");
-            objects.put(&unfinished, PutPayload::new()).await?;
-            tokio::time::sleep(write_time).await;
-            objects.delete(&unfinished).await?;
-        }
-        objects.put_opts(location, payload, options).await
-    }
-
-    async fn put_multipart_opts(
-        &self,
-        _: &Path,
-        _: PutMultipartOptions,
-    ) -> StoreResult<Box<dyn MultipartUpload>> {
-        Err(refusal())
-    }
-
-    async fn get_opts(&self, location: &Path, options: GetOptions) -> StoreResult<GetResult> {
-        self.objects()?.get_opts(location, options).await
-    }
-
-    fn delete_stream(
-        &self,
-        locations: BoxStream<StoreResult<Path>>,
-    ) -> BoxStream<StoreResult<Path>> {
-        let mut disk = self.0.lock();
-        if disk.faults.deletes_nothing || disk.faults.is_away {
-            disk.refused_deletes += 1;
-            return Box::pin(locations.map(|_| Err(refusal())));
-        }
-        disk.objects.delete_stream(locations)
-    }
-
-    fn list(&self, prefix: Option<&Path>) -> BoxStream<StoreResult<ObjectMeta>> {
-        match self.objects() {
-            Ok(objects) => objects.list(prefix),
-            Err(error) => Box::pin(tokio_stream::once(Err(error))),
-        }
-    }
-
-    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> StoreResult<ListResult> {
-        self.objects()?.list_with_delimiter(prefix).await
-    }
-
-    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> StoreResult<()> {
-        Err(refusal())
-    }
-}
-
 /// What the members have in common.
 #[derive(Default)]
 struct Shared {
     log: Vec<Entry>,
+    history: HistoryRecord,
+    /// Part of each request, so that the requests of clones differ.
+    name: &'static str,
     term: u64,
     leader: u64,
     tails: BTreeMap<u64, Arc<Tail>>,
@@ -177,6 +51,24 @@ struct Shared {
     snapshots: usize,
     has_no_quorum: bool,
     cannot_copy: bool,
+}
+
+impl Shared {
+    fn append(&mut self) -> Entry {
+        let index = self.log.len() as u64 + 1;
+        let data = format!("request {index}{}", self.name).into();
+        let entry = Entry { term: self.term, index, data, ..Entry::default() };
+        self.log.push(entry.clone());
+        for tail in self.tails.values() {
+            tail.push(std::slice::from_ref(&entry), i64::try_from(index).unwrap(), now_ms());
+        }
+        entry
+    }
+
+    fn publish(&mut self) {
+        let entry = self.append();
+        self.history.add_publication(&entry);
+    }
 }
 
 struct FakeMember {
@@ -217,6 +109,27 @@ impl Member for FakeMember {
         })
     }
 
+    async fn hash(&self) -> Result<Proof, Error> {
+        let position = self.shared.lock().tails[&self.id].last();
+        Ok(Proof { position, revision: 0, hash: 0 })
+    }
+
+    fn manifest(&self) -> Manifest {
+        let shared = self.shared.lock();
+        Manifest {
+            history: shared.history.clone().at(shared.log.len() as u64),
+            ..Manifest::default()
+        }
+    }
+
+    fn key_count(&self) -> u64 {
+        0
+    }
+
+    fn database_bytes(&self) -> u64 {
+        1 << 30
+    }
+
     fn memory(&self) -> Memory {
         let shared = self.shared.lock();
         Memory {
@@ -230,6 +143,7 @@ impl Member for FakeMember {
     async fn remember_copy(&self, is_mounted: bool) {
         let mut shared = self.shared.lock();
         shared.has_copy = true;
+        shared.publish();
         if is_mounted {
             shared.mounted.insert(self.id);
         }
@@ -279,7 +193,7 @@ impl Cluster {
         let tail = {
             let mut shared = self.shared.lock();
             let last = shared.log.last().cloned().unwrap_or_default();
-            let applied = crate::Position { term: last.term, index: last.index };
+            let applied = Position { term: last.term, index: last.index };
             let tail = Arc::new(Tail::new(applied, i64::try_from(last.index).unwrap()));
             shared.tails.insert(id, tail.clone());
             shared.published.insert(id, !key_numbers.is_empty());
@@ -327,15 +241,7 @@ impl Cluster {
     }
 
     fn put(&self) {
-        let mut shared = self.shared.lock();
-        let index = shared.log.len() as u64 + 1;
-        let term = shared.term;
-        let data = format!("request {index}").into();
-        let entry = Entry { term, index, data, ..Entry::default() };
-        shared.log.push(entry.clone());
-        for tail in shared.tails.values() {
-            tail.push(std::slice::from_ref(&entry), i64::try_from(index).unwrap(), now_ms());
-        }
+        self.shared.lock().append();
     }
 
     /// Lets time pass, with a put every so often.
@@ -366,29 +272,27 @@ impl Cluster {
     /// The last entry that a restore would have. Reads everything on the way to it.
     async fn restorable(&self, keys: Option<&Keys>) -> Result<u64, Error> {
         let store = self.store();
-        let mut all = Backup::all(&store, keys).await?;
-        all.sort_by_key(|backup| backup.catalog.history);
-        let newest = all.pop().unwrap().catalog;
-        let best = newest.copies.iter().max_by_key(|copy| newest.reach(copy.position())).unwrap();
+        let own = FakeMember { id: 1, shared: self.shared.clone() }.manifest().history;
+        let plans = Location::read(&store, keys).await?.histories.into_iter().map(|it| it.plan);
+        let plans = plans.filter(|plan| plan.record().is_none_or(|it| it.conflict(&own).is_none()));
+        let mut plan = plans.max_by_key(crate::plan::Plan::name).unwrap();
+        let Some(Start::Copy(best)) = plan.start_for(Target::Newest) else { panic!("no copy") };
         let mut file = Vec::new();
         let take = &mut |part| {
             file.extend::<Vec<u8>>(part);
             Ok(())
         };
-        copy::read_parts(&store, keys, newest.history, best, take).await?;
+        copy::read_parts(&store, keys, plan.name(), &best, take).await?;
         assert_eq!(file, best.position().index.to_string().repeat(100).into_bytes());
-        let mut log = LogReader::new(&store, keys, newest.clone(), best.position());
-        let mut last = best.position().index;
-        while let Some(batches) = log.next().await? {
+        let mut last = best.position();
+        while let Some(batches) = plan.batches_after(last).await? {
             for entry in batches.iter().flat_map(|batch| &batch.entries) {
-                last += 1;
-                assert_eq!(
-                    (entry.index, &*entry.data),
-                    (last, format!("request {last}").as_bytes())
-                );
+                assert_eq!(*entry, self.shared.lock().log[usize::try_from(last.index).unwrap()]);
+                last = Position { term: entry.term, index: entry.index };
             }
         }
-        Ok(last)
+        assert!(!plan.is_short());
+        Ok(last.index)
     }
 
     async fn expect_whole(&self, keys: Option<&Keys>) {
@@ -448,6 +352,24 @@ fn what_a_store_has_lost_is_replaced_at_once() {
             cluster.expect_whole(None).await;
         }
     });
+}
+
+#[test]
+fn a_copy_that_has_lost_an_object_is_replaced() {
+    for object in ["000000", copy::COMPLETE] {
+        simulate(async {
+            let mut cluster = Cluster::new();
+            cluster.start(1, &[]).await;
+            cluster.run(MINUTE / 2, Duration::from_secs(5)).await;
+            let (store, history) =
+                (cluster.store(), History { cluster_id: CLUSTER_ID, earlier: 0 });
+            let copy = Catalog::read(&store, history).await.unwrap().copies[0].name;
+            store.remove(&format!("{history}/copies/{copy}/{object}")).await.unwrap();
+            cluster.run(MINUTE * 5, Duration::from_secs(5)).await;
+            assert_eq!((cluster.problem(1), cluster.snapshots()), (None, 2));
+            cluster.expect_whole(None).await;
+        });
+    }
 }
 
 #[test]
@@ -539,7 +461,7 @@ fn a_leader_without_the_key_does_not_begin_the_first_backup() {
         let mut cluster = Cluster::new();
         // The others are members, but have not said yet that they have a key.
         for id in 2..=3 {
-            let tail = Arc::new(Tail::new(crate::Position::default(), 1));
+            let tail = Arc::new(Tail::new(Position::default(), 1));
             cluster.shared.lock().tails.insert(id, tail);
         }
         cluster.start(1, &[]).await;
@@ -630,7 +552,9 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
         let (store, history) = (cluster.store(), History { cluster_id: CLUSTER_ID, earlier: 1 });
         let member = FakeMember { id: 1, shared: cluster.shared.clone() };
         let snapshot = member.snapshot().await.unwrap();
-        copy::write(&store, None, history, snapshot, &false.into()).await.unwrap();
+        copy::write(&store, None, history, snapshot, &Manifest::default(), &false.into())
+            .await
+            .unwrap();
         let unencrypted = cluster.unencrypted().await;
         cluster.start(1, &[]).await;
         cluster.run(MINUTE, Duration::from_secs(1)).await;
@@ -717,9 +641,9 @@ fn an_unencrypted_backup_is_followed_by_an_encrypted_one() {
         assert!(added <= 1, "{added} objects of the last moment before the change");
         // What was before can be restored by who wants that.
         let store = cluster.store();
-        assert_eq!(Backup::all(&store, key.as_deref()).await.unwrap().len(), 1);
+        assert_eq!(Location::read(&store, key.as_deref()).await.unwrap().histories.len(), 1);
         let both = Keys::new(&[[1; 32]]).unwrap().allow_unencrypted();
-        assert_eq!(Backup::all(&store, Some(&both)).await.unwrap().len(), 2);
+        assert_eq!(Location::read(&store, Some(&both)).await.unwrap().histories.len(), 2);
     });
 }
 
@@ -854,8 +778,13 @@ fn after_any_sequence_of_faults_the_backup_becomes_whole() {
             let keys = keys(&all);
             cluster.expect_whole(keys.as_deref()).await;
             let store = cluster.store();
-            for backup in Backup::all(&store, keys.as_deref()).await.unwrap() {
-                backup.verify(&mut |error| panic!("seed {seed}: {error}")).await.unwrap();
+            for mut history in Location::read(&store, keys.as_deref()).await.unwrap().histories {
+                history.verify().await.unwrap();
+                assert!(
+                    history.plan.faults().is_empty(),
+                    "seed {seed}: {:?}",
+                    history.plan.faults()
+                );
             }
         });
     }

@@ -1,0 +1,112 @@
+//! Schedules the copies of the database.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::{Member, Memory, Writer};
+use crate::Error;
+use crate::copy;
+use crate::names::{CopyName, History};
+use crate::place::{self, Sight};
+
+/// How long the cluster may take to remember something.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A copy that is being written.
+pub(super) struct Copying {
+    history: History,
+    is_given_up: Arc<AtomicBool>,
+    pub(super) task: JoinHandle<Result<CopyName, Error>>,
+}
+
+impl<M: Member> Writer<M> {
+    /// Collects the result of the last copy of the database, and starts the next one in the background when it is due.
+    pub(super) async fn copy_if_due(&mut self) {
+        if let Some(copying) = self.copying.take_if(|copying| copying.task.is_finished()) {
+            let result = copying.task.await;
+            if self.history == Some(copying.history) {
+                match result {
+                    Ok(Ok(copy)) => self.note_copy(copy).await,
+                    Ok(Err(error)) => self.note_copy_failure(&error),
+                    Err(error) => self.note_copy_failure(&Error::Source(error.to_string())),
+                }
+            }
+        }
+        let now = Instant::now();
+        let is_due = (now >= self.next_copy || self.needs_copy) && now >= self.copy_pause_end;
+        let (Some(history), Some(store)) = (self.history, &self.store) else { return };
+        if self.copying.is_some() || !is_due {
+            return;
+        }
+        self.needs_copy = false;
+        let (store, member, tail) = (store.clone(), self.member.clone(), self.tail.clone());
+        let keys = self.settings.keys.clone();
+        let is_given_up = Arc::new(AtomicBool::new(false));
+        let given_up = is_given_up.clone();
+        let head = self.heads.first_attempt();
+        let task = tokio::spawn(async move {
+            copy::probe(&store, keys.as_deref(), history).await?;
+            head.await;
+            let mut snapshot = member.snapshot().await?;
+            // The member may have gone on meanwhile. If these entries are stored already, that does not matter.
+            if let Some(revision) = tail.revision_at(snapshot.index) {
+                snapshot.revision = revision;
+            }
+            copy::write(&store, keys.as_deref(), history, snapshot, &member.manifest(), &given_up)
+                .await
+        });
+        self.copying = Some(Copying { history, is_given_up, task });
+    }
+
+    /// Its parts are removed by the task itself.
+    pub(super) fn give_up_copying(&mut self) -> Option<Copying> {
+        let copying = self.copying.take()?;
+        copying.is_given_up.store(true, Ordering::Relaxed);
+        Some(copying)
+    }
+
+    async fn note_copy(&mut self, copy: CopyName) {
+        tracing::info!(revision = copy.revision, "the backup has a new copy of the database");
+        self.status.copied_ms.store(copy.time_ms, Ordering::Relaxed);
+        self.newest_copy = Some(copy.position());
+        self.heads.note_copy();
+        self.copy_failures.succeeded();
+        self.copy_error = None;
+        self.next_copy = Instant::now() + self.settings.copy_interval;
+        let closes_gap = self.gap.is_some_and(|gap| copy.index >= gap);
+        if let Some(stored) = self.stored.filter(|_| closes_gap) {
+            self.gap = None;
+            self.tail.note_stored(stored);
+        }
+        self.has_lost &= self.gap.is_some();
+        if let Some(sight) = self.sight {
+            self.note_seen(sight);
+        }
+        if let Some(store) = self.store.as_ref().filter(|_| self.is_invited) {
+            place::remove_invitation(store).await;
+            self.is_invited = false;
+        }
+        self.remember_copy(self.member.memory()).await;
+    }
+
+    fn note_copy_failure(&mut self, error: &Error) {
+        self.note_failure(error);
+        let since = self.copy_error.take().map_or_else(Instant::now, |(since, _)| since);
+        self.copy_error = Some((since, error.to_string()));
+        self.needs_copy = true;
+        self.copy_pause_end = Instant::now() + self.copy_failures.failed();
+    }
+
+    /// There is a complete copy at the place.
+    pub(super) async fn remember_copy(&self, memory: Memory) {
+        let is_mounted = self.sight.is_some_and(Sight::is_mounted);
+        if !memory.has_copy || memory.was_mounted != is_mounted {
+            let remember = self.member.remember_copy(is_mounted);
+            let _ = tokio::time::timeout(MEMORY_TIMEOUT, remember).await;
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Writes applied entries to the backup's log.
+
+use std::sync::atomic::Ordering;
+
+use prost::Message;
+
+use super::{Member, Settings, Writer};
+use crate::log::LogContent;
+use crate::names::{LogName, Position};
+use crate::section::{self, SectionType};
+use crate::tail::{Next, last_of};
+use crate::{Batch, Error};
+
+/// Entries in one object.
+const LOG_BYTES: usize = 4 << 20;
+
+impl<M: Member> Writer<M> {
+    /// Stores all entries that are new now. What is applied meanwhile waits for the next time, when there is more of it.
+    pub(super) async fn store_log(&mut self) -> Result<(), Error> {
+        let newest = self.tail.last();
+        while let Some((history, before)) = self.history.zip(self.stored) {
+            let Some(store) = &self.store else { break };
+            let batches = match self.tail.after(before, LOG_BYTES) {
+                Next::Batches(batches) => batches,
+                Next::Lost(first) => {
+                    if self.gap.is_none() {
+                        tracing::warn!(
+                            from = before.index + 1,
+                            to = first.index,
+                            "entries are missing from the backup; a new copy of the database follows"
+                        );
+                    }
+                    self.gap = Some(first.index);
+                    self.needs_copy = true;
+                    self.stored = Some(first);
+                    continue;
+                }
+            };
+            let Some(last) = batches.last().map(last_of) else { break };
+            let sealed = self.seal(before, batches)?;
+            let bytes = sealed.len() as u64;
+            let name = LogName { before, last };
+            store.put(&format!("{history}/log/{name}"), sealed).await?;
+            if let Some(sight) = self.sight {
+                self.note_seen(sight);
+            }
+            self.status.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+            self.stored = Some(last);
+            if self.gap.is_none() {
+                self.tail.note_stored(last);
+            }
+            if last.index >= newest.index {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn seal(&self, before: Position, batches: Vec<Batch>) -> Result<Vec<u8>, Error> {
+        let Settings { cluster_id, keys, .. } = &self.settings;
+        let head = section::Head {
+            kind: SectionType::Log,
+            cluster_id: *cluster_id,
+            index: before.index,
+            part: 0,
+        };
+        let history = self.member.manifest().history.abridged().to_json();
+        let key_count = Some(self.member.key_count());
+        let content = LogContent { batches, history, key_count }.encode_to_vec();
+        let mut sealed = Vec::new();
+        section::seal(head, &content, keys.as_deref(), &mut sealed)?;
+        Ok(sealed)
+    }
+}

@@ -1,0 +1,238 @@
+//! Follows the other members' progress, and finds where this member continues the backup.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use retcd_api::raftpb::Entry;
+use tokio::time::Instant;
+
+use super::heads::Heads;
+use super::neighbours::Neighbours;
+use super::{Member, Writer, now_ms};
+use crate::catalog::{Catalog, LogObject};
+use crate::lineage::{self, Found};
+use crate::names::{History, LogName, Position};
+use crate::tail::Next;
+use crate::{Copy, Error};
+
+/// How far the backup is behind when another member than the leader takes over. Each adds up to as much, so that they do not start
+/// together.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a member without a key waits for the others to say whether they have one, before it begins the first backup.
+const ROLL_CALL: Duration = Duration::from_secs(10);
+
+impl<M: Member> Writer<M> {
+    /// Looks how far others have come.
+    pub(super) async fn look(&mut self) -> Result<(), Error> {
+        let Some(history) = self.history else { return self.find().await.map(drop) };
+        let Some(store) = &self.store else { return Ok(()) };
+        let known = self.stored.unwrap_or_else(|| self.tail.stored());
+        let after = format!("{:020}", known.index + 1);
+        let later = store.list_after(&format!("{history}/log"), &after).await?;
+        let object = |object: &crate::store::Object| {
+            let name = object.name.parse::<LogName>().ok()?;
+            // Not every store begins its list where it was asked to.
+            (name.last.index > known.index).then_some(LogObject { name, bytes: object.bytes })
+        };
+        let log: Vec<LogObject> = later.iter().filter_map(object).collect();
+        self.note_change(later.iter().map(|object| object.changed_ms).max());
+        if !log.is_empty() {
+            // Another member continues the backup.
+            self.stored = None;
+            let known = self.tail.stored();
+            let end = Catalog { log, ..Catalog::default() }.reach(known);
+            if end > known {
+                self.tail.note_stored(end);
+            } else {
+                // Something is missing before these, or they were joined.
+                self.read_newest().await?;
+            }
+        }
+        let memory = self.member.memory();
+        if memory.has_copy && self.refusal.is_none() {
+            self.remember_copy(memory).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the names of the newest history, and how far a restore would come.
+    pub(super) async fn read_newest(&mut self) -> Result<(), Error> {
+        if let (Some(catalog), _) = self.newest().await? {
+            self.tail.note_stored(catalog.restorable_end());
+            self.set_history(Some(catalog.history));
+        }
+        Ok(())
+    }
+
+    /// The newest history that may be this member's, and the last one with its cluster ID.
+    async fn newest(&mut self) -> Result<(Option<Catalog>, Option<History>), Error> {
+        let Some(store) = &self.store else { return Ok((None, None)) };
+        let histories = lineage::histories(store, self.settings.cluster_id).await?;
+        let (keys, last) = (self.settings.keys.as_deref(), histories.last().copied());
+        let newest = lineage::newest_possible(store, keys, &*self.member, &histories).await?;
+        let Some(history) = newest else { return Ok((None, last)) };
+        let catalog = Catalog::read(store, history).await?;
+        self.note_change(catalog.changed_ms);
+        Ok((Some(catalog), last))
+    }
+
+    /// The newest object that this member knows of was written at this time, by the clock of the store.
+    fn note_change(&mut self, changed_ms: Option<i64>) {
+        if changed_ms > self.last_change.0 {
+            self.last_change = (changed_ms, Instant::now());
+        }
+    }
+
+    /// Stops writing, and looks for this member's history in the next turn.
+    pub(super) fn find_again(&mut self) {
+        self.give_up_copying();
+        self.stored = None;
+        self.resumes = true;
+        self.set_history(None);
+    }
+
+    pub(super) fn set_history(&mut self, history: Option<History>) {
+        if self.history != history {
+            self.history_since = Instant::now();
+        }
+        self.history = history;
+    }
+
+    /// Reads the newest history of this cluster, if it is that of this member's log.
+    async fn find(&mut self) -> Result<Found, Error> {
+        let (newest, last) = self.newest().await?;
+        let has_foreign = newest.as_ref().map(|catalog| catalog.history) != last;
+        let new = Found::Nothing { earlier: last.map_or(0, |last| last.earlier + 1) };
+        let end = newest.as_ref().map(Catalog::restorable_end);
+        let Some(store) = &self.store else { return Ok(Found::Nothing { earlier: 0 }) };
+        let own = lineage::Own {
+            member: &*self.member,
+            tail: &self.tail,
+            keys: self.settings.keys.as_deref(),
+        };
+        let found = match own.find(store, newest).await {
+            // The user wants a new backup beside one whose key is lost.
+            Err(Error::OtherKey { .. }) if self.is_invited => Ok(new),
+            Ok(Found::Nothing { .. }) | Err(Error::OtherKey { .. }) if has_foreign => Ok(new),
+            found => found,
+        };
+        match &found {
+            Ok(Found::Own(catalog)) => {
+                self.tail.note_stored(catalog.restorable_end());
+                self.set_history(Some(catalog.history));
+            }
+            found => {
+                if found.as_ref().is_err_and(Error::is_about_keys) {
+                    self.tail.note_stored(end.unwrap_or_default());
+                }
+                self.set_history(None);
+            }
+        }
+        found
+    }
+
+    pub(super) async fn take_over(&mut self) -> Result<(), Error> {
+        let memory = self.member.memory();
+        let is_first = !memory.has_copy && !self.has_seen;
+        if self.settings.keys.is_none()
+            && is_first
+            && memory.is_partial
+            && self.begin.elapsed() < ROLL_CALL
+        {
+            return Err(Error::Behind);
+        }
+        if !self.has_seen {
+            // Meanwhile others may have begun the backup at the real place.
+            self.enter(self.place.look().await?).await?;
+        }
+        let believed = self.tail.stored();
+        let found = self.find().await?;
+        self.has_lost |= self.tail.stored() < believed;
+        self.write_from(found).await
+    }
+
+    /// Goes on in the place of a leader that does not write.
+    pub(super) async fn take_over_if_late(&mut self) -> Result<(), Error> {
+        let [part, ..] = self.settings.member_id.to_le_bytes();
+        let patience = PATIENCE + PATIENCE * u32::from(part) / 256;
+        if self.stored.is_some() {
+            return Ok(());
+        }
+        // Others may be writing a copy that closes a gap.
+        let waited = self.tail.lag().min(self.last_change.1.elapsed());
+        if let Some(rest) = patience.checked_sub(waited) {
+            // Members that were started together have their regular looks together, too.
+            self.next_look = self.next_look.min(Instant::now() + rest);
+            return Ok(());
+        }
+        if !self.has_seen {
+            self.enter(self.place.look().await?).await?;
+        }
+        let known = self.history;
+        let found = self.find().await?;
+        let is_written = self.last_change.1.elapsed() <= patience;
+        // Otherwise another member has begun a new history, and may continue it.
+        if self.history == known && !is_written && self.tail.lag() > PATIENCE {
+            tracing::info!("the backup stays behind, and this member goes on with it");
+            self.write_from(found).await?;
+        }
+        Ok(())
+    }
+
+    /// Begins to write, in the history that was found or in a new one.
+    async fn write_from(&mut self, found: Found) -> Result<(), Error> {
+        let cluster_id = self.settings.cluster_id;
+        let catalog = match found {
+            Found::Own(catalog) => {
+                self.fill_gap(catalog.end().unwrap_or_default());
+                catalog
+            }
+            Found::Nothing { earlier } => {
+                Catalog { history: History { cluster_id, earlier }, ..Catalog::default() }
+            }
+        };
+        if self.store.is_none() {
+            self.store = Some(self.place.open(true)?);
+            self.sight = Some(self.place.look().await?);
+        }
+        let end = catalog.end().unwrap_or_default();
+        let end = catalog.copies.iter().map(Copy::position).fold(end, Position::max);
+        let (stored, is_whole) = match self.tail.after(end, 0) {
+            Next::Batches(_) => (end, true),
+            Next::Lost(first) => (first, false),
+        };
+        let reaches_end = |copy: &Copy| catalog.reach(copy.position()) >= end;
+        let has_copy = catalog.copies.iter().any(reaches_end);
+        let has_gap = !is_whole || catalog.restorable_end() < end;
+        self.gap = has_gap.then_some(stored.index);
+        self.needs_copy = !is_whole || !has_copy || catalog.newest_copy() < self.newest_copy;
+        self.newest_copy = catalog.newest_copy();
+        (self.heads, self.neighbours) = (Heads::default(), Neighbours::default());
+        self.has_lost &= self.needs_copy || has_gap;
+        let newest_ms = catalog.copies.last().map_or(0, Copy::time_ms);
+        self.status.copied_ms.store(newest_ms, Ordering::Relaxed);
+        let age = Duration::from_millis(u64::try_from(now_ms() - newest_ms).unwrap_or_default());
+        self.next_copy = Instant::now() + self.settings.copy_interval.saturating_sub(age);
+        self.set_history(Some(catalog.history));
+        self.stored = Some(stored);
+        self.resumes = false;
+        tracing::info!(
+            location = self.place.location(),
+            history = %catalog.history,
+            index = stored.index,
+            needs_copy = self.needs_copy,
+            "this member writes the backup"
+        );
+        Ok(())
+    }
+
+    /// After a restart the last entries before it may be missing in the store, and still be in Raft's log.
+    fn fill_gap(&self, end: Position) {
+        if let Next::Lost(first) = self.tail.after(end, 0) {
+            let missing = end.index + 1..=first.index;
+            let missing: Option<Vec<Entry>> =
+                missing.map(|index| self.member.entry(index)?.1).collect();
+            self.tail.prepend(end, missing.unwrap_or_default());
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Members of different histories refuse each other, and those of one history do not.
+
+use std::path::Path;
+use std::process::Command;
+
+use retcd_api::etcdserverpb::kv_client::KvClient;
+use retcd_api::etcdserverpb::{PutRequest, RangeRequest};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, binary, last_release, server_binary,
+};
+use tempfile::TempDir;
+
+fn run(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+async fn put(cluster: &mut Cluster, slot: usize, key: &'static str) {
+    let put = PutRequest { key: key.into(), ..PutRequest::default() };
+    let is_done =
+        async |it: &mut Cluster| KvClient::new(it.channel(slot)).put(put.clone()).await.is_ok();
+    cluster.until("the put succeeds", is_done).await;
+}
+
+async fn expect_keys(cluster: &mut Cluster, slot: usize, keys: &[&str]) {
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let has_answered = async |it: &mut Cluster| {
+        let found = KvClient::new(it.channel(slot)).range(all.clone()).await;
+        let found = found.map(|it| it.into_inner().kvs.into_iter().map(|kv| kv.key));
+        found.map(|found| assert_eq!(found.collect::<Vec<_>>(), keys)).is_ok()
+    };
+    cluster.until("the member serves", has_answered).await;
+}
+
+fn expect_refused_start(cluster: &mut Cluster, slot: usize, reason: &str) {
+    cluster.start_again(slot);
+    cluster.process(slot).expect(reason, CLUSTER_TIMEOUT);
+    assert!(!cluster.process(slot).wait(CLUSTER_TIMEOUT).success());
+    cluster.kill(slot);
+}
+
+/// Restarts the members and writes to them, then rolls two of them back.
+async fn roll_back_two(cluster: &mut Cluster) {
+    let snapshots = TempDir::new().unwrap();
+    let snapshot = |slot: usize| snapshots.path().join(slot.to_string());
+    put(cluster, 0, "common").await;
+    (0..3).for_each(|slot| cluster.kill(slot));
+    for slot in 0..3 {
+        run(Command::new("cp").arg("-R").arg(cluster.data_dir(slot)).arg(snapshot(slot)));
+        cluster.start_again_as(slot, &server_binary());
+    }
+    put(cluster, 2, "discarded").await;
+    cluster.stop(2).await;
+    (0..2).for_each(|slot| cluster.kill(slot));
+    for slot in 0..2 {
+        std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
+        std::fs::rename(snapshot(slot), cluster.data_dir(slot)).unwrap();
+        cluster.start_again(slot);
+    }
+    for slot in 0..2 {
+        put(cluster, slot, "new").await;
+    }
+    expect_refused_start(cluster, 2, "another history than its cluster");
+    expect_keys(cluster, 0, &["common", "new"]).await;
+}
+
+#[tokio::test]
+async fn a_member_that_was_not_rolled_back_stops() {
+    roll_back_two(&mut Cluster::start(Plan::new(3)).await).await;
+}
+
+#[tokio::test]
+async fn a_cluster_of_the_last_release_is_upgraded_and_then_protected() {
+    let Some(old) = last_release().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&old); 3])).await;
+    for slot in 0..3 {
+        cluster.stop(slot).await;
+        cluster.start_again_as(slot, &server_binary());
+        put(&mut cluster, slot, "common").await;
+    }
+    roll_back_two(&mut cluster).await;
+}
+
+#[tokio::test]
+async fn members_that_have_run_the_last_release_meanwhile_stay_in_their_history() {
+    let Some(old) = last_release().map(|dir| dir.join("etcd")) else { return };
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    cluster.stop(2).await;
+    for program in [old, server_binary()] {
+        for slot in 0..2 {
+            cluster.stop(slot).await;
+            cluster.start_again_as(slot, &program);
+            put(&mut cluster, slot, "key").await;
+        }
+    }
+    cluster.start_again(2);
+    expect_keys(&mut cluster, 2, &["key"]).await;
+}
+
+fn recover_alone(cluster: &Cluster, slot: usize, from: &Path, flags: &[&str]) {
+    let mut command = Command::new(binary("etcdutl"));
+    command.arg("recover").arg(from).args(["--name", cluster.name(slot)]).args(flags);
+    run(command.arg("--data-dir").arg(cluster.data_dir(slot)));
+}
+
+#[tokio::test]
+async fn the_replaced_cluster_is_fenced_durably_and_only_on_request() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let dir = TempDir::new().unwrap();
+    let old = dir.path().join("old");
+    cluster.stop(0).await;
+    std::fs::rename(cluster.data_dir(0), &old).unwrap();
+    recover_alone(&cluster, 0, &old, &[]);
+    cluster.start_again(0);
+    cluster.process(1).expect("cluster ID mismatch", CLUSTER_TIMEOUT);
+    put(&mut cluster, 1, "old").await;
+
+    (0..3).for_each(|slot| cluster.kill(slot));
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    recover_alone(&cluster, 0, &old, &["--fence"]);
+    cluster.start_again(0);
+    expect_refused_start(&mut cluster, 1, "this member is fenced");
+    put(&mut cluster, 0, "new").await;
+    cluster.kill(0);
+    expect_refused_start(&mut cluster, 1, "this member is fenced");
+
+    let wal = cluster.data_dir(0).join("member/wal");
+    std::fs::remove_dir_all(&wal).unwrap();
+    std::fs::rename(old.join("member/wal"), wal).unwrap();
+    expect_refused_start(&mut cluster, 0, "another history than the database");
+}
