@@ -104,6 +104,9 @@ struct FocusFlags {
     /// Faults and operations that are not drawn, such as recover,set-limit
     #[arg(long, value_name = "STEPS", value_delimiter = ',')]
     without_steps: Vec<String>,
+    /// Only stories about restores, backups and forked histories
+    #[arg(long)]
+    restores: bool,
 }
 
 #[derive(Debug, Args)]
@@ -188,6 +191,7 @@ impl FocusFlags {
             with_one_of: self.with_one_of,
             without: self.without.into_iter().collect(),
             without_steps: self.without_steps,
+            has_only_restores: self.restores,
         };
         focus.check().map(|()| focus)
     }

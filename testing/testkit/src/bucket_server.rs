@@ -110,6 +110,21 @@ impl BucketServer {
         self.shared.lock().objects.keys().cloned().collect()
     }
 
+    /// The content of an object, if it exists.
+    pub fn get(&self, name: &str) -> Option<Vec<u8>> {
+        self.shared.lock().objects.get(name).map(|(content, _)| content.clone())
+    }
+
+    /// Creates or replaces an object.
+    pub fn put(&self, name: &str, content: Vec<u8>) {
+        self.shared.lock().objects.insert(name.to_owned(), (content, SystemTime::now()));
+    }
+
+    /// Removes all objects under a prefix.
+    pub fn remove_prefix(&self, prefix: &str) {
+        self.shared.lock().objects.retain(|name, _| !name.starts_with(prefix));
+    }
+
     /// The first lines of all requests so far.
     pub fn requests(&self) -> Vec<String> {
         self.shared.lock().requests.clone()

@@ -75,6 +75,7 @@ impl Run {
         let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
         let is_name = |word: &&String| word.chars().all(|it| it.is_ascii_lowercase());
         let name = words.iter().take(3).take_while(is_name).cloned().collect::<Vec<_>>().join(" ");
+        command.envs(self.settings.backup.environment());
         let (mut process, begun) = (Process::spawn(command), Instant::now());
         process.send_all(b"");
         while process.ended().is_none() {

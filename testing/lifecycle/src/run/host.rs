@@ -20,6 +20,7 @@ pub(super) struct Host {
     pub(super) program: Program,
     pub(super) state: State,
     pub(super) damage: Damage,
+    pub(super) affiliation: Affiliation,
     pub(super) bootstrap: Bootstrap,
     /// Whether `--join` of all hosts names this one.
     pub(super) is_seed: bool,
@@ -82,6 +83,17 @@ impl Damage {
     pub(super) fn is_acute(self) -> bool {
         matches!(self, Damage::Reported | Damage::LostLog)
     }
+}
+
+/// The cluster that a host is configured for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Affiliation {
+    /// The cluster of the story.
+    Main,
+    /// Another cluster, without a backup.
+    Separate,
+    /// Another cluster, with the same backup URL.
+    SharedBackup,
 }
 
 #[derive(Debug, Clone)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use retcd_testkit::{Fault, Port, Process};
 
-use super::host::{Addresses, Bootstrap, Damage, Host, Running, State};
+use super::host::{Addresses, Affiliation, Bootstrap, Damage, Host, Running, State};
 use super::monitor::{Monitor, Target};
 use super::settings::SMALL_DISK_MEGABYTES;
 use super::stop::{Outcome, Stop, require, violated};
@@ -40,6 +40,7 @@ impl Run {
             program,
             state: State::Removed,
             damage: Damage::None,
+            affiliation: Affiliation::Main,
             bootstrap: Bootstrap::Join { token: None },
             is_seed: false,
             named_seeds: Vec::new(),
@@ -126,8 +127,9 @@ impl Run {
 
     /// The cluster that a host is pinned to when it starts.
     pub(super) fn pin_of(&self, slot: usize) -> Option<u64> {
-        let is_pinned =
-            self.settings.has(Choice::Pinned) && self.hosts[slot].program == Program::Current;
+        let is_pinned = self.settings.has(Choice::Pinned)
+            && self.hosts[slot].program == Program::Current
+            && self.hosts[slot].affiliation == Affiliation::Main;
         self.cluster_id.borrow().filter(|_| is_pinned)
     }
 

@@ -6,6 +6,7 @@
 //!
 //! A violation that leaves the model true, such as a missing warning, is recorded and the story goes on. Any other ends it.
 
+mod backup_location;
 mod checks;
 mod clients;
 mod commands;
@@ -32,6 +33,7 @@ use checks::Expected;
 use clients::{Background, Ledger, User};
 use host::Host;
 use settings::{SLOW_ROUND_TRIP, Settings};
+use steps::Lineage;
 use stop::{Finding, Outcome, Stop};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -52,6 +54,7 @@ struct Run {
     expected: Expected,
     /// The etcd release whose cluster version the retcd members hold.
     held_release: Option<Program>,
+    lineage: Lineage,
     rng: Rng,
     step: String,
     steps_begun: usize,
@@ -96,6 +99,7 @@ impl Run {
             background: None,
             expected: Expected::default(),
             held_release: None,
+            lineage: Lineage::Chain,
             rng: Rng::from_seed(story.seed),
             step: "setup".to_owned(),
             steps_begun: 0,

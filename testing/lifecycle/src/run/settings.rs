@@ -7,7 +7,8 @@ use std::time::Duration;
 use retcd_client::{Client, Tls};
 use retcd_testkit::{Authority, ServerFlags, clean_command};
 
-use super::host::{Bootstrap, Host};
+use super::backup_location::BackupLocation;
+use super::host::{Affiliation, Bootstrap, Host};
 use crate::programs;
 use crate::story::{Choice, Choices, KEYS, Kind, Program};
 
@@ -28,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Settings {
     setup: Choices,
     authority: Option<Authority>,
-    backup_dir: PathBuf,
+    pub(super) backup: BackupLocation,
     auth_file: Option<PathBuf>,
 }
 
@@ -40,10 +41,9 @@ impl Settings {
                 authority.sign(name, &["127.0.0.1", "localhost"]);
             }
         }
-        let backup_dir = dir.join("backup");
-        std::fs::create_dir(&backup_dir).expect("a directory can be made");
+        let backup = BackupLocation::new(setup, dir);
         let auth_file = setup.contains(&Choice::AuthFile).then(|| write_auth_file(dir));
-        Settings { setup: setup.clone(), authority, backup_dir, auth_file }
+        Settings { setup: setup.clone(), authority, backup, auth_file }
     }
 
     pub(super) fn has(&self, choice: Choice) -> bool {
@@ -61,10 +61,6 @@ impl Settings {
 
     pub(super) fn scheme(&self) -> &'static str {
         if self.authority.is_some() { "https" } else { "http" }
-    }
-
-    pub(super) fn backup_dir(&self) -> &Path {
-        &self.backup_dir
     }
 
     /// An arbiter refuses `--wal-dir`.
@@ -117,7 +113,8 @@ impl Settings {
         command.args(bootstrap_flags(host, seeds)).args(self.common_flags(host));
         command.args(host.extra_flag);
         if host.is_retcd() {
-            command.args(self.retcd_flags(host));
+            command.args(self.retcd_flags(host)).args(self.backup_flags(host));
+            command.envs(self.backup.environment());
         }
         if host.kind == Kind::Arbiter {
             // Stories write too little to exceed the default. Older releases ignore the variable and keep the same amount.
@@ -156,14 +153,12 @@ impl Settings {
     }
 
     fn retcd_flags(&self, host: &Host) -> Vec<String> {
-        let backup = format!("--backup-url={}", self.backup_dir.display());
         let shadow_user = format!("--shadow-user=root:{ROOT_PASSWORD}");
         let flags = [
             (host.is_shadow() && self.needs_login(), shadow_user.as_str()),
             (host.kind == Kind::Arbiter, "--arbiter"),
             (!self.has(Choice::Compression), "--compress-values=false"),
             (self.has(Choice::ReplaceAfter), "--replace-after=1h"),
-            (self.has(Choice::Backup) && host.kind != Kind::Arbiter && !host.is_shadow(), &backup),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
         let reads_users =
@@ -171,6 +166,21 @@ impl Settings {
         let auth_file = self.auth_file.iter().filter(|_| reads_users);
         let auth_file = auth_file.map(|path| format!("--auth-file={}", path.display()));
         flags.chain(auth_file).chain(self.key_flag(&host.key_file())).collect()
+    }
+
+    fn backup_flags(&self, host: &Host) -> Vec<String> {
+        let is_exempt = host.kind == Kind::Arbiter
+            || host.is_shadow()
+            || host.affiliation == Affiliation::Separate;
+        if is_exempt || !self.has(Choice::Backup) {
+            return Vec::new();
+        }
+        let mut flags = vec![format!("--backup-url={}", self.backup.url())];
+        flags.extend(self.backup.key_flag());
+        flags.extend(
+            self.has(Choice::FrequentCopies).then(|| "--backup-copy-interval=4s".to_owned()),
+        );
+        flags
     }
 
     /// The `etcdctl` of a program, with these endpoints and root's credentials.

@@ -33,6 +33,11 @@ words! {
         /// A prefix has a limit of keys from the start.
         Limits = "limits",
         Backup = "backup",
+        /// The backup is in an object store.
+        Bucket = "bucket",
+        BackupKey = "backup-key",
+        /// The backup gets a copy of the database every few seconds.
+        FrequentCopies = "frequent-copies",
         WalDir = "wal-dir",
         SmallQuota = "small-quota",
         /// Observers are started without the raised quota of the voters.
@@ -87,6 +92,23 @@ words! {
         Compact = "compact",
         SetLimit = "set-limit",
         RemoveLimits = "remove-limits",
+
+        Rehearse = "rehearse",
+        Rewind = "rewind",
+        LateHost = "late-host",
+        OldMember = "old-member",
+        OldWal = "old-wal",
+        EmptyCluster = "empty-cluster",
+        RestoredAlarm = "restored-alarm",
+        RestoreOne = "restore-one",
+        RollBackDisks = "roll-back-disks",
+        DamageBackup = "damage-backup",
+        DamageSnapshot = "damage-snapshot",
+        LoseBackupKey = "lose-backup-key",
+        RefuseLearner = "refuse-learner",
+        SecondCluster = "second-cluster",
+        FailOver = "fail-over",
+        Fence = "fence",
 
         Stop = "stop",
         Kill = "kill",
@@ -158,6 +180,9 @@ const NEEDS: &[(Choice, &[Choice])] = &[
     (Choice::Mixed, ORIGINS),
     (Choice::AuthFile, &[Choice::Auth]),
     (Choice::KeyCommand, KEYS),
+    (Choice::Bucket, &[Choice::Backup]),
+    (Choice::BackupKey, &[Choice::Backup]),
+    (Choice::FrequentCopies, &[Choice::Backup]),
     (Choice::RefusedSettings, ETCD_ORIGINS),
     (Choice::Shadow, MIXABLE_ORIGINS),
     (Choice::Hold, MIXABLE_ORIGINS),

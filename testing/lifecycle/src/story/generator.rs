@@ -8,7 +8,7 @@ use retcd_checkers::Rng;
 use super::choice::{KEYS, OF_MIGRATION, ORIGINS, SIZES};
 use super::{
     Admission, Choice, Choices, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick,
-    Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, origin,
+    Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, origin, restores,
 };
 
 /// The chance of each optional choice of the setup, in percent.
@@ -48,7 +48,7 @@ const MEGABYTES: &[u32] = &[1, 1, 1, 8, 8, 45, 100];
 const MEGABYTES_MAX: u32 = 160;
 
 /// More than any cluster has.
-const ALL_MEMBERS: u32 = 9;
+pub(super) const ALL_MEMBERS: u32 = 9;
 
 /// What all stories of a run have, and what none has.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +59,8 @@ pub(crate) struct Focus {
     pub(crate) without: Choices,
     /// The names of steps that are not drawn. A story still has its first write, and the steps that end an origin or a fault.
     pub(crate) without_steps: Vec<String>,
+    /// Whether all stories are restore stories.
+    pub(crate) has_only_restores: bool,
 }
 
 impl Focus {
@@ -120,6 +122,9 @@ pub(crate) fn generate(seed: u64, focus: &Focus) -> Story {
             break setup;
         }
     };
+    if focus.has_only_restores || seed % restores::SEED_PERIOD == restores::SEED_PERIOD - 1 {
+        return restores::generate(seed, rng, setup, focus);
+    }
     let mut generator = Generator::new(rng, setup);
     generator.tell(&focus.without_steps);
     Story { seed, setup: generator.setup, steps: generator.steps }
@@ -374,6 +379,7 @@ mod tests {
             with_one_of: vec![Choice::Backup, Choice::WalDir],
             without: [Choice::Auth].into(),
             without_steps: vec!["recover".to_owned(), "lag".to_owned()],
+            has_only_restores: false,
         };
         focus.check().unwrap();
         for story in stories(&focus) {

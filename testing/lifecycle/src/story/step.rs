@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, bail};
 
+use super::restores::{BackupFile, Defect, Mishap, Point, Sibling, Spared};
 use super::words::words;
 
 /// Declares the steps, with their spelling: `name field=value …`.
@@ -84,6 +85,25 @@ steps! {
     RemoveLimits = "remove-limits" {},
     /// Ends all faults, and does what the manual says about those that do not end by themselves.
     Repair = "repair" {},
+
+    /// Restores the backup, or a copy of it, into a temporary member.
+    Rehearse = "rehearse" { to: Point, copied: bool },
+    /// Restores the whole cluster to an earlier state.
+    Rewind = "rewind" { from: Source, to: Point, with: Mishap },
+    /// Restores a snapshot on one voter while the others run.
+    RestoreOne = "restore-one" { host: Pick },
+    /// Rolls the hosts back to snapshots of their disks.
+    RollBackDisks = "roll-back-disks" { except: Spared },
+    /// Verifies and restores copies of the backup, each with one damaged file.
+    DamageBackup = "damage-backup" { file: BackupFile, by: Defect },
+    DamageSnapshot = "damage-snapshot" {},
+    LoseBackupKey = "lose-backup-key" {},
+    /// Adds one learner too many, which leaves a rejected entry in the log.
+    RefuseLearner = "refuse-learner" {},
+    /// Runs another cluster with the same backup URL for a while.
+    SecondCluster = "second-cluster" { from: Sibling },
+    /// Recovers a new cluster from an observer while the voters run.
+    FailOver = "fail-over" { fence: bool },
 
     /// A fault that lasts until the host returns.
     Fail = "fail" { host: Pick, by: Outage },

@@ -19,6 +19,7 @@ mod resources;
 mod supervision;
 
 use std::collections::BTreeSet;
+use std::time::SystemTime;
 
 use super::host::Host;
 use super::stop::{Outcome, Stop};
@@ -36,6 +37,10 @@ pub(super) struct Expected {
     pub(super) are_limits_certain: bool,
     pub(super) has_corrupt_alarm: bool,
     pub(super) has_v2_keys: bool,
+    /// Whether the programs under test have created the cluster, so that its history has an ID.
+    pub(super) has_history: bool,
+    /// When a history at the backup location was last abandoned.
+    pub(super) last_fork: Option<SystemTime>,
     /// Of what only random requests change. `None` until the next check after such a change.
     pub(super) fingerprint: Option<Vec<String>>,
     /// The bytes of bulk writes since the last check, and in all.

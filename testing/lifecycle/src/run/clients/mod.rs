@@ -6,6 +6,7 @@
 //! | `registers/` | background clients that compete for a few keys | `retcd_checkers`, for linearizability |
 //! | `app/` | random requests | hashes, and a fingerprint that no other step may change |
 //! | `few/`, `metered/` | clients that try to exceed a limit | the step that sets the limit |
+//! | `timeline/` | the steps of restore stories | their checkpoints |
 
 mod background;
 mod bulk;

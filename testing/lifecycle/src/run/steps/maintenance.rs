@@ -72,7 +72,7 @@ impl Run {
         Ok(())
     }
 
-    async fn transfer_leadership(&mut self, slot: usize) -> Outcome {
+    pub(super) async fn transfer_leadership(&mut self, slot: usize) -> Outcome {
         self.until(PATIENCE, async |run| {
             require(run.must_serve() && run.hosts[slot].is_working(), "a quorum")?;
             let leader = run.leader().await.ok_or_else(|| unmet("there is no leader", ""))?;

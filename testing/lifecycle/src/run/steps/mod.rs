@@ -8,8 +8,10 @@ mod maintenance;
 mod membership;
 mod migration;
 mod recovery;
+mod restores;
 mod setup;
 mod shadow;
+mod teardown;
 
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ use super::host::Host;
 use super::stop::{Outcome, require};
 use super::{PATIENCE, Run};
 use crate::story::{Choice, Step, Values, pick};
+
+pub(super) use restores::Lineage;
 
 /// For the background clients to meet a fault.
 const DWELL: Duration = Duration::from_secs(1);
@@ -36,7 +40,11 @@ impl Run {
             Step::Remove { host } => self.remove(host).await,
             Step::Replace { host } => self.replace(host).await,
             Step::MoveLeader { host } => self.move_leader(host).await,
-            Step::Migrate { to, by, members } => self.migrate(to, by, members as usize).await,
+            Step::Migrate { to, by, members } => {
+                self.expected.has_history = false;
+                self.lineage.blur();
+                self.migrate(to, by, members as usize).await
+            }
             Step::Restore { from, onto } => self.restore(from, onto).await,
             Step::Recover { left, disks, onto } => self.lose_majority(left, disks, onto).await,
             Step::RotateKeys {} => self.rotate_keys().await,
@@ -49,6 +57,28 @@ impl Run {
             Step::SetLimit { of } => self.set_limit(of).await,
             Step::RemoveLimits {} => self.remove_limits().await,
             Step::Repair {} => self.repair().await,
+            Step::Rehearse { to, copied } => {
+                self.quietly(async |run| run.rehearse(to, copied).await).await
+            }
+            Step::Rewind { from, to, with } => {
+                self.quietly(async |run| run.rewind(from, to, with).await).await
+            }
+            Step::RestoreOne { host } => {
+                self.quietly(async |run| run.restore_one(host).await).await
+            }
+            Step::RollBackDisks { except } => {
+                self.quietly(async |run| run.roll_back_disks(except).await).await
+            }
+            Step::DamageBackup { file, by } => {
+                self.quietly(async |run| run.damage_backup(file, by).await).await
+            }
+            Step::DamageSnapshot {} => self.damage_snapshot().await,
+            Step::LoseBackupKey {} => self.quietly(Run::lose_backup_key).await,
+            Step::RefuseLearner {} => self.quietly(Run::refuse_learner).await,
+            Step::SecondCluster { from } => {
+                self.quietly(async |run| run.run_second_cluster(from).await).await
+            }
+            Step::FailOver { fence } => self.quietly(async |run| run.fail_over(fence).await).await,
             Step::Fail { host, by } => self.fail(host, by).await,
             Step::Lag { host, megabytes } => {
                 self.make_writable().await?;
@@ -61,7 +91,10 @@ impl Run {
             }
             Step::Return { host, how } => self.come_back(host, how).await,
             Step::LoseDisks { hosts } => self.lose_disks(hosts).await,
-            Step::LoseLog { host } => self.lose_log(host).await,
+            Step::LoseLog { host } => {
+                self.lineage.blur();
+                self.lose_log(host).await
+            }
             Step::FlipBit { host, file, when } => self.flip_bit(host, file, when).await,
             Step::FillDisk { host } => self.fill_disk(host).await,
             Step::RaiseAlarm {} => self.raise_alarm().await,

@@ -1,10 +1,9 @@
 //! Recovery, as in `docs/operate/recovery.md`: replacing failed members, `etcdutl recover`, and restores.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use super::faults::flip_bits;
+use super::teardown::identity_flags;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::monitor::http_get;
 use crate::run::stop::{Finding, Outcome, Stop, require, unmet};
@@ -18,7 +17,7 @@ const REPAIR_ROUNDS: usize = 4;
 const BACKUP_TIME: Duration = Duration::from_secs(3);
 /// Enough for one of them to hit data that is in use.
 const DAMAGED_BITS: usize = 32;
-const ACCEPT_LOSS: &str = "--accept-data-loss";
+pub(super) const ACCEPT_LOSS: &str = "--accept-data-loss";
 
 /// A command that makes the data directory of a new cluster.
 struct Rebuild {
@@ -30,6 +29,8 @@ struct Rebuild {
     may_refuse: bool,
     /// Whether it may ask to accept the loss of data.
     may_lose: bool,
+    /// The history of a backup to choose if the command asks for one.
+    history: Option<String>,
 }
 
 impl Rebuild {
@@ -96,7 +97,7 @@ impl Run {
     }
 
     /// Adds hosts with empty disks one by one. An observer that its quota keeps out stays out.
-    async fn readmit(&mut self, slots: &[usize]) -> Outcome {
+    pub(super) async fn readmit(&mut self, slots: &[usize]) -> Outcome {
         for &slot in slots {
             if self.hosts[slot].refusal == Some("quota") {
                 continue;
@@ -136,16 +137,8 @@ impl Run {
     }
 
     pub(super) async fn restore_snapshot(&mut self, onto: Target, program: Program) -> Outcome {
-        let file = self.dir.path().join("snapshot.db").display().to_string();
         let required = self.ledger.len();
-        self.until(PATIENCE, async |run| {
-            require(run.must_serve(), "a quorum")?;
-            let slot = run.any_voter()?;
-            // A snapshot has what its member has applied.
-            run.ledger.verify(&run.hosts[slot].client, &run.hosts[slot].name, false).await?;
-            run.etcdctl_at(&[slot], &["snapshot", "save", &file]).await?.expect()
-        })
-        .await?;
+        let file = self.save_snapshot().await?;
         self.cover(Choice::RestoreSnapshot);
         self.etcdutl(Program::Current, &words(&["snapshot", "status", &file]), &[])
             .await?
@@ -159,8 +152,25 @@ impl Run {
         }
         // As in etcd, a snapshot has only the keys of the v3 API.
         self.expected.has_v2_keys = false;
-        self.rebuild(Rebuild { program, args, required, may_refuse: false, may_lose: false }, onto)
-            .await
+        self.rebuild(
+            Rebuild { program, args, required, may_refuse: false, may_lose: false, history: None },
+            onto,
+        )
+        .await
+    }
+
+    /// Saves a snapshot with all acknowledged writes, and returns its path.
+    pub(super) async fn save_snapshot(&mut self) -> Outcome<String> {
+        let file = self.dir.path().join("snapshot.db").display().to_string();
+        self.until(PATIENCE, async |run| {
+            require(run.must_serve(), "a quorum")?;
+            let slot = run.any_voter()?;
+            // A snapshot has what its member has applied.
+            run.ledger.verify(&run.hosts[slot].client, &run.hosts[slot].name, false).await?;
+            run.etcdctl_at(&[slot], &["snapshot", "save", &file]).await?.expect()
+        })
+        .await?;
+        Ok(file)
     }
 
     /// `etcdutl check` and the restore must agree on a damaged snapshot, too.
@@ -185,14 +195,15 @@ impl Run {
         self.make_available().await?;
         self.cover(Choice::RestoreBackup);
         let required = self.ledger.len();
+        let voter = self.any_voter()?;
+        let revision = self.until(PATIENCE, async |run| run.revision_at(voter).await).await?;
         self.dwell(BACKUP_TIME).await?;
         self.until(PATIENCE, async |run| run.check_backup_lag().await).await?;
+        let history = self.until(PATIENCE, async |run| run.live_history(revision).await).await?;
         self.end_all();
-        let place = self.settings.backup_dir().display().to_string();
-        self.etcdutl(Program::Current, &words(&["backup", "verify", &place]), &[])
-            .await?
-            .expect()?;
-        let args = words(&["restore", "--from", &place]);
+        let location = self.settings.backup.clone();
+        self.verify_backup(&location, &history, &[]).await?.expect()?;
+        let args = location.restore_args();
         self.rebuild(
             Rebuild {
                 program: Program::Current,
@@ -200,6 +211,7 @@ impl Run {
                 required,
                 may_refuse: false,
                 may_lose: false,
+                history: Some(history),
             },
             onto,
         )
@@ -284,7 +296,14 @@ impl Run {
         }
         let result = self
             .rebuild(
-                Rebuild { program: Program::Current, args, required, may_refuse, may_lose },
+                Rebuild {
+                    program: Program::Current,
+                    args,
+                    required,
+                    may_refuse,
+                    may_lose,
+                    history: None,
+                },
                 onto,
             )
             .await;
@@ -298,42 +317,16 @@ impl Run {
         })
     }
 
-    /// Moves the directories of a host to a place of their own. Returns that place, and the argument for `etcdutl recover`.
-    fn set_aside(&self, slot: usize) -> (PathBuf, String) {
-        let host = &self.hosts[slot];
-        let place = self.dir.path().join(format!("left-{}", host.name));
-        std::fs::create_dir(&place).expect("a directory can be made");
-        let dirs = [host.data_dir(), host.separate_wal_dir()];
-        let moved: Vec<_> =
-            dirs.iter().filter(|dir| dir.exists()).map(|dir| move_into(dir, &place)).collect();
-        (place, moved.join(":"))
-    }
-
-    /// Kills all hosts at once. Their states stay, since they say which of them had a vote.
-    fn end_all(&mut self) {
-        if self.has_host(|host| host.running.is_some()) {
-            self.log("kill all hosts");
-        }
-        self.background = None;
-        self.cluster_id.send_replace(None);
-        self.hosts.iter_mut().for_each(|host| host.running = None);
-    }
-
     /// Deletes all data, and makes a new cluster of the same hosts.
     async fn rebuild(&mut self, rebuild: Rebuild, onto: Target) -> Outcome {
-        self.end_all();
-        self.expected.forget_configuration();
-        if !self.settings.has(Choice::Compression) {
-            let largest = self.hosts.iter().map(|host| host.database_bytes).max();
-            self.expected.compressed_bytes += largest.unwrap_or(0) + self.expected.written_bytes;
-        }
-        let all = self.slots(|_| true);
         let mut first = self.slots(|host| host.kind == Kind::Voter);
         first.truncate(if onto == Target::All { usize::MAX } else { 1 });
+        let all = self.dissolve(rebuild.program);
         for &slot in &all {
-            let host = &mut self.hosts[slot];
-            host.wipe();
-            (host.state, host.program, host.missed_bytes) = (State::Removed, rebuild.program, 0);
+            self.hosts[slot].wipe();
+        }
+        if rebuild.args[0] != "restore" {
+            self.lineage.blur();
         }
         let (mut required, mut said) = (rebuild.required, String::new());
         let members = self.initial_cluster(&first);
@@ -344,13 +337,16 @@ impl Run {
             let host = &self.hosts[slot];
             let mut args = [rebuild.args.clone(), self.settings.directory_flags(host)].concat();
             if onto != Target::Defaults {
-                args.push(format!("--name={}", host.name));
-                args.push(format!("--initial-cluster={members}"));
-                args.push(format!("--initial-advertise-peer-urls={}", host.addresses.peer_url()));
+                args.extend(identity_flags(host, &members));
             }
-            let old_keys = self.keys.iter().filter(|key| host.keys.first() != Some(key));
-            let keys: Vec<_> = host.keys.iter().take(1).chain(old_keys).cloned().collect();
+            let keys = self.keys_for(slot);
             let mut output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            if let Some(history) = &rebuild.history
+                && self.must_choose_history(&output)
+            {
+                args.push(format!("--cluster={history}"));
+                output = self.etcdutl(rebuild.program, &args, &keys).await?;
+            }
             if rebuild.may_lose && output.stderr.contains(ACCEPT_LOSS) {
                 args.push(ACCEPT_LOSS.to_owned());
                 output = self.etcdutl(rebuild.program, &args, &keys).await?;
@@ -402,15 +398,8 @@ impl Run {
     }
 }
 
-fn words(words: &[&str]) -> Vec<String> {
+pub(super) fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
-}
-
-/// Moves a directory, also to another file system. Returns its new path.
-fn move_into(dir: &Path, place: &Path) -> String {
-    let status = Command::new("mv").args([dir, place]).status();
-    assert!(status.is_ok_and(|status| status.success()), "cannot move {}", dir.display());
-    place.join(dir.file_name().expect("the directory has a name")).display().to_string()
 }
 
 fn with_detail(stop: Stop, more: &str) -> Stop {

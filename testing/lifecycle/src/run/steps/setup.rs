@@ -19,6 +19,7 @@ const ENTRIES: usize = 300;
 impl Run {
     pub(in crate::run) async fn set_up(&mut self, origin: Program) -> Outcome {
         self.bootstrap(origin).await?;
+        self.expected.has_history = origin == Program::Current;
         if self.settings.has(Choice::V2Keys) {
             let mut command = self.settings.etcdctl_v2(&self.hosts[0].addresses.client_url());
             self.command(command.args(["--total-timeout=30s", "set", "/service/config", "value"]))

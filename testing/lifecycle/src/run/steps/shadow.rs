@@ -123,7 +123,7 @@ impl Run {
         .await
     }
 
-    fn has_exited(&mut self, slot: usize) -> bool {
+    pub(super) fn has_exited(&mut self, slot: usize) -> bool {
         self.hosts[slot].running.as_mut().is_none_or(|running| {
             let has_exited = running.process.ended().is_some();
             running.read_log();
