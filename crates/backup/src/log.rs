@@ -97,7 +97,7 @@ impl LogReader<'_> {
                     return Err(damaged("entries are missing in it"));
                 }
             }
-            all.key_count = section.key_count;
+            (all.key_count, all.history) = (section.key_count, section.history);
             all.batches.extend(section.batches.into_iter().filter(|it| !it.entries.is_empty()));
         }
         if all.batches.last().map(last_of) != Some(object.last) {

@@ -1,5 +1,7 @@
 //! The revisions and times that a history covers.
 
+use retcd_state_machine::history::HistoryRecord;
+
 use super::{Plan, Start};
 use crate::Error;
 use crate::catalog::Copy;
@@ -54,6 +56,7 @@ impl Plan<'_> {
     /// Reads the objects at the ends of the log and of each span.
     pub(super) async fn extent(&mut self) -> Result<Extent, Error> {
         let end = self.end_of_log().await?;
+        self.other_records.extend(HistoryRecord::from_json(&end.history));
         let spans = loop {
             if let Some(spans) = self.spans().await? {
                 break spans;

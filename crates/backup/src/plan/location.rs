@@ -110,12 +110,12 @@ impl<'a> Surveyed<'a> {
         let (Extent { first, last, spans, .. }, before) = (&self.extent, earlier.extent.last);
         let has_later_revisions = first.revision >= before.revision;
         if let (Some(own), Some(other)) = (self.plan.record(), earlier.plan.record()) {
-            if own.shares_mark(other) {
-                // The same log in a new directory, unless the disks were rolled back after the
-                // last head.
+            let pairs = || self.plan.record_pairs(&earlier.plan);
+            if pairs().any(|[own, other]| own.shares_mark(other)) {
+                // The same log in a new directory, unless the disks were rolled back or cloned.
                 let index = self.plan.first_index();
                 let is_later = has_later_revisions && index >= earlier.plan.known_end().index;
-                return own.conflict(other).is_none()
+                return pairs().all(|[own, other]| own.contradiction(other).is_none())
                     && (is_later || other.applied() >= index)
                     && self.plan.known_end() >= earlier.plan.known_end()
                     && last.time_ms >= before.time_ms;

@@ -43,6 +43,8 @@ pub struct Plan<'a> {
     pub(crate) head: Option<Head>,
     /// From the head, or else from the newest copy that has one.
     manifest: Option<Manifest>,
+    /// The records of the copies and of the log's end. The head lags, and has only recent marks.
+    other_records: Vec<HistoryRecord>,
     faults: Vec<Error>,
 }
 
@@ -92,6 +94,7 @@ impl<'a> Plan<'a> {
             discarded_log: Vec::new(),
             head: None,
             manifest: None,
+            other_records: Vec::new(),
             faults: Vec::new(),
         }
     }
@@ -145,6 +148,12 @@ impl<'a> Plan<'a> {
 
     pub fn record(&self) -> Option<&HistoryRecord> {
         self.manifest().map(|manifest| &manifest.history)
+    }
+
+    /// Each record of this history with each one of another.
+    fn record_pairs<'p>(&'p self, other: &'p Self) -> impl Iterator<Item = [&'p HistoryRecord; 2]> {
+        let records = |plan: &'p Self| plan.record().into_iter().chain(&plan.other_records);
+        records(self).flat_map(move |own| records(other).map(move |other| [own, other]))
     }
 
     pub(crate) fn proof(&self) -> Option<Proof> {

@@ -55,6 +55,7 @@ impl Plan<'_> {
     async fn check_manifest(&mut self, copy: &Copy) -> Result<bool, Error> {
         match copy::check(self.store, self.keys, self.name(), copy, self.record()).await {
             Ok(manifest) => {
+                self.other_records.extend(manifest.iter().map(|it| it.history.clone()));
                 self.manifest = self.manifest.take().or(manifest);
                 Ok(true)
             }

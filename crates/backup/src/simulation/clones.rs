@@ -80,3 +80,27 @@ fn files_from_the_backup_of_a_clone_do_not_continue_the_log() {
         assert_eq!(plan.faults().len(), 2, "{:?}", plan.faults());
     });
 }
+
+#[test]
+fn a_rollback_after_the_last_head_is_no_continuation() {
+    for is_rolled_back in [false, true] {
+        simulate(async {
+            let mut original = Cluster::new();
+            original.restart().await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            let image = original.clone_disk();
+            original.run(Duration::from_secs(1), Duration::from_millis(100)).await;
+            original.kill(1).await;
+            let mut next = if is_rolled_back { image } else { original.clone_disk() };
+            // The log overtakes the backup, and is compacted, before the writer starts.
+            next.lead(1);
+            next.shared.lock().publish();
+            (0..3 * LOG_ENTRIES).for_each(|_| next.put());
+            next.start(1, &[]).await;
+            next.expect_whole(None).await;
+            let store = next.store();
+            let location = Location::read(&store, None).await.unwrap();
+            assert_eq!((location.histories.len(), location.is_chain()), (2, !is_rolled_back));
+        });
+    }
+}
