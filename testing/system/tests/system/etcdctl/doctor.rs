@@ -249,6 +249,8 @@ async fn members_with_unreachable_client_urls_are_not_taken_for_down() {
 
 #[tokio::test]
 async fn a_member_restored_from_another_snapshot_has_another_hash() {
+    // The odd member runs etcd, since a retcd member of another history exits.
+    let Some(etcd) = servers().find(|server| *server != server_binary()) else { return };
     let dir = tempfile::tempdir().unwrap();
     // The same revision with another value, and a lost write.
     let [right, wrong, older] = ["put k right", "put k wrong", "get k"].map(|line| {
@@ -259,12 +261,14 @@ async fn a_member_restored_from_another_snapshot_has_another_hash() {
         file
     });
     for (server, odd) in servers().flat_map(|it| [(it.clone(), &wrong), (it, &older)]) {
-        let mut cluster = Cluster::start(three(&server)).await;
+        let programs = [&server, &etcd, &server];
+        let mut cluster =
+            Cluster::start(Plan::of(programs.map(|it| MemberPlan::of(it)).into())).await;
         let peers = [0, 1, 2].map(|slot| format!("m{slot}={}", cluster.peer_url(slot))).join(",");
         for (slot, snapshot) in [&right, odd, &right].into_iter().enumerate() {
             cluster.kill(slot);
             std::fs::remove_dir_all(cluster.data_dir(slot)).unwrap();
-            let mut restore = Command::new(server.with_file_name("etcdutl"));
+            let mut restore = Command::new(programs[slot].with_file_name("etcdutl"));
             restore
                 .args(["snapshot", "restore"])
                 .arg(snapshot)
