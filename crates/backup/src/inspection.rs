@@ -10,7 +10,7 @@ pub(crate) struct Inspection {
     pub(crate) believed: Position,
     /// The earlier histories with the same cluster ID.
     pub(crate) earlier: Vec<History>,
-    /// All objects of the writer's history.
+    /// The objects of the writer's history, except copies that were found unusable.
     pub(crate) catalog: Catalog,
     pub(crate) finding: Finding,
 }

@@ -1,4 +1,4 @@
-//! The [state hash](retcd_state_machine::state_hash) of a pinned database, in bounded memory.
+//! The [state hash](retcd_state_machine::state_hash) of a pinned database.
 
 use std::ops::ControlFlow;
 

@@ -36,7 +36,7 @@ impl Neighbours {
         self.related.map(|history| {
             format!(
                 "another cluster with the same origin has recently written {history} at this \
-                 location, so a restore needs --cluster; stop that cluster, or change its --backup-url"
+                 location, so a restore needs --cluster; give each cluster its own --backup-url"
             )
         })
     }
