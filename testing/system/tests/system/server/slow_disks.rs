@@ -62,8 +62,12 @@ fn a_single_member_reads_on_the_connection_of_a_put_that_hangs() {
             let _hang = disk.hang();
             let error = in_time(kv.put(put(3))).await.unwrap_err();
             assert!(error.message().contains("timed out"), "{error}");
-            let errors = cluster.status(0).await.unwrap().errors;
-            assert!(errors.iter().any(|error| error.contains("not committed")), "{errors:?}");
+            // The stall is reported after as long as the put has waited, but by another timer.
+            cluster
+                .until("the stall is reported", async |cluster| {
+                    cluster.status(0).await.unwrap().errors.concat().contains("not committed")
+                })
+                .await;
             let old =
                 RangeRequest { key: "key".into(), revision, serializable: true, ..<_>::default() };
             assert_eq!(in_time(kv.range(old)).await.unwrap().get_ref().kvs[0].value, put(0).value);
