@@ -38,7 +38,17 @@ const INTERNAL: [&str; 7] = [
 ];
 
 /// Messages of our own that may get more fields. For those of earlier releases that would break programs.
-const EXTENSIBLE: [&str; 19] = [
+const EXTENSIBLE: [&str; 29] = [
+    "Condition",
+    "ConditionCode",
+    "ConditionSeverity",
+    "ConditionsRequest",
+    "ConditionsResponse",
+    "HealthRequest",
+    "HealthResponse",
+    "HostSettings",
+    "MemberConditions",
+    "MemberReport",
     "OverviewRequest",
     "OverviewResponse",
     "MemberOverview",

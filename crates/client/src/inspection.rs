@@ -1,11 +1,12 @@
 //! Inspection: what lies in the store, and what the members do. Only members of retcd have this service.
 
 use retcd_api::retcdpb::{
-    ChildrenRequest, ChildrenResponse, DecodeRequest, DecodeResponse, HistoryRequest,
-    HistoryResponse, KindsRequest, KindsResponse, LimitsRequest, LimitsResponse, LoadRequest,
-    LoadResponse, LocksRequest, LocksResponse, MembersRequest, MembersResponse, MigrationRequest,
-    MigrationResponse, OverviewRequest, OverviewResponse, RedundancyRequest, RedundancyResponse,
-    RulesRequest, RulesResponse, SearchRequest, SearchResponse, UsageRequest, UsageResponse,
+    ChildrenRequest, ChildrenResponse, ConditionsRequest, ConditionsResponse, DecodeRequest,
+    DecodeResponse, HistoryRequest, HistoryResponse, KindsRequest, KindsResponse, LimitsRequest,
+    LimitsResponse, LoadRequest, LoadResponse, LocksRequest, LocksResponse, MembersRequest,
+    MembersResponse, MigrationRequest, MigrationResponse, OverviewRequest, OverviewResponse,
+    RedundancyRequest, RedundancyResponse, RulesRequest, RulesResponse, SearchRequest,
+    SearchResponse, UsageRequest, UsageResponse,
 };
 
 use crate::attempts::Retry;
@@ -133,6 +134,14 @@ impl Inspection {
     /// Which voters the cluster cannot go on without, as its leader sees it. The list is empty if no leader can tell.
     pub async fn redundancy(&self) -> Result<RedundancyResponse, Error> {
         self.ask("/retcdpb.Inspection/Redundancy", &RedundancyRequest::default()).await
+    }
+
+    /// The conditions of the member that answers and, if the request has a timeout, of the others.
+    pub async fn conditions(
+        &self,
+        request: ConditionsRequest,
+    ) -> Result<ConditionsResponse, Error> {
+        self.ask("/retcdpb.Inspection/Conditions", &request).await
     }
 
     /// Whether a member can be rolled back to etcd or, at a shadow member, the result of its comparisons.

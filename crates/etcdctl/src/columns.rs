@@ -5,6 +5,19 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 /// Stands where something was left out.
 const CUT: char = '…';
 
+/// Breaks a text between words. The lines after the first are indented by two more columns.
+pub(crate) fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.width() + word.width() < columns => line.extend([" ", word]),
+            Some(_) => lines.push(" ".repeat(indent + 2) + word),
+            None => lines.push(" ".repeat(indent) + word),
+        }
+    }
+    lines
+}
+
 /// Cuts the end of a text that is wider than `columns`. Returns whether it was.
 pub(crate) fn cut(text: &mut String, columns: usize) -> bool {
     if text.width() <= columns {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use retcd_client::{Builder, Client, Config, Error, Tls};
+use retcd_health::Shell;
 
 use crate::security::Security;
 
@@ -18,6 +19,10 @@ pub(crate) struct Connector {
     pub(crate) command_timeout: Duration,
     /// Whether requests carry a token or a password.
     pub(crate) has_secret: bool,
+    /// The user and the password, for a login at a single endpoint.
+    pub(crate) login: Option<(String, String)>,
+    /// How a printed command gets the same settings.
+    pub(crate) shell: Shell,
 }
 
 impl Connector {
@@ -62,8 +67,17 @@ mod tests {
             let tls = Some(Tls::new().insecure_skip_verify());
             let client = build(&config, tls.as_ref()).unwrap();
             let security = Security::default();
-            Connector { config, tls, security, client, command_timeout: Duration::ZERO, has_secret }
-                .may_call(url)
+            Connector {
+                config,
+                tls,
+                security,
+                client,
+                command_timeout: Duration::ZERO,
+                has_secret,
+                login: None,
+                shell: Shell::default(),
+            }
+            .may_call(url)
         };
         assert!(
             !may_call("https://a:1", true, "http://b:1") && !may_call("a:1", true, "http://b:1")

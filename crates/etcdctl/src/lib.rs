@@ -9,7 +9,7 @@
 //!   session.rs     global flags and environment → client, printer, time limit
 //!   connector.rs   clients for single endpoints
 //!   diagnosis/     why a cluster does not answer: the cause, the missing members
-//!   doctor/        facts about a cluster, and the rules that find its problems
+//!   survey/        asks all members, for the crate `health`    doctor/        hashes, certificates, the report
 //!   console/       the server of `etcdctl console`           overview/      release and load of an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
 //!   lease_session.rs  the session of `lock` and `elect`
@@ -17,7 +17,7 @@
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
-//!   http.rs        GET of a member's metrics                 metrics.rs  log.rs  failure.rs
+//!   http.rs        GET of a member's metrics                 log.rs  failure.rs
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!
@@ -42,12 +42,12 @@ mod lease_session;
 mod log;
 #[cfg(test)]
 mod manual;
-mod metrics;
 mod overview;
 mod password;
 mod print;
 mod security;
 mod session;
+mod survey;
 mod terminal;
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use retcd_client::{Client, Config, Error};
+use retcd_health::Shell;
 use tokio::runtime::Runtime;
 
 use crate::connector::{Connector, build};
@@ -105,7 +106,10 @@ impl Session {
         let credentials = if config.token.is_none() { credentials(&flags)? } else { None };
         let command_timeout = flags.duration("command-timeout");
         let has_secret = credentials.is_some() || config.token.is_some();
-        let connector = Connector { config, tls, security, client, command_timeout, has_secret };
+        let login = credentials.as_ref().map(|it| (it.name.clone(), it.password.clone()));
+        let shell = shell(&invocation.flags, &flags, credentials.as_ref());
+        let connector =
+            Connector { config, tls, security, client, command_timeout, has_secret, login, shell };
         Ok(Session {
             runtime,
             connector,
@@ -349,6 +353,23 @@ fn with_environment(invocation: &Invocation) -> Result<Flags, Failure> {
         }
     }
     Ok(flags)
+}
+
+/// `given` are the flags of the command line, and `all` include the environment.
+fn shell(given: &Flags, all: &Flags, credentials: Option<&Credentials>) -> Shell {
+    const REPEATED: [&str; 6] =
+        ["cacert", "cert", "key", "insecure-transport", "insecure-skip-tls-verify", "dial-timeout"];
+    let repeated = REPEATED.into_iter().filter(|name| given.is_changed(name));
+    let mut flags: Vec<_> = repeated.map(|name| (name, given.text(name).to_owned())).collect();
+    let mut secret_flag = given.is_changed("auth-jwt-token").then_some("auth-jwt-token");
+    if let Some(Credentials { name, .. }) = credentials {
+        flags.extend(given.is_changed("user").then(|| ("user", name.clone())));
+        let source = if all.text("user") == name { "password" } else { "user" };
+        secret_flag =
+            (given.is_changed(source) || all.text(source).is_empty()).then_some("password");
+    }
+    let variables = GLOBAL_FLAGS.iter().filter(|flag| std::env::var_os(variable(flag)).is_some());
+    Shell { flags, variables: variables.map(|flag| flag.name).collect(), secret_flag }
 }
 
 fn variable(flag: &Flag) -> String {

@@ -87,6 +87,8 @@ routes! {
     "inspection/load" => "retcdpb.Inspection/Load";
     "inspection/rules" => "retcdpb.Inspection/Rules";
     "inspection/kinds" => "retcdpb.Inspection/Kinds";
+    "inspection/conditions" => "retcdpb.Inspection/Conditions";
+    "inspection/health" => "retcdpb.Inspection/Health";
     "inspection/migration" => "retcdpb.Inspection/Migration";
     "inspection/overview" => "retcdpb.Inspection/Overview";
     "inspection/redundancy" => "retcdpb.Inspection/Redundancy";

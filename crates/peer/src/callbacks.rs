@@ -9,7 +9,7 @@ use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::Message;
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
 use retcd_state_machine::cluster::{Member, Vacancy};
@@ -115,7 +115,7 @@ pub trait PeerRequests: Send + Sync + 'static {
     fn hash_kv(&self, revision: i64) -> BoxFuture<Result<HashKv, RpcError>>;
 
     /// This member's state, for `GET /retcd/state`.
-    fn state(&self) -> BoxFuture<MemberState>;
+    fn state(&self) -> BoxFuture<MemberConditions>;
 
     /// This member's part of an overview, for `POST /retcd/overview`.
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>>;

@@ -10,7 +10,7 @@ use http::{Method, Request, Response, StatusCode};
 use prost::Message as _;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_api::{leasepb, raftpb};
 use retcd_http_server::http_response::Version;
 use retcd_net::Dialer;
@@ -80,10 +80,10 @@ impl Client<'_> {
     }
 
     /// `GET /retcd/state`.
-    pub async fn state(&self) -> Result<MemberState, Error> {
+    pub async fn state(&self) -> Result<MemberConditions, Error> {
         let answer = self.call(Method::GET, STATE, None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
-        MemberState::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
+        MemberConditions::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
     }
 
     /// `POST /retcd/overview`. `None` if the peer does not support the request.

@@ -48,6 +48,7 @@ mod chunks;
 pub mod client;
 mod database_fetch;
 mod database_offer;
+mod foreign_calls;
 mod histories;
 mod ids;
 pub mod joining;

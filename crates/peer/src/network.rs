@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::callbacks::Callbacks;
+use super::foreign_calls::ForeignCalls;
 use super::outbox::{MessageKind, Waiting};
 use super::shared::{Settings, Shared};
 use super::urls::parse_urls;
@@ -42,6 +43,7 @@ impl Network {
             metrics,
             peers: RwLock::default(),
             has_work: Notify::new(),
+            foreign_calls: ForeignCalls::default(),
             history_changed: Notify::new(),
             runtime: OnceLock::new(),
             callbacks: RwLock::default(),
@@ -217,6 +219,17 @@ impl Network {
         let peers = self.shared.peers.read();
         let measured = peers.members.values();
         measured.filter_map(|peer| Some((peer.id, peer.status.round_trip()?))).collect()
+    }
+
+    /// The members to whose peer URLs this member has an open stream.
+    pub fn streaming_peers(&self) -> Vec<u64> {
+        let peers = self.shared.peers.read();
+        peers.members.values().filter(|it| it.status.streams() > 0).map(|it| it.id).collect()
+    }
+
+    /// The cluster IDs and peer URLs of the members of other clusters that have recently called.
+    pub fn foreign_callers(&self) -> Vec<(u64, String)> {
+        self.shared.foreign_calls.recent()
     }
 
     /// How many other members have been connected for at least `lasting`.

@@ -226,6 +226,9 @@ fn check(
         error = %mismatch,
         "refused a request of another member"
     );
+    if mismatch != Mismatch::Version {
+        shared.foreign_calls.note(headers);
+    }
     let mut response = error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string());
     if mismatch == Mismatch::History {
         histories::add_header(shared, response.headers_mut());

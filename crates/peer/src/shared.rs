@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use super::callbacks::{Callbacks, Inbox};
 use super::database_fetch::Fetch;
+use super::foreign_calls::ForeignCalls;
 use super::metrics::{PeerMetrics, StatusMetrics};
 use super::outbox::Outbox;
 use super::read_notices::ReadNotices;
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     /// Wakes [`notify_senders`](super::network::notify_senders).
     pub(super) has_work: Notify,
     pub(super) history_changed: Notify,
+    pub(super) foreign_calls: ForeignCalls,
     /// Set by [`Network::start`](super::Network::start).
     pub(super) runtime: OnceLock<Handle>,
     /// `Some` from [`Network::start`](super::Network::start) until [`Network::release`](super::Network::release).

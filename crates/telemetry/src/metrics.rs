@@ -189,7 +189,7 @@ metrics! {
     backup_is_writing: Gauge = one(), "retcd_backup_is_writing", "1 while this member writes the backup.";
     backup_lag_seconds: Gauge = one(), "retcd_backup_lag_seconds", "Age of the oldest applied entry that is not in the backup. Members that do not write the backup check every 5 seconds.";
     backup_last_copy_timestamp_seconds: Gauge = one(), "retcd_backup_last_copy_timestamp_seconds", "Time of the last full copy in the backup, on the member that writes it.";
-    backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports a backup error.";
+    backup_has_problem: Gauge = one(), "retcd_backup_has_problem", "1 while `etcdctl endpoint status` reports a backup problem.";
     backup_failures_total: Counter = one(), "retcd_backup_failures_total", "Failed attempts to write or inspect the backup; each is retried.";
     backup_written_bytes_total: Counter = one(), "retcd_backup_written_bytes_total", "Bytes of the log that this member has written to the backup, compressed.";
     access_log_dropped_total: Counter = one(), "retcd_access_log_dropped_total", "Audit log (--access-log) lines that could not be written.";
@@ -199,6 +199,7 @@ metrics! {
     limit_refused_total: CounterVec<2> = by(["scope", "name"]), "retcd_limit_refused_total", "Calls that this member has refused because of a limit.";
     data_copies: GaugeVec<0> = by([]), "retcd_data_copies", "Reachable voters that have all data, alone or with an arbiter's log. Only the leader reports it.";
     member_needed: GaugeVec<1> = by(["member_id"]), "retcd_member_needed", "1 if the other voters would lack a quorum or data without this one. Only the leader reports it.";
+    member_condition: GaugeVec<2> = by(["code", "severity"]), "retcd_member_condition", "1 for each condition of this member, such as DISK_STALLED. The severity is NOTICE, WARNING or UNFIT.";
     member_kind: GaugeVec<1> = by(["kind"]), "retcd_member_kind", "1 for the kind of this member: full, observer or arbiter.";
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     build_info: GaugeVec<1> = by(["version"]), "retcd_build_info", "1 for the retcd release of this member. etcd does not have this metric.";

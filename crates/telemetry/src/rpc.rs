@@ -155,6 +155,8 @@ rpcs! {
     JoinToken: "retcdpb.Operations" "JoinToken" Unary Change [];
     SetLimit: "retcdpb.Operations" "SetLimit" Unary Change [];
     Overview: "retcdpb.Inspection" "Overview" Unary Read [Learner Arbiter];
+    Conditions: "retcdpb.Inspection" "Conditions" Unary Read [Learner Arbiter];
+    ClusterHealth: "retcdpb.Inspection" "Health" Unary Read [Learner Arbiter];
 }
 
 /// The error for a path that is not in the table.

@@ -1600,6 +1600,346 @@ impl ::prost::Name for SlowRequest {
         "/retcdpb.SlowRequest".into()
     }
 }
+/// Asks for the conditions of members.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConditionsRequest {
+    /// How long the member waits for the others. With 0 it reports only its own conditions.
+    #[prost(uint32, tag = "1")]
+    pub peer_timeout_ms: u32,
+}
+impl ::prost::Name for ConditionsRequest {
+    const NAME: &'static str = "ConditionsRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ConditionsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ConditionsRequest".into()
+    }
+}
+/// The conditions of members.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConditionsResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// This member first.
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<MemberConditions>,
+    /// The IDs of the observers.
+    #[prost(uint64, repeated, tag = "3")]
+    pub observers: ::prost::alloc::vec::Vec<u64>,
+    /// The IDs of the arbiters.
+    #[prost(uint64, repeated, tag = "4")]
+    pub arbiters: ::prost::alloc::vec::Vec<u64>,
+    /// The settings of this member. Only users with the root role get them.
+    #[prost(message, optional, tag = "5")]
+    pub host: ::core::option::Option<HostSettings>,
+}
+impl ::prost::Name for ConditionsResponse {
+    const NAME: &'static str = "ConditionsResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.ConditionsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.ConditionsResponse".into()
+    }
+}
+/// A MemberState, with the same encoding, and the member's own report.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberConditions {
+    /// Its name and addresses.
+    #[prost(message, optional, tag = "1")]
+    pub member: ::core::option::Option<super::etcdserverpb::Member>,
+    /// Absent if the member did not answer, or runs etcd.
+    #[prost(message, optional, tag = "2")]
+    pub status: ::core::option::Option<super::etcdserverpb::StatusResponse>,
+    /// Why the status is absent.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+    /// The latest round-trip times to other members.
+    #[prost(message, repeated, tag = "4")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    /// Absent without a status, and for releases before 0.2.3.
+    #[prost(message, optional, tag = "5")]
+    pub report: ::core::option::Option<MemberReport>,
+}
+impl ::prost::Name for MemberConditions {
+    const NAME: &'static str = "MemberConditions";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.MemberConditions".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.MemberConditions".into()
+    }
+}
+/// What a member knows about its own health.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemberReport {
+    /// Empty if nothing is wrong.
+    #[prost(message, repeated, tag = "1")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    /// The members to whose peer URLs it has an open stream.
+    #[prost(uint64, repeated, tag = "2")]
+    pub connected_peers: ::prost::alloc::vec::Vec<u64>,
+    /// The states of the voters. Only an established leader knows them.
+    #[prost(message, repeated, tag = "3")]
+    pub voters: ::prost::alloc::vec::Vec<VoterState>,
+    /// Whether the member is a shadow.
+    #[prost(bool, tag = "4")]
+    pub is_shadow: bool,
+}
+impl ::prost::Name for MemberReport {
+    const NAME: &'static str = "MemberReport";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.MemberReport".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.MemberReport".into()
+    }
+}
+/// A state of a member that an operator should know about.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    /// What kind of condition it is.
+    #[prost(enumeration = "ConditionCode", tag = "1")]
+    pub code: i32,
+    /// What it means for the member.
+    #[prost(enumeration = "ConditionSeverity", tag = "2")]
+    pub severity: i32,
+    /// What the member has observed. The text may change between releases.
+    #[prost(string, tag = "3")]
+    pub evidence: ::prost::alloc::string::String,
+    /// The member that an alarm names; otherwise 0.
+    #[prost(uint64, tag = "4")]
+    pub member: u64,
+}
+impl ::prost::Name for Condition {
+    const NAME: &'static str = "Condition";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.Condition".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.Condition".into()
+    }
+}
+/// The settings that a repair of a member depends on. Paths are absolute.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostSettings {
+    /// --data-dir
+    #[prost(string, tag = "1")]
+    pub data_dir: ::prost::alloc::string::String,
+    /// --wal-dir; empty if it is not set.
+    #[prost(string, tag = "2")]
+    pub wal_dir: ::prost::alloc::string::String,
+    /// --encryption-key-file; empty if it is not set.
+    #[prost(string, tag = "3")]
+    pub encryption_key_file: ::prost::alloc::string::String,
+    /// Whether --join is set.
+    #[prost(bool, tag = "4")]
+    pub joins: bool,
+}
+impl ::prost::Name for HostSettings {
+    const NAME: &'static str = "HostSettings";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.HostSettings".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.HostSettings".into()
+    }
+}
+/// Asks for the verdict on the cluster.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthRequest {}
+impl ::prost::Name for HealthRequest {
+    const NAME: &'static str = "HealthRequest";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.HealthRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.HealthRequest".into()
+    }
+}
+/// The verdict on the cluster, from the facts that one member can collect.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthResponse {
+    /// The cluster, the member and the revision that answer.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
+    /// A report in the form of `etcdctl doctor -w json`.
+    #[prost(string, tag = "2")]
+    pub report_json: ::prost::alloc::string::String,
+}
+impl ::prost::Name for HealthResponse {
+    const NAME: &'static str = "HealthResponse";
+    const PACKAGE: &'static str = "retcdpb";
+    fn full_name() -> ::prost::alloc::string::String {
+        "retcdpb.HealthResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/retcdpb.HealthResponse".into()
+    }
+}
+/// What a condition means for its member.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ConditionSeverity {
+    /// The member serves, but needs attention.
+    Warning = 0,
+    /// Nothing is wrong now.
+    Notice = 1,
+    /// The member is unfit to serve. Only these conditions are also errors of its status.
+    Unfit = 2,
+}
+impl ConditionSeverity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Warning => "WARNING",
+            Self::Notice => "NOTICE",
+            Self::Unfit => "UNFIT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WARNING" => Some(Self::Warning),
+            "NOTICE" => Some(Self::Notice),
+            "UNFIT" => Some(Self::Unfit),
+            _ => None,
+        }
+    }
+}
+/// The kinds of conditions.
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ConditionCode {
+    /// An error of a release without condition codes.
+    Other = 0,
+    /// The member has no leader.
+    NoLeader = 1,
+    /// The NOSPACE alarm is active.
+    AlarmNospace = 2,
+    /// The CORRUPT alarm is active.
+    AlarmCorrupt = 3,
+    /// The member has found damage in its files.
+    FilesDamaged = 4,
+    /// The member lacks log entries that it has acknowledged.
+    EntriesLost = 5,
+    /// The disk of the log or the database is full.
+    DiskFull = 6,
+    /// Writes to the log or the database do not complete.
+    DiskStalled = 7,
+    /// The cluster commits no entries.
+    CommitsStalled = 8,
+    /// Linearizable reads wait, because the member lags.
+    Lagging = 9,
+    /// The arbiter leads, because no member with keys has all entries.
+    ArbiterLeads = 10,
+    /// The member waits to join, to be promoted or to be replaced.
+    Waiting = 11,
+    /// The shadow's keys differ from a voter's.
+    ShadowDiffers = 12,
+    /// The member could not start again, because it lacks its encryption key.
+    RestartWouldFail = 13,
+    /// At most one voter has all data.
+    OneCopy = 14,
+    /// Members of another cluster call this member's peer URL.
+    ForeignCalls = 15,
+    /// Other members have another history.
+    ForeignHistory = 16,
+    /// Some members do not support the cluster's observers or arbiter.
+    KindsUnsupported = 17,
+    /// The continuous backup fails or lags.
+    BackupFailing = 18,
+    /// The member has repaired itself within the last day.
+    Replaced = 19,
+}
+impl ConditionCode {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Other => "OTHER",
+            Self::NoLeader => "NO_LEADER",
+            Self::AlarmNospace => "ALARM_NOSPACE",
+            Self::AlarmCorrupt => "ALARM_CORRUPT",
+            Self::FilesDamaged => "FILES_DAMAGED",
+            Self::EntriesLost => "ENTRIES_LOST",
+            Self::DiskFull => "DISK_FULL",
+            Self::DiskStalled => "DISK_STALLED",
+            Self::CommitsStalled => "COMMITS_STALLED",
+            Self::Lagging => "LAGGING",
+            Self::ArbiterLeads => "ARBITER_LEADS",
+            Self::Waiting => "WAITING",
+            Self::ShadowDiffers => "SHADOW_DIFFERS",
+            Self::RestartWouldFail => "RESTART_WOULD_FAIL",
+            Self::OneCopy => "ONE_COPY",
+            Self::ForeignCalls => "FOREIGN_CALLS",
+            Self::ForeignHistory => "FOREIGN_HISTORY",
+            Self::KindsUnsupported => "KINDS_UNSUPPORTED",
+            Self::BackupFailing => "BACKUP_FAILING",
+            Self::Replaced => "REPLACED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OTHER" => Some(Self::Other),
+            "NO_LEADER" => Some(Self::NoLeader),
+            "ALARM_NOSPACE" => Some(Self::AlarmNospace),
+            "ALARM_CORRUPT" => Some(Self::AlarmCorrupt),
+            "FILES_DAMAGED" => Some(Self::FilesDamaged),
+            "ENTRIES_LOST" => Some(Self::EntriesLost),
+            "DISK_FULL" => Some(Self::DiskFull),
+            "DISK_STALLED" => Some(Self::DiskStalled),
+            "COMMITS_STALLED" => Some(Self::CommitsStalled),
+            "LAGGING" => Some(Self::Lagging),
+            "ARBITER_LEADS" => Some(Self::ArbiterLeads),
+            "WAITING" => Some(Self::Waiting),
+            "SHADOW_DIFFERS" => Some(Self::ShadowDiffers),
+            "RESTART_WOULD_FAIL" => Some(Self::RestartWouldFail),
+            "ONE_COPY" => Some(Self::OneCopy),
+            "FOREIGN_CALLS" => Some(Self::ForeignCalls),
+            "FOREIGN_HISTORY" => Some(Self::ForeignHistory),
+            "KINDS_UNSUPPORTED" => Some(Self::KindsUnsupported),
+            "BACKUP_FAILING" => Some(Self::BackupFailing),
+            "REPLACED" => Some(Self::Replaced),
+            _ => None,
+        }
+    }
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod inspection_client {
@@ -1989,6 +2329,52 @@ pub mod inspection_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("retcdpb.Inspection", "Overview"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports the conditions of this member, or of all members.
+        pub async fn conditions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConditionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConditionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Conditions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("retcdpb.Inspection", "Conditions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reports the verdict on the cluster's health, for which the member asks the others.
+        pub async fn health(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HealthRequest>,
+        ) -> std::result::Result<tonic::Response<super::HealthResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/retcdpb.Inspection/Health",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("retcdpb.Inspection", "Health"));
             self.inner.unary(req, path, codec).await
         }
     }

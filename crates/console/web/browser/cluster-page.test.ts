@@ -58,8 +58,8 @@ test('with two of three members dead, a user learns who is missing and what to d
   await visible(page, 'No quorum: writes have stopped');
   await page.reload();
   await visible(page, 'm2 and m3 do not answer. 1 of 3 voting members answers; writes need 2.');
-  await visible(page, 'Start at least 1 of m2 and m3 again');
-  await visible(page, 'etcdutl recover');
+  await visible(page, 'This starts the member only if it has data');
+  await visible(page, 'doctor --lost');
   expect(await page.getByRole('link', { name: 'm2' }).getAttribute('href')).toBe(`${cluster.members[1]?.url}/console/`);
   await expect.poll(() => page.getByRole('main').getByRole('button', { disabled: false }).count()).toBe(0);
   await audit(page, 'cluster-no-majority');
@@ -122,12 +122,13 @@ test('a full database is explained to all, and root makes room with the buttons'
   await cluster.call('kv/put', { key: btoa('app/again') }, await cluster.tokenOf('root'));
 });
 
-test('the alarm CORRUPT names its member, and is disarmed', async ({ open }) => {
+test('the CORRUPT alarm blames no member without hashes, and is disarmed', async ({ open }) => {
   const cluster = await Cluster.start(1, ['--console=edit']);
   const { header } = await cluster.call<{ header: { member_id: string } }>('maintenance/status');
   await cluster.call('maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID: header.member_id });
   const page = await open(cluster);
-  await visible(page, 'CORRUPT: the data of m1 differs');
+  await visible(page, 'Writes are refused: the CORRUPT alarm is active');
+  await visible(page, 'It names m1, but a corrupt leader may blame a healthy member.');
   await button(page, 'Disarm').click();
   await audit(page, 'dialog-corrupt');
   await confirm(page, 'Disarm');

@@ -107,10 +107,10 @@ test('every page works with mutual TLS and users, and survives the loss of the o
 
   await cluster.kill(0);
   await visible(page, 'm1 does not answer. 2 of 3 voting members answer');
-  await visible(region(page, 'Doctor'), /^warning m1 /);
+  await visible(region(page, 'Verdict'), /^warning m1 /);
   await audit(page, 'tls-one-missing');
   await button(row(region(page, 'Members'), 'm2'), 'Remove').click();
-  await visible(page.getByRole('dialog'), 'm2 is up, while m1 is not.');
+  await visible(page.getByRole('dialog'), 'm2 works, while m1 is not known to.');
   await page.keyboard.press('Escape');
   await visit(page, 'keys?key=app/motd');
   await button(page, 'Delete').click();

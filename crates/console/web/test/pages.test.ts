@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { alarmsOf } from '../src/api/messages';
 import { compareNames } from '../src/api/overview';
 import { textColorOn } from '../src/parts/color';
 import { linesOf } from '../src/parts/differences';
@@ -40,4 +41,11 @@ test('only the lines around a change are shown', () => {
 test('text is black on light colors and white on dark ones', () => {
   expect(['#ffffff', '#ffff00', '#ff0000', '#777777'].map(textColorOn)).toEqual(Array(4).fill('#000'));
   expect(['#000000', '#0000ff', '#c00000', '#747474'].map(textColorOn)).toEqual(Array(4).fill('#fff'));
+});
+
+test('alarms are read from the errors of a status', () => {
+  expect(alarmsOf({ errors: ['etcdserver: no leader', 'memberID:18446744073709551615  alarm:NOSPACE', 'alarm:CORRUPT'] })).toEqual([
+    { memberID: '18446744073709551615', alarm: 'NOSPACE' },
+    { memberID: '0', alarm: 'CORRUPT' },
+  ]);
 });

@@ -1,12 +1,15 @@
 //! `doctor`: examines a cluster and reports its problems.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
-use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
+use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, window};
 use retcd_go_format::os_error;
+use retcd_health::Severity;
 
-use crate::doctor::{self, Severity};
-use crate::print::{Format, write_out};
+use super::member_id;
+use crate::doctor;
+use crate::print::{Format, color, write_out};
 use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
@@ -14,7 +17,7 @@ pub(super) const COMMAND: Command = Command {
     short: "Examines the cluster and says how to fix its problems",
     long: "Examines the cluster and says how to fix its problems.\n\n\
            Checks quorum, members, member lists, hashes, alarms, space, compaction, disks, links, clocks, certificates, backup \
-           and versions, for etcd and retcd members. One endpoint is enough. It changes nothing. A check that cannot run is \
+           and versions, for etcd and retcd members. One endpoint is enough. It changes nothing, and prints one plan for all findings. A check that cannot run is \
            listed as skipped, with the reason. The output formats are simple and json.\n\n\
            The exit code is 0 without findings, 6 with warnings, 7 with a critical finding, and 2 if no member answers.",
     flags: &[
@@ -27,6 +30,12 @@ pub(super) const COMMAND: Command = Command {
             "no-hashes",
             "do not compare hashes, for which members read their whole database",
         ),
+        Flag::bool("hash-large", "compare hashes even if each pauses a large etcd member"),
+        Flag::text(
+            "lost",
+            "",
+            "comma-separated IDs of members whose data is lost or wrong; the plan replaces them",
+        ),
     ],
     ..Command::new("doctor", EXTRA, Action::Run(run))
 };
@@ -34,12 +43,13 @@ pub(super) const COMMAND: Command = Command {
 const EXIT_WARNING: Exit = Exit::Child(6);
 const EXIT_CRITICAL: Exit = Exit::Child(7);
 /// Without `--command-timeout`. Hashing a large database takes longer than a short command.
-const HASH_TIMEOUT: Duration = Duration::from_secs(30);
+const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.args.is_empty() {
         return Err(Failure::bad_args("doctor command does not accept any arguments"));
     }
+    let lost = lost_members(invocation.flags.text("lost"))?;
     let mut session = Session::open_without_login(invocation)?;
     let is_json = session.printer.format == Format::Json;
     if !is_json {
@@ -49,16 +59,29 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let login_error = session.log_in().err();
     let hash_timeout =
         if session.is_timeout_given() { session.command_timeout() } else { HASH_TIMEOUT };
-    let hash_timeout = (!invocation.flags.bool("no-hashes")).then_some(hash_timeout);
-    let mut facts = session.block_on(doctor::collect(session.connector(), hash_timeout));
+    let (connector, flags) = (session.connector(), &invocation.flags);
+    let mut facts = session.block_on(doctor::collect(connector, &lost));
+    for id in lost.iter().filter(|id| facts.member(**id).is_none()) {
+        eprintln!("Warning: --lost {id:x} is ignored: no known member has this ID");
+    }
+    if !flags.bool("no-hashes") {
+        session.block_on(doctor::add_hashes(
+            connector,
+            &mut facts,
+            hash_timeout,
+            flags.bool("hash-large"),
+        ));
+    }
     session.close();
     facts.login_error = login_error.map(|error| error.message().into_owned());
 
-    let report = doctor::examine(&facts);
+    let report = retcd_health::examine(&facts);
     let output = if is_json {
-        format!("{}\n", doctor::json(&facts, &report))
+        format!("{}\n", report.to_json(&facts))
     } else {
-        doctor::text(&facts, &report)
+        let columns = std::io::stdout().is_terminal().then(|| window::size().0);
+        let (lines, is_colored) = (doctor::text(&facts, &report, columns), color::is_enabled());
+        lines.iter().map(|line| line.render(is_colored) + "\n").collect()
     };
     let printed = write_out(output.as_bytes());
     let path = invocation.flags.text("bundle");
@@ -78,4 +101,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         Some(Severity::Warning) => Err(Failure::silent(EXIT_WARNING)),
         None => Ok(()),
     }
+}
+
+fn lost_members(list: &str) -> Result<Vec<u64>, Failure> {
+    let parse = |id: &str| {
+        member_id(id.as_bytes()).map_err(|_| {
+            Failure::bad_args(format!("--lost takes hexadecimal member IDs, not {id:?}"))
+        })
+    };
+    list.split(',').map(str::trim).filter(|id| !id.is_empty()).map(parse).collect()
 }

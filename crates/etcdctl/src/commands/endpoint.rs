@@ -5,18 +5,23 @@ use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{AlarmResponse, AlarmType, MemberListResponse, RangeRequest};
+use retcd_api::retcdpb::{ConditionSeverity, ConditionsRequest};
 use retcd_client::{Client, Consistency, Error};
+use retcd_health::facts::Scope;
+use retcd_health::notes::lacks_majority;
 use tokio::task::JoinSet;
 
 use super::member_list::{Fallback, MemberList};
-use crate::diagnosis::{Survey, cause, name};
+use crate::diagnosis::{all_notes, cause, explain_by};
 use crate::failure::{self, last_attempt};
 use crate::log;
 use crate::overview;
 use crate::print::{
     EndpointStatus, Format, FromEndpoint, Health, Kinds, Reply, migration, status_columns,
+    without_controls,
 };
 use crate::session::Session;
+use crate::survey::{self, Surveyor};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 
@@ -34,9 +39,10 @@ pub(super) const CLUSTER: Flag = Flag::bool("cluster", "use all endpoints from t
 const HEALTH: Command = Command {
     short: "Checks that the endpoints answer linearizable reads and have no alarms",
     long: "Checks that the endpoints answer linearizable reads and have no alarms.\n\n\
-           With --cluster it also reports on stderr which members are missing, and which cannot reach others at their \
-           peer URLs. It fails if a started voter or arbiter is missing, lags or has damaged files. Use it to check \
-           whether the next member may be restarted.",
+           With --cluster it also checks whether the next member may be restarted. It fails if a voter or arbiter is \
+           missing, lags or is unfit to serve, if a member could not start again, if broken links leave no voter to \
+           spare, or if the endpoints belong to different clusters. Other problems, and what is unknown, are warnings on \
+           stderr. With one or two voters, every restart stops writes.",
     ..Command::new("health", "", Action::Run(health))
 };
 
@@ -45,7 +51,7 @@ const STATUS: Command = Command {
     long: concat!(
         "Prints the status of the endpoints.\n\nThe simple format has one line per endpoint: ",
         status_columns!(),
-        ". A cluster with observers or an arbiter adds the kind."
+        ". A cluster with observers or an arbiter adds the kind. Notices follow the errors; they do not make a member unfit to serve."
     ),
     ..Command::new("status", "", Action::Run(status))
 };
@@ -116,26 +122,26 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
     if !is_cluster && all.iter().all(|health| health.cause.is_some()) {
         return Err(unhealthy);
     }
-    let mut survey = session.block_on(Survey::take(session.connector()));
-    if is_cluster {
-        session.block_on(survey.ask_leader(&session.client()));
-    }
     if !is_healthy {
-        return Err(survey.explain(unhealthy));
+        let facts = session.block_on(survey::quick(session.connector())).facts;
+        return Err(explain_by(&facts, unhealthy));
     }
-    let failed = session.block_on(survey.failed_voters_without_endpoint(&session.client()));
-    if !failed.is_empty() {
-        let cause = format!("voters that are missing or have no leader: {}", failed.join(", "));
-        return Err(unhealthy.with_note(survey.notes()).with_cause(Some(cause)));
+    let (connector, timeout) = (session.connector(), session.command_timeout());
+    let timeout = timeout.max(survey::time_limit(connector));
+    let facts = session
+        .block_on(async { Surveyor::new(connector, Scope::Service, timeout).take_settled().await });
+    let (verdict, notes) = (retcd_health::examine(&facts).verdict, all_notes(&facts));
+    if let Some(cause) = verdict.objection(&facts) {
+        return Err(unhealthy.with_note(notes).with_cause(Some(without_controls(&cause))));
     }
-    let unfit =
-        survey.unfit_voters().map(|(member, problem)| format!("{} {problem}", name(member)));
-    let unfit: Vec<_> = unfit.collect();
-    if !unfit.is_empty() {
-        return Err(unhealthy.with_note(survey.notes()).with_cause(Some(unfit.join("; "))));
+    let warnings =
+        verdict.warnings.iter().filter(|it| !notes.iter().any(|note| note.contains(*it)));
+    for warning in notes.iter().chain(warnings) {
+        eprintln!("Warning: {}", without_controls(warning));
     }
-    for note in survey.notes() {
-        eprintln!("Warning: {note}");
+    if !verdict.unknown.is_empty() && verdict.spare == 0 {
+        let gaps = without_controls(&verdict.unknown.join("; "));
+        eprintln!("Warning: it is unknown whether a member may be restarted. Missing: {gaps}");
     }
     Ok(())
 }
@@ -143,8 +149,9 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
 /// The health of an endpoint whose check could only run into its timeout.
 fn known_health(fallback: &Fallback, endpoint: &str) -> Option<Health> {
     let survey = &fallback.survey;
-    let cause =
-        survey.silence_of(endpoint).or_else(|| survey.lacks_majority().then_some("no quorum"))?;
+    let cause = survey
+        .silence_of(endpoint)
+        .or_else(|| lacks_majority(&survey.facts).then_some("no quorum"))?;
     Some(Health {
         endpoint: endpoint.to_owned(),
         took: Duration::ZERO,
@@ -209,22 +216,20 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         let rules = if prints_fields { client.inspection().rules().await.ok() } else { None };
         let release = if prints_fields { overview::release(&client, &status).await } else { None };
         let inspection = client.inspection();
-        let (kinds, migration) = tokio::join!(Kinds::ask(&client), inspection.migration());
-        let kind = kinds.of(status.header.unwrap_or_default().member_id);
-        Ok((
-            status,
-            rules.map_or(0, |rules| rules.level),
-            kind,
-            migration.unwrap_or_default(),
+        let (kinds, migration, notices) =
+            tokio::join!(Kinds::ask(&client), inspection.migration(), notices(&client));
+        Ok(EndpointStatus {
+            endpoint: String::new(),
+            kind: kinds.of(status.header.unwrap_or_default().member_id),
+            reply: status,
+            rules_level: rules.map_or(0, |rules| rules.level),
+            migration: migration.unwrap_or_default(),
             release,
-        ))
-    })?;
-    let all: Vec<_> = all
-        .into_iter()
-        .map(|FromEndpoint { endpoint, reply: (reply, rules_level, kind, migration, release) }| {
-            EndpointStatus { endpoint, reply, rules_level, kind, migration, release }
+            notices,
         })
-        .collect();
+    })?;
+    let all = all.into_iter().map(|it| EndpointStatus { endpoint: it.endpoint, ..it.reply });
+    let all: Vec<_> = all.collect();
     session.print(&Reply::EndpointStatus(&all))?;
     if matches!(session.printer.format, Format::Simple { .. } | Format::Table) {
         eprint!("{}", migration::notes(&all, std::io::stdout().is_terminal()));
@@ -233,6 +238,15 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
     let explained =
         |failure: Failure| if failure.has_cause() { failure } else { Failure::silent(Exit::Error) };
     failure.map(explained).map_or(Ok(()), Err)
+}
+
+/// The conditions that are not among the errors of the member's status.
+async fn notices(client: &Client) -> Vec<String> {
+    let view = client.inspection().conditions(ConditionsRequest::default()).await;
+    let reports = view.unwrap_or_default().members.into_iter().filter_map(|it| it.report);
+    let conditions = reports.flat_map(|report| report.conditions);
+    let notices = conditions.filter(|it| it.severity() != ConditionSeverity::Unfit);
+    notices.map(|it| without_controls(&it.evidence)).collect()
 }
 
 fn hash_kv(invocation: &Invocation) -> Result<(), Failure> {
@@ -279,7 +293,7 @@ fn call_each<T>(
         (None, Some(error)) => {
             let failure = failure::caused_by(Failure::error(&error.message()), &error);
             Some(if failure.is_unanswered && is_anyone_there {
-                session.block_on(Survey::take(session.connector())).explain(failure)
+                explain_by(&session.block_on(survey::quick(session.connector())).facts, failure)
             } else {
                 failure
             })

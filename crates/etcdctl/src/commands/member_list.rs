@@ -8,10 +8,12 @@ use std::time::Duration;
 use retcd_api::etcdserverpb::MemberListResponse;
 use retcd_client::{Consistency, Error};
 use retcd_command_line::Failure;
+use retcd_health::notes::has_stopped;
 
-use crate::diagnosis::{Survey, name};
+use crate::diagnosis::explain_by;
 use crate::failure;
 use crate::session::Session;
+use crate::survey::{self, Survey};
 
 /// How long a majority is waited for before each survey.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -35,8 +37,8 @@ impl MemberList {
         let stopped = async {
             loop {
                 tokio::time::sleep(PATIENCE).await;
-                let survey = Survey::take(connector).await;
-                if survey.has_stopped() {
+                let survey = survey::quick(connector).await;
+                if has_stopped(&survey.facts) {
                     return survey;
                 }
             }
@@ -46,16 +48,16 @@ impl MemberList {
                 biased;
                 confirmed = client.members(Consistency::Linearizable) => match confirmed {
                     Ok(reply) => return Ok(MemberList { reply, fallback: None }),
-                    Err(error) if failure::is_unanswered(&error) => (error, Survey::take(connector).await),
+                    Err(error) if failure::is_unanswered(&error) => (error, survey::quick(connector).await),
                     Err(error) => return Err(failure::request(&error)),
                 },
                 survey = stopped, if !session.is_timeout_given() => {
                     (Error::DeadlineExceeded { last_attempt: None }, survey)
                 }
             };
-            match survey.list.clone() {
+            match survey.facts.list.clone() {
                 Some(reply) => Ok(MemberList { reply, fallback: Some(Fallback { error, survey }) }),
-                None => Err(survey.explain(failure::request(&error))),
+                None => Err(explain_by(&survey.facts, failure::request(&error))),
             }
         })
     }
@@ -64,11 +66,11 @@ impl MemberList {
 impl Fallback {
     /// Adds to the failure that ends the command where the list is from, and who is missing.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        let header = self.survey.list.as_ref().and_then(|list| list.header).unwrap_or_default();
-        let source = self.survey.members().iter().find(|member| member.id == header.member_id);
-        let source = source.map_or_else(|| "one member".to_owned(), name);
+        let header =
+            self.survey.facts.list.as_ref().and_then(|list| list.header).unwrap_or_default();
+        let source = self.survey.facts.member(header.member_id).map_or("one member", |it| &it.name);
         let note = format!("The member list is the local view of {source}, and may be stale.");
-        self.survey.explain(failure.with_note(vec![note]))
+        explain_by(&self.survey.facts, failure.with_note(vec![note]))
     }
 
     /// The failure of the request for the list.

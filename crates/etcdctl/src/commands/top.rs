@@ -1,7 +1,7 @@
 //! `top`: a live view of members and keys.
 //!
 //! ```text
-//!   members.rs   polls the status and the metrics of each member   ┐
+//!   members.rs   a row for each member of the survey               ┐
 //!   notes.rs     alarms, errors, and why figures are missing       │
 //!   keys.rs      changes and sizes of prefixes                     ├→  view.rs  one frame of text
 //!   usage.rs       … from a retcd member                           │
@@ -81,8 +81,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
-    let mut members = Members::new(session.connector(), flags.bool("cluster"))?;
     session.block_on(async {
+        let mut members = Members::new(session.connector(), flags.bool("cluster"));
         let keys = (!flags.bool("no-keys"))
             .then(|| Keys::start(&session.connector().client, separator.into_bytes(), depth));
         show(&mut members, session.client(), keys, pause, frames).await

@@ -75,6 +75,7 @@ impl retcd_gateway::Services for Calls {
             "/retcdpb.Inspection/Overview" => {
                 Box::pin(self.cluster.overview(decode(request)?)).await.map(|it| encode(&it))
             }
+            "/retcdpb.Inspection/Health" => Ok(encode(&Box::pin(self.cluster.health()).await)),
             "/retcdpb.Inspection/Decode" => {
                 let request = decode(request)?;
                 let decoded =
@@ -133,10 +134,6 @@ impl Calls {
             method,
             metadata.get(TARGET).map(|id| id.to_str().ok().and_then(|id| id.parse().ok())),
         );
-        if method.ends_with("/Redundancy") {
-            // Any other member would have to ask the leader.
-            links.sort_by_key(|(_, seen)| !(seen.is_leader() && seen.is_retcd()));
-        }
         if method.ends_with("/TransferLeadership") {
             // Only the leader serves etcd's form of this call.
             if let Some((_, seen)) = links.iter().find(|(_, seen)| seen.is_leader()) {

@@ -1,23 +1,30 @@
 //! The members of the cluster, with a link to each, and the overview of all of them.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest, OverviewResponse};
+use retcd_api::retcdpb::{
+    HealthResponse, MemberOverview, MemberState, OverviewRequest, OverviewResponse,
+};
 use retcd_client::Error;
+use retcd_health::is_same;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::link::{Link, POLL_INTERVAL, Seen};
 use crate::connector::Connector;
-use crate::diagnosis::{Denial, cause, is_same, known_list};
+use crate::diagnosis::{Denial, cause};
 use crate::overview;
+use crate::survey::{Surveyor, known_list, time_limit};
 
 pub(crate) struct Cluster {
     connector: Connector,
     state: Mutex<State>,
+    /// With the start and the report of the last survey.
+    surveyor: tokio::sync::Mutex<(Surveyor, Instant, HealthResponse)>,
 }
 
 #[derive(Default)]
@@ -35,7 +42,10 @@ impl Cluster {
     /// # Errors
     /// None answers. A refusal is preferred to a failed connection, since it says more.
     pub(crate) async fn connect(connector: &Connector) -> Result<Arc<Self>, Error> {
-        let cluster = Arc::new(Cluster { connector: connector.clone(), state: Mutex::default() });
+        let surveyor = Surveyor::continuous(connector, time_limit(connector));
+        let surveyor = (surveyor, Instant::now(), HealthResponse::default()).into();
+        let cluster =
+            Arc::new(Cluster { connector: connector.clone(), state: Mutex::default(), surveyor });
         let mut polls = tokio::task::JoinSet::new();
         for endpoint in &connector.config.endpoints {
             let link = cluster.add_link(&mut cluster.state.lock(), endpoint)?;
@@ -144,6 +154,21 @@ impl Cluster {
         self.connector.command_timeout
     }
 
+    /// Requests that wait for a running survey share the next one.
+    pub(super) async fn health(&self) -> HealthResponse {
+        let requested = Instant::now();
+        let (surveyor, started, last) = &mut *self.surveyor.lock().await;
+        if *started <= requested {
+            let now = Instant::now();
+            // The given endpoints may have failed while no page was open.
+            surveyor.add_members(&self.state.lock().members);
+            let facts = surveyor.take().await.facts;
+            last.report_json = retcd_health::examine(&facts).to_json(&facts).to_string();
+            *started = now;
+        }
+        last.clone()
+    }
+
     /// The status of the best member that answers.
     pub(super) async fn status(&self) -> Result<StatusResponse, Error> {
         for (link, _) in self.ranked(false).into_iter().filter(|(_, seen)| seen.error.is_none()) {
@@ -241,25 +266,19 @@ impl Cluster {
         inspection.overview(request).await.unwrap_or_default().members
     }
 
-    /// A member that has not answered. If it never has, but etcd members receive its messages, only its client URL is out of reach.
+    /// A member that has not answered.
     fn absent(&self, member: &Member, request: &OverviewRequest) -> MemberOverview {
         let links = self.ranked(false);
         let own = links.iter().find(|(link, seen)| {
             seen.member_id() == Some(member.id)
                 || member.client_ur_ls.iter().any(|url| is_same(url, &link.endpoint))
         });
-        let mut error = match own {
+        let error = match own {
             Some((link, Seen { error: Some(error), .. })) => cause::at(&link.endpoint, error),
             Some((link, _)) => format!("another member answers at {}", link.endpoint),
             None if member.name.is_empty() => "it has not started yet".to_owned(),
             None => "it has no client URL that etcdctl can use".to_owned(),
         };
-        let is_connected = links
-            .iter()
-            .any(|(_, seen)| seen.error.is_none() && seen.active_peers.contains(&member.id));
-        if is_connected && own.is_none_or(|(_, seen)| seen.status.is_none()) {
-            error = format!("{} that only its peers reach: {error}", retcd_load::ETCD_MEMBER);
-        }
         let mut overview = MemberOverview::default();
         overview.state = Some(MemberState { error, ..MemberState::default() });
         if let Some((link, _)) = own {

@@ -1,6 +1,5 @@
 //! One endpoint: its client, and what the member there has said last.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,14 +9,15 @@ use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_client::{Client, Consistency, Error};
 
 use crate::connector::Connector;
-use crate::diagnosis::{Denial, time_limit};
+use crate::diagnosis::Denial;
 use crate::http;
-use crate::metrics::{Metrics, Sample};
 use crate::overview::{self, Scraped};
+use crate::survey::time_limit;
+use retcd_health::metrics::{Metrics, Sample};
 
 /// Every second poll of an etcd member also scrapes its metrics.
 pub(super) const POLL_INTERVAL: Duration = retcd_load::INTERVAL.checked_div(2).expect("2 is not 0");
-/// Rates and active peers need two scrapes, so the second follows after a few heartbeats.
+/// Rates need two scrapes, so the second follows soon.
 const FIRST_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Link {
@@ -38,10 +38,6 @@ pub(super) struct Seen {
     pub(super) release: String,
     /// Whether the member reports its own overview.
     pub(super) reports: bool,
-    /// The members that sent messages to an etcd member between its last two scrapes. etcd's own gauge includes peers that hang.
-    pub(super) active_peers: Vec<u64>,
-    /// By sender, at the last scrape.
-    received_bytes: BTreeMap<u64, f64>,
     /// Stands in for what the status of an etcd member lacks.
     from_metrics: Option<StatusResponse>,
 }
@@ -121,7 +117,7 @@ impl Link {
         let (overview, reports) = asked?;
         seen.status = overview.state.as_ref().and_then(|state| state.status.clone());
         if reports {
-            (seen.from_metrics, seen.active_peers) = (None, Vec::new());
+            seen.from_metrics = None;
         }
         (seen.release, seen.reports) = (overview.release.clone(), reports);
         Ok(overview)
@@ -179,22 +175,10 @@ impl Link {
                 .await;
         let metrics = page.map(|page| Metrics::parse(&page.body));
         self.scraped.lock().record(metrics.as_ref().map_err(String::as_str));
-        let mut seen = self.seen.lock();
-        let received = metrics.as_ref().map(received_bytes).unwrap_or_default();
-        let grown = received
-            .iter()
-            .filter(|(id, now)| seen.received_bytes.get(id).is_some_and(|before| before < now));
-        seen.active_peers = grown.map(|(id, _)| *id).collect();
-        seen.received_bytes = received;
         if let Ok(metrics) = metrics {
-            seen.from_metrics = status_of(&metrics);
+            self.seen.lock().from_metrics = status_of(&metrics);
         }
     }
-}
-
-fn received_bytes(metrics: &Metrics) -> BTreeMap<u64, f64> {
-    let samples = metrics.named("etcd_network_peer_received_bytes_total");
-    samples.filter_map(|it| Some((parse_id(it.label("From")?)?, it.value))).collect()
 }
 
 /// What the metrics say of a status. A follower's do not name the leader, which is then `u64::MAX`.

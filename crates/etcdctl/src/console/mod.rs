@@ -160,8 +160,8 @@ impl Console {
             return report.clone();
         }
         let started = Instant::now();
-        let facts = Box::pin(doctor::collect(&self.calls.cluster.connector(), None)).await;
-        last.insert((started, doctor::json(&facts, &doctor::examine(&facts)))).1.clone()
+        let facts = Box::pin(doctor::collect(&self.calls.cluster.connector(), &[])).await;
+        last.insert((started, retcd_health::examine(&facts).to_json(&facts))).1.clone()
     }
 }
 

@@ -1,4 +1,4 @@
-//! `POST /console/overview`: the four calls of the Overview page in one request, since each request delays the first paint.
+//! `POST /console/overview`: the three calls of the Overview page in one request, since each request delays the first paint.
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
@@ -16,12 +16,11 @@ where
     let fields = tokio::try_join!(
         field(calls, "overview", request),
         field(calls, "kinds", String::new()),
-        field(calls, "redundancy", String::new()),
         field(calls, "migration", String::new()),
     );
     match fields {
         Ok(fields) => {
-            let json = format!("{{{}}}", <[String; 4]>::from(fields).join(","));
+            let json = format!("{{{}}}", <[String; 3]>::from(fields).join(","));
             http_response::respond(StatusCode::OK, "application/json", json).map(Body::Whole)
         }
         Err(response) => *response,

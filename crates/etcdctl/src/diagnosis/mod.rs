@@ -3,8 +3,6 @@
 //! ```text
 //!   cause.rs    a failed connection, in words that say what to change
 //!   denial.rs   a missing or refused login, which is no failure of the member
-//!   survey.rs   asks the members what they know without a majority
-//!   report.rs   what a survey shows: who is missing, what that means, what to do
 //! ```
 //!
 //! The error of a request names one endpoint at most, and a member without a leader just lets requests wait. So a command that
@@ -12,17 +10,17 @@
 
 pub(crate) mod cause;
 mod denial;
-mod report;
-mod survey;
 
 use std::sync::{Mutex, PoisonError};
 
 use retcd_command_line::Failure;
+use retcd_health::facts::Facts;
+use retcd_health::notes;
 
 pub(crate) use self::denial::Denial;
-pub(crate) use self::report::{REPLACED_CLUSTER_ADVICE, is_reached, name};
-pub(crate) use self::survey::{Outcome, Probe, Survey, is_same, known_list, time_limit};
 use crate::connector::Connector;
+use crate::print::without_controls;
+use crate::survey::{self, time_limit};
 
 /// The cluster of the command. Its session has ended by the time its failure is reported.
 static SUBJECT: Mutex<Option<(Connector, Stage)>> = Mutex::new(None);
@@ -52,16 +50,31 @@ pub(crate) fn explain(failure: Failure) -> Failure {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return failure;
     };
-    let survey = runtime.block_on(Survey::take(&connector));
+    let facts = runtime.block_on(survey::quick(&connector)).facts;
     // A lookup of a host name may hang.
     runtime.shutdown_background();
-    if stage == Stage::Login && survey.has_answers() {
-        let found = survey.cause().unwrap_or_else(|| "no answer within --dial-timeout".to_owned());
+    if stage == Stage::Login && !facts.members.is_empty() {
+        let found =
+            notes::cause(&facts).unwrap_or_else(|| "no answer within --dial-timeout".to_owned());
         let advice = "A client certificate or --auth-jwt-token works without a login.".to_owned();
-        let failure = survey.explain(failure).with_note(vec![advice]);
+        let failure = explain_by(&facts, failure).with_note(vec![advice]);
         return failure.with_cause(Some(format!("logging in needs a quorum: {found}")));
     }
-    survey.explain(failure)
+    explain_by(&facts, failure)
+}
+
+/// The failure with the notes before it, and the cause at its end.
+pub(crate) fn explain_by(facts: &Facts, mut failure: Failure) -> Failure {
+    failure.is_unanswered = false;
+    failure
+        .with_note(all_notes(facts))
+        .with_cause(notes::cause(facts).as_deref().map(without_controls))
+}
+
+/// What is wrong with the members, in sentences.
+pub(crate) fn all_notes(facts: &Facts) -> Vec<String> {
+    let missing = notes::missing(facts, &retcd_health::examine(facts).verdict);
+    missing.iter().chain(&notes::impaired(facts)).map(|note| without_controls(note)).collect()
 }
 
 /// For a command without a time limit: after a while, says once what it waits for, if anything is wrong.
@@ -70,9 +83,9 @@ pub(crate) async fn report_delay(connector: Connector, is_waiting: impl Fn() -> 
     if !is_waiting() {
         return;
     }
-    let survey = Survey::take(&connector).await;
-    if let Some(cause) = survey.cause().filter(|_| is_waiting()) {
-        for line in survey.notes() {
+    let facts = survey::quick(&connector).await.facts;
+    if let Some(cause) = notes::cause(&facts).filter(|_| is_waiting()) {
+        for line in all_notes(&facts) {
             eprintln!("{line}");
         }
         eprintln!("Still waiting: {cause}");

@@ -7,16 +7,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 
 use retcd_api::etcdserverpb::{Member, StatusResponse};
+use retcd_health::Report;
+use retcd_health::facts::{Content, Digest, Facts, Observed};
+use retcd_health::metrics::{Metrics, Sample};
 use serde_json::{Value, json};
-
-use super::facts::{Content, Digest, Facts, Observed};
-use super::output;
-use super::report::Report;
-use crate::metrics::{Metrics, Sample};
 
 /// Labels whose values neither clients nor operators choose. A sample with any other label is left out.
 const LABELS: &str = "API From Local Remote To Type action alarm_type cluster_version code file grpc_code grpc_method \
-    grpc_service grpc_type hop kind le member_id op quantile queue server_go_version server_id server_version stage state status \
+    grpc_service grpc_type hop kind le member_id op quantile queue server_go_version server_id server_version severity stage state status \
     success thread type use version";
 /// The metrics whose label `name` is safe. Elsewhere it may be a user or a prefix.
 const WITH_SAFE_NAME: [&str; 3] =
@@ -30,16 +28,22 @@ pub(crate) fn save_bundle(path: &str, facts: &Facts, report: &Report) -> io::Res
 }
 
 fn bundle(facts: &Facts, report: &Report) -> Value {
-    let mut bundle = output::json(facts, report);
+    let mut bundle = report.to_json(facts);
     bundle["etcdctl_release"] = json!(env!("CARGO_PKG_VERSION"));
-    bundle["unix_time"] = json!(facts.now);
+    bundle["unix_time"] = json!(facts.request.now);
     for finding in bundle["findings"].as_array_mut().into_iter().flatten() {
         finding["detail"] = Value::Null;
+        // Commands name users and files.
+        finding["fix"]["commands"] = json!([]);
+    }
+    for pointer in ["/plan", "/notices", "/verdict/problems", "/verdict/warnings"] {
+        bundle.pointer_mut(pointer).map(Value::take);
     }
     for (position, member) in facts.members.iter().enumerate() {
         let (entry, seen) = (&mut bundle["members"][position], &member.seen);
         entry["status"] = observed(&seen.status, status);
-        entry["member_list"] = observed(&seen.list, |list| list.iter().map(listed).collect());
+        entry["member_list"] =
+            observed(&seen.list, |list| list.members.iter().map(listed).collect());
         entry["settings"] = observed(&seen.settings, |settings| json!(settings));
         entry["metrics"] = observed(&seen.metrics, metrics);
         entry["clock_offset_seconds"] = observed(&seen.clock_offset, |bounds| json!(bounds));
@@ -87,7 +91,7 @@ fn digest(digest: &Digest) -> Value {
             json!({"revision": revision, "compact_revision": compact_revision, "hash": hash})
         }
         Content::NoKeys => json!({"revision": revision, "missing": "no keys"}),
-        Content::NoRevision => json!({"revision": revision, "missing": "no such revision"}),
+        Content::NoRevision { .. } => json!({"revision": revision, "missing": "no such revision"}),
     }
 }
 
@@ -123,5 +127,33 @@ fn redact(value: Value) -> Value {
             fields.into_iter().map(|(key, value)| (hide(&key), redact(value))).collect()
         }
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use retcd_api::etcdserverpb::MemberListResponse;
+    use retcd_health::facts::{Chain, ChainSource, Missing, Request};
+    use retcd_health::{Response, Settings, condition, examine, merge};
+
+    use super::*;
+
+    #[test]
+    fn a_bundle_omits_error_texts_commands_unknown_labels_and_credentials_in_urls() {
+        let client_ur_ls = vec!["http://a:SECRET@b:1".into()];
+        let members = vec![Member { id: 1, name: "a".into(), client_ur_ls, ..Member::default() }];
+        let mut response = Response::missing("b:1", &Missing::Login);
+        response.member_id = Some(1);
+        response.seen.list = Ok(MemberListResponse { header: None, members });
+        response.seen.metrics = Ok(Metrics::parse("a{name=\"SECRET\"} 1\nb{new=\"SECRET\"} 1"));
+        response.seen.settings = Ok(Settings::parse(["--data-dir=/SECRET"]));
+        let mut facts = merge(Request::default(), &[response], None);
+        facts.request.shell.flags.push(("user", "SECRET".into()));
+        let codes = (0..).map_while(|code| condition::Code::try_from(code).ok());
+        facts.members[0].conditions = Ok(codes.map(|it| condition::new(it, "SECRET")).collect());
+        let source = ChainSource::PeerUrl("https://b:1?token=SECRET".into());
+        facts.chains.push(Chain { source, periods: Ok(Vec::new()) });
+        let bundle = bundle(&facts, &examine(&facts)).to_string();
+        assert!(bundle.contains("backup-stale") && !bundle.contains("SECRET"), "{bundle}");
     }
 }

@@ -1,22 +1,58 @@
-//! The examination behind `etcdctl doctor`.
+//! The parts of `etcdctl doctor` beyond the [survey](crate::survey).
 //!
 //! ```text
-//!   collect/ ──► facts.rs ──► rules/ ──► report.rs ──► output.rs   text and JSON
-//!   network      plain data   pure       findings      bundle.rs   the file for a bug report
+//!   certificates.rs   the chains of listeners and of --cert    output.rs   the report as text
+//!   hashes.rs         comparable hashes                        bundle.rs   the file for a bug report
 //! ```
-//!
-//! A fact that could not be collected carries the reason. A rule that needs it lists its check as skipped.
 
 mod bundle;
-mod collect;
-mod facts;
+mod certificates;
+mod hashes;
 mod output;
-mod report;
-mod rules;
-mod settings;
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use retcd_health::facts::{Facts, MemberFacts, Scope};
+use tokio::time::{sleep, timeout};
 
 pub(crate) use self::bundle::save_bundle;
-pub(crate) use self::collect::collect;
-pub(crate) use self::output::{json, text};
-pub(crate) use self::report::Severity;
-pub(crate) use self::rules::examine;
+pub(crate) use self::hashes::add_hashes;
+pub(crate) use self::output::text;
+use crate::connector::Connector;
+use crate::survey::{Surveyor, endpoint};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Collects all facts except the hashes.
+pub(crate) async fn collect(connector: &Connector, lost: &[u64]) -> Facts {
+    let mut surveyor = Surveyor::new(connector, Scope::Members, connector.command_timeout);
+    surveyor.request.lost = lost.to_vec();
+    let mut facts = surveyor.take_settled().await;
+    // Only a member with a quorum is sure to have the cluster's log.
+    let current = facts.members.iter().filter(|it| it.serves_reads());
+    let committed = current.filter_map(|it| Some(it.status()?.raft_index)).min().unwrap_or(0);
+    join_all(facts.members.iter_mut().map(|it| measure_lag(connector, it, committed))).await;
+    facts.chains = certificates::collect(connector, &facts).await;
+    facts
+}
+
+/// Waits until a member has applied `committed`. A difference of indexes alone means nothing under
+/// load.
+async fn measure_lag(connector: &Connector, member: &mut MemberFacts, committed: u64) {
+    let Some(status) = member.status().filter(|it| it.leader != 0 && !member.serves_reads()) else {
+        return;
+    };
+    let limit = connector.command_timeout;
+    let Ok(client) = endpoint::client(connector, &member.seen.endpoint, limit) else { return };
+    let mut applied = status.raft_applied_index;
+    let caught_up = async {
+        while applied < committed {
+            sleep(POLL_INTERVAL).await;
+            applied = client.status().await.map_or(applied, |status| status.raft_applied_index);
+        }
+    };
+    if timeout(limit, caught_up).await.is_err() {
+        member.unapplied_entries = committed.saturating_sub(applied);
+    }
+}

@@ -1,81 +1,139 @@
-//! A report as text and as JSON.
+//! A report as text.
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use retcd_health::facts::Facts;
+use retcd_health::{Finding, Level, Report, Risk, Severity, Step};
 
-use super::facts::{Facts, Liveness, MemberFacts};
-use super::report::{Check, Report, Severity};
-use crate::print::without_controls;
+use crate::columns::wrap;
+use crate::print::color::{Line, Style};
 
-pub(crate) fn text(facts: &Facts, report: &Report) -> String {
-    let mut lines = Vec::new();
+/// `columns` is the width of the terminal; `None` in a pipe. Commands are never wrapped, so that
+/// they can be pasted.
+pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Vec<Line> {
+    let mut page = Page { lines: Vec::new(), columns: columns.unwrap_or(usize::MAX) };
+    let findings = report.findings();
     if !facts.members.is_empty() {
         let members: Vec<_> =
-            facts.members.iter().map(|it| format!("{} ({})", it.name, it.kind())).collect();
-        lines.extend([format!("Members: {}", members.join(", ")), String::new()]);
-    }
-    let findings = report.findings();
-    for finding in &findings {
-        let severity = match finding.severity {
-            Severity::Warning => "WARNING",
-            Severity::Critical => "CRITICAL",
-        };
-        lines.push(format!("{severity} {}: {}", finding.id, finding.message));
-        lines.extend(finding.detail.iter().map(|detail| format!("  {detail}")));
-        lines.push(format!("  Fix: {}", finding.fix.advice));
-        lines.extend(finding.fix.commands.iter().map(|command| format!("    {command}")));
-        lines.push(String::new());
-    }
-    let mut skipped: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for check in &report.checks {
-        for reason in &check.skipped {
-            skipped.entry(reason).or_default().push(check.name);
+            facts.members.iter().map(|it| format!("{} ({})", it.name, it.kind.name())).collect();
+        page.add(Style::Plain, 0, &format!("Members: {}", members.join(", ")));
+        // The piped report of a healthy cluster has the lines of earlier releases.
+        if columns.is_some() || !findings.is_empty() {
+            let style = match report.verdict.level {
+                Level::Healthy => Style::Leader,
+                Level::Unknown | Level::Degraded => Style::Warning,
+                Level::Critical => Style::Critical,
+            };
+            page.add(style, 0, &format!("Verdict: {}.", report.verdict.summary));
         }
+        page.lines.push(Line::default());
     }
-    lines.extend(
-        skipped.iter().map(|(reason, checks)| format!("Skipped ({}): {reason}", checks.join(", "))),
-    );
-    let with_result = |result| report.checks.iter().filter(move |check| check.result() == result);
-    let passed: Vec<_> = with_result("passed").map(|check| check.name).collect();
-    if !passed.is_empty() {
-        lines.push(format!("Passed: {}", passed.join(", ")));
+    for finding in &findings {
+        page.finding(finding);
     }
-    let found = match findings.len() {
-        0 => "No problems".to_owned(),
-        1 => "1 problem".to_owned(),
-        count => format!("{count} problems"),
-    };
-    let [passed, failed, skipped] =
-        ["passed", "failed", "skipped"].map(|it| with_result(it).count());
-    lines.push(format!(
-        "{found} found. Checks: {passed} passed, {failed} failed, {skipped} skipped."
-    ));
-    lines.iter().map(|line| without_controls(line) + "\n").collect()
+    page.plan(&report.plan);
+    for notice in &report.notices {
+        page.add(Style::Warning, 0, &format!("Notice: {notice}"));
+    }
+    page.checks(report);
+    page.lines
 }
 
-pub(crate) fn json(facts: &Facts, report: &Report) -> Value {
-    let check = |check: &Check| json!({"name": check.name, "result": check.result(), "skipped": check.skipped});
-    json!({
-        "cluster_id": facts.cluster_id.map(|id| format!("{id:x}")),
-        "severity": report.severity(),
-        "members": facts.members.iter().map(member).collect::<Value>(),
-        "findings": report.findings(),
-        "checks": report.checks.iter().map(check).collect::<Value>(),
-    })
+struct Page {
+    lines: Vec<Line>,
+    columns: usize,
 }
 
-fn member(member: &MemberFacts) -> Value {
-    let state = match member.liveness {
-        Liveness::Up => "up",
-        Liveness::Down(_) => "down",
-        Liveness::Unknown => "unknown",
-    };
-    json!({
-        "id": format!("{:x}", member.id()),
-        "name": member.name,
-        "kind": member.kind(),
-        "state": state,
-        "version": member.status().map(|status| &status.version),
-    })
+impl Page {
+    fn add(&mut self, style: Style, indent: usize, text: &str) {
+        self.lines.extend(wrap(text, indent, self.columns).iter().map(|it| Line::new(style, it)));
+    }
+
+    fn finding(&mut self, finding: &Finding) {
+        let (style, severity) = match finding.severity {
+            Severity::Warning => (Style::Warning, "WARNING"),
+            Severity::Critical => (Style::Critical, "CRITICAL"),
+        };
+        self.add(style, 0, &format!("{severity} {}: {}", finding.id, finding.message));
+        finding.detail.iter().for_each(|detail| self.add(Style::Plain, 2, detail));
+        let fix = match finding.steps.iter().min().zip(finding.steps.iter().max()) {
+            None => "Follow the plan, which fixes other findings first.".to_owned(),
+            Some((first, last)) if first == last => format!("See step {first} of the plan."),
+            Some((first, last)) => format!("See steps {first} to {last} of the plan."),
+        };
+        self.add(Style::Plain, 2, &format!("Fix: {fix}"));
+        self.lines.push(Line::default());
+    }
+
+    fn plan(&mut self, plan: &[Step]) {
+        if plan.is_empty() {
+            return;
+        }
+        let mut heading =
+            "Plan: Follow the steps in order, in this shell unless they name a host. \
+                           Keep this plan until it is done: doctor cannot resume it. If a command \
+                           fails, fix the cause and repeat it before you go on."
+                .to_owned();
+        if plan.iter().any(|step| step.host.is_some()) {
+            heading += " Commands for a host assume root and the systemd unit etcd.";
+        }
+        self.add(Style::Heading, 0, &heading);
+        for (number, step) in (1..).zip(plan) {
+            let (style, warning) = match step.risk {
+                Risk::None | Risk::Destructive => (Style::Plain, ""),
+                Risk::DataLoss => (Style::Critical, "MAY LOSE WRITES. "),
+            };
+            self.add(style, 2, &format!("{number}. {warning}{}", step.sentence()));
+            let commands = step.commands.iter();
+            self.lines.extend(commands.map(|it| Line::spaces(4).and(Line::new(Style::Prefix, it))));
+        }
+        self.lines.push(Line::default());
+    }
+
+    fn checks(&mut self, report: &Report) {
+        let mut skipped: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for check in &report.checks {
+            for reason in &check.skipped {
+                skipped.entry(reason).or_default().push(check.name);
+            }
+        }
+        for (reason, checks) in skipped {
+            self.add(Style::Remark, 0, &format!("Skipped ({}): {reason}", checks.join(", ")));
+        }
+        let with_result = |result| report.checks.iter().filter(move |it| it.result() == result);
+        let passed: Vec<_> = with_result("passed").map(|check| check.name).collect();
+        if !passed.is_empty() {
+            self.add(Style::Added, 0, &format!("Passed: {}", passed.join(", ")));
+        }
+        let found = match report.findings().len() {
+            0 => "No problems".to_owned(),
+            1 => "1 problem".to_owned(),
+            count => format!("{count} problems"),
+        };
+        let [passed, failed, skipped] =
+            ["passed", "failed", "skipped"].map(|it| with_result(it).count());
+        let counts = format!("{passed} passed, {failed} failed, {skipped} skipped");
+        self.add(Style::Heading, 0, &format!("{found} found. Checks: {counts}."));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_colored_lines_of_whole_words_and_whole_commands() {
+        let silent = ("http://a-host-with-a-long-name:2379".to_owned(), "\x1b[2J".to_owned());
+        let facts = Facts { silent_endpoints: vec![silent], ..Facts::default() };
+        let report = retcd_health::examine(&facts);
+        let [piped, wrapped] = [None, Some(40)].map(|columns| text(&facts, &report, columns));
+        let joined =
+            |lines: &[Line]| lines.iter().map(|it| it.render(false) + " ").collect::<String>();
+        assert!(joined(&piped).split_whitespace().eq(joined(&wrapped).split_whitespace()));
+        assert!(joined(&piped).contains("\u{fffd}[2J"));
+        assert!(wrapped[0].render(true).starts_with("\x1b[1;31mCRITICAL"));
+        let long: Vec<_> = wrapped.into_iter().filter(|it| it.width() > 40).collect();
+        assert!(joined(&long[..1]).ends_with(":2379 endpoint status "), "{long:?}");
+        assert!(long.iter().all(|it| it.render(false).starts_with("    etcdctl ")));
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
 use retcd_load::{Buckets, Counter, Gauge, History, Latency, Totals};
 
-use crate::metrics::{Metrics, Sample};
+use retcd_health::metrics::{Metrics, Sample};
 
 const WRITES: [&str; 3] = ["Put", "Txn", "DeleteRange"];
 const READS: [&str; 2] = ["Range", "ReadonlyTxn"];

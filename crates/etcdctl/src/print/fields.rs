@@ -202,6 +202,7 @@ impl Fields {
         self.quoted("DowngradeTargetVersion", &downgrade.target_version);
         self.field("DowngradeEnabled", downgrade.enabled);
         status.kind.into_iter().for_each(|kind| self.quoted("Kind", kind));
+        status.notices.iter().for_each(|notice| self.quoted("Notice", notice));
         if status.rules_level > 0 {
             self.field("RulesLevel", status.rules_level);
         }

@@ -339,6 +339,7 @@ fn status(status: &EndpointStatus) -> String {
     object(|fields| {
         fields.string("Endpoint", &status.endpoint);
         fields.json("Status", inner);
+        fields.strings_unless_empty("Notices", &status.notices);
         fields.string_unless_empty("Kind", status.kind.unwrap_or_default());
         if let Some(rollback) = status.held_rollback() {
             fields.string("HeldClusterVersion", &rollback.etcd_version);

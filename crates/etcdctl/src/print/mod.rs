@@ -159,9 +159,16 @@ pub(crate) struct EndpointStatus {
     pub(crate) migration: MigrationResponse,
     /// Such as "retcd 0.2.2", if it was requested.
     pub(crate) release: Option<String>,
+    /// The conditions that do not make the member unfit to serve.
+    pub(crate) notices: Vec<String>,
 }
 
 impl EndpointStatus {
+    fn errors_and_notices(&self) -> String {
+        let notices = self.notices.iter().map(|notice| format!("notice: {notice}"));
+        self.reply.errors.iter().cloned().chain(notices).collect::<Vec<_>>().join(", ")
+    }
+
     /// The rollback state of a member that holds the cluster version. Other members' output stays that of etcd.
     fn held_rollback(&self) -> Option<&RollbackState> {
         self.migration.rollback.as_ref().filter(|rollback| rollback.is_held)

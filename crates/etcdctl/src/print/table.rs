@@ -119,7 +119,7 @@ pub(super) fn status_rows(all: &[EndpointStatus]) -> Vec<Vec<String>> {
             reply.raft_term.to_string(),
             reply.raft_index.to_string(),
             reply.raft_applied_index.to_string(),
-            reply.errors.join(", "),
+            status.errors_and_notices(),
             downgrade.target_version,
             downgrade.enabled.to_string(),
         ]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::{Message, MessageType};
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_state_machine::cluster::{Member as ClusterMember, Vacancy};
 use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::mvcc::HashKv;
@@ -278,9 +278,11 @@ impl PeerRequests for Recorder {
         })
     }
 
-    fn state(&self) -> BoxFuture<MemberState> {
+    fn state(&self) -> BoxFuture<MemberConditions> {
         let error = "recorded".to_owned();
-        Box::pin(async move { MemberState { error, ..MemberState::default() } })
+        let mut state = MemberConditions::default();
+        state.error = error;
+        Box::pin(async move { state })
     }
 
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {

@@ -6,7 +6,8 @@
 //! - the leader periodically compares the hashes at its current revision, for which every member reads all its data;
 //! - the leader periodically compares the hashes that each member has kept of its last compactions, which costs little.
 //!
-//! A member whose data differ gets the alarm CORRUPT, which the state machine enforces. A learner or an observer must not stop
+//! A voter that differs from a [majority](retcd_health::majority) gets the CORRUPT alarm, also if it
+//! is the leader. Without a majority the alarm names member 0. A learner or an observer must not stop
 //! the voters, so it gets none: it compares its own data with theirs, and exits if they differ. Members that do not answer are
 //! ignored. Revisions without keys are not compared: at [feature level](retcd_state_machine::rules) 0 they have another hash
 //! after a compaction than before it.
@@ -17,6 +18,7 @@ use std::time::Duration;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_config::logging;
+use retcd_health::majority::{Comparison, MemberHash};
 use retcd_net::{Dialer, Url};
 use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
@@ -26,6 +28,7 @@ use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::damage;
 
+use super::outliers;
 use crate::node::{Database, Failures, LocalMember, Membership, Node, Proposer, Request};
 
 /// Why the initial corruption check failed.
@@ -66,24 +69,23 @@ pub(crate) async fn check_before_start(
     let peers = fetch_hashes(local, membership, reader, own.hash_revision, limit).await;
     let differing = peers.iter().filter(|peer| differs_at_start(member, &own, peer));
     if differing.filter(|peer| peer.is_voter).count() > 0 && own.has_keys {
-        let is_outvoted = is_outvoted(own.hash, own.compact_revision, &peers);
+        let is_voter = reader.member(member).is_none_or(|it| !it.is_learner);
+        let is_outvoted = compare(member, is_voter, &own, &peers).names(member);
         return Err(Error::Inconsistent { member, is_outvoted });
     }
     tracing::info!(local_member_id, "initial corruption checking passed; no corruption");
     Ok(())
 }
 
-/// Whether a majority of the voters with keys agrees on a hash other than this member's. Learners and observers do not count,
-/// since they may all have copied the database of one corrupt voter.
-fn is_outvoted(hash: u32, compact_revision: i64, peers: &[PeerHash]) -> bool {
-    let mut holders: BTreeMap<u32, usize> = BTreeMap::new();
-    let voters = peers.iter().filter(|peer| peer.is_voter);
-    let answers = voters.clone().filter_map(|peer| peer.answer.as_ref().ok());
-    for answer in answers.filter(|answer| answer.compact_revision == compact_revision) {
-        *holders.entry(answer.hash).or_default() += 1;
-    }
-    holders.remove(&hash);
-    holders.into_values().max() > Some(voters.count().div_ceil(2))
+/// Applies the majority rule to the hash of member `id` and those that are comparable with it.
+fn compare(id: u64, is_voter: bool, own: &HashKv, peers: &[PeerHash]) -> Comparison {
+    let mut hashes = vec![MemberHash { id, is_voter, hash: own.hash }];
+    hashes.extend(peers.iter().filter_map(|peer| {
+        let answer = peer.answer.as_ref().ok()?;
+        let hash = MemberHash { id: peer.id, is_voter: peer.is_voter, hash: answer.hash };
+        (answer.compact_revision == own.compact_revision).then_some(hash)
+    }));
+    Comparison::of(peers.iter().filter(|it| it.is_voter).count() + usize::from(is_voter), &hashes)
 }
 
 /// Stops this member as damaged if it has the CORRUPT alarm and a majority of the voters agrees on other data. Otherwise it
@@ -103,7 +105,8 @@ pub(super) async fn check_own_alarm(node: Node, reader: Reader, limit: Duration)
         }
         let peers =
             fetch_hashes(&node.local, &node.membership, &reader, own.hash_revision, limit).await;
-        if is_outvoted(own.hash, own.compact_revision, &peers) {
+        if compare(alarm.member_id, !node.status.is_learner(), &own, &peers).names(alarm.member_id)
+        {
             node.failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
             return;
         }
@@ -187,7 +190,21 @@ async fn compare_data(node: &Node, reader: &Reader, limit: Duration) -> Result<(
         some.filter_map(|peer| Some((peer.id, *peer.answer.as_ref().ok()?))).collect()
     });
     if let Some(id) = suspect(node.local.member_id(), &before, &after, &voters) {
-        raise_alarm(&node.proposer, id);
+        if id == node.local.member_id() {
+            // The leader's own two hashes contradict each other.
+            raise_alarm(&node.proposer, id);
+        } else if let Comparison::Outliers(mut ids) =
+            compare(node.local.member_id(), true, &before, &peers)
+            && ids.iter().any(|id| has_vote(&peers, *id))
+        {
+            ids.retain(|id| has_vote(&peers, *id));
+            for id in ids {
+                raise_alarm(&node.proposer, id);
+            }
+        } else {
+            let newest = voters.iter().map(|(_, answer)| answer.header.revision).max();
+            outliers::raise_alarms(node, reader, newest.unwrap_or(0), limit).await;
+        }
     } else if let Some(id) = suspect(node.local.member_id(), &before, &after, &others) {
         report_non_voter(id);
     }
@@ -203,7 +220,7 @@ pub(super) fn report_non_voter(id: u64) {
     );
 }
 
-/// Stops this learner or observer as damaged if a majority of the voters is comparable, and all of those agree on a different hash.
+/// Stops this learner or observer as damaged if it differs from a majority of the voters.
 async fn compare_with_voters(
     local: &LocalMember,
     failures: &Failures,
@@ -216,18 +233,13 @@ async fn compare_with_voters(
         return;
     }
     let peers = fetch_hashes(local, membership, reader, own.hash_revision, limit).await;
-    let voters = peers.iter().filter(|peer| peer.is_voter);
-    let answers = voters.clone().filter_map(|peer| peer.answer.as_ref().ok());
-    let comparable = answers.filter(|answer| answer.compact_revision == own.compact_revision);
-    let hashes: Vec<u32> = comparable.map(|answer| answer.hash).collect();
-    if hashes.len() > voters.count() / 2
-        && hashes.iter().all(|it| *it == hashes[0] && *it != own.hash)
-    {
+    if compare(local.member_id(), false, own, &peers).names(local.member_id()) {
         failures.fail(&Failure::new(damage::OTHER_DATA).with_damage(true));
     }
 }
 
-/// Returns the first member found corrupt. `before` and `after` are the leader's hashes from before and after fetching those of `peers`.
+/// Returns the first member that contradicts the leader; either may be corrupt. `before` and `after`
+/// are the leader's hashes from before and after fetching those of `peers`.
 fn suspect(
     leader: u64,
     before: &HashKv,
@@ -413,14 +425,15 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
         );
         return Verdict::Unknown;
     }
-    let votes = |members: &Vec<u64>| members.iter().filter(|id| has_vote(peers, **id)).count();
-    let quorum = peers.iter().filter(|peer| peer.is_voter).count().div_ceil(2) + 1;
-    // If all voters that have answered agree, only members without a vote differ.
-    let needed = quorum.min(holders.values().map(votes).sum());
-    let majority = holders.iter().find(|(_, members)| votes(members) >= needed);
-    let majority = majority.map(|(hash, _)| *hash);
-    if let Some(hash) = majority {
-        holders.remove(&hash);
+    let outliers = match compare(leader, true, own, peers) {
+        Comparison::Outliers(ids) => Some(ids),
+        Comparison::NoMajority { do_voters_differ: true } => None,
+        Comparison::NoMajority { do_voters_differ: false } | Comparison::Equal => {
+            return Verdict::Unknown;
+        }
+    };
+    if let Some(ids) = &outliers {
+        holders.retain(|_, members| ids.contains(&members[0]));
     } else {
         tracing::error!(
             leader_id,
@@ -439,14 +452,11 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
             leader_hash = own.hash,
             peer_hash,
             peer_ids = ids.join(","),
-            quorum_exist = majority.is_some(),
+            quorum_exist = outliers.is_some(),
             "Detected compaction hash mismatch"
         );
     }
-    Verdict::Corrupt(match majority {
-        Some(_) => holders.into_values().flatten().collect(),
-        None => vec![0],
-    })
+    Verdict::Corrupt(outliers.unwrap_or_else(|| vec![0]))
 }
 
 /// False only for a learner or an observer among the `peers`. The leader and the ID 0 (no particular member) count as voters.
@@ -469,7 +479,8 @@ pub(super) fn raise_alarm(proposer: &Proposer, member_id: u64) {
     }
 }
 
-/// Requests all other members' hashes at a revision, at the same time. Returns them in order of the ids.
+/// Requests all other members' hashes at a revision, one at a time: etcd applies no write
+/// while it hashes.
 async fn fetch_hashes(
     local: &LocalMember,
     membership: &Membership,
@@ -477,28 +488,29 @@ async fn fetch_hashes(
     revision: i64,
     limit: Duration,
 ) -> Vec<PeerHash> {
-    let mut requests = tokio::task::JoinSet::new();
+    let mut hashes = Vec::new();
     for member in reader.members() {
         let has_keys = member.kind != MemberKind::Arbiter;
         if member.id == local.member_id() || member.peer_urls.is_empty() || !has_keys {
             continue;
         }
-        let (dialer, cluster_id) = (membership.network().dialer().clone(), local.cluster_id());
-        requests.spawn(async move {
-            let answer = fetch_hash(&dialer, cluster_id, &member.peer_urls, revision, limit).await;
-            if let Err(error) = &answer {
-                tracing::warn!(
-                    requested_revision = revision,
-                    remote_peer_id = %format!("{:x}", member.id),
-                    %error,
-                    "failed hash kv request"
-                );
-            }
-            PeerHash { id: member.id, is_voter: !member.is_learner, urls: member.peer_urls, answer }
+        let (dialer, cluster_id) = (membership.network().dialer(), local.cluster_id());
+        let answer = fetch_hash(dialer, cluster_id, &member.peer_urls, revision, limit).await;
+        if let Err(error) = &answer {
+            tracing::warn!(
+                requested_revision = revision,
+                remote_peer_id = %format!("{:x}", member.id),
+                %error,
+                "failed hash kv request"
+            );
+        }
+        hashes.push(PeerHash {
+            id: member.id,
+            is_voter: !member.is_learner,
+            urls: member.peer_urls,
+            answer,
         });
     }
-    let mut hashes = requests.join_all().await;
-    hashes.sort_unstable_by_key(|peer| peer.id);
     hashes
 }
 
@@ -561,7 +573,7 @@ mod tests {
     fn a_majority_outvotes_a_member() {
         let outvoted = |answers: &[Option<HashAnswer>]| {
             let peers: Vec<_> = answers.iter().map(|answer| peer(2, *answer)).collect();
-            is_outvoted(7, 4, &peers)
+            compare(LEADER, true, &own(7, 9, 4), &peers).names(LEADER)
         };
         let (same, other, third) =
             (Some(answer(7, 9, 4)), Some(answer(8, 9, 4)), Some(answer(9, 9, 4)));
@@ -580,10 +592,9 @@ mod tests {
         let observer = |id| PeerHash { is_voter: false, ..peer(id, other) };
         let judged = |peers: &[PeerHash]| judge(LEADER, &own(7, 8, 8), peers);
         let tie = [peer(2, other), observer(3), observer(4)];
-        assert!(!is_outvoted(7, 8, &tie));
         assert_eq!(judged(&tie), Verdict::Corrupt(vec![0]));
         assert_eq!(judged(&[observer(3), observer(4)]), Verdict::Corrupt(vec![3, 4]));
-        assert_eq!(judged(&[peer(2, None), observer(3)]), Verdict::Corrupt(vec![3]));
+        assert_eq!(judged(&[peer(2, None), observer(3)]), Verdict::Unknown);
     }
 
     #[test]
@@ -619,6 +630,6 @@ mod tests {
         assert_eq!(judged(&[(2, other), (3, third)]), Verdict::Corrupt(vec![0]));
         assert_eq!(judged(&[(2, other), (3, None)]), Verdict::Corrupt(vec![0]));
         let five = [(2, same), (3, same), (4, other), (5, third)];
-        assert_eq!(judged(&five), Verdict::Corrupt(vec![5, 4]), "by their hashes");
+        assert_eq!(judged(&five), Verdict::Corrupt(vec![4, 5]));
     }
 }

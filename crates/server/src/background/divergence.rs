@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use retcd_api::etcdserverpb::AlarmType;
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
-use tokio::task::JoinSet;
 
-use super::corruption::{fetch_hash, raise_alarm, report_non_voter};
+use super::corruption::{fetch_hash, report_non_voter};
+use super::outliers;
 use crate::node::{Database, Node};
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
@@ -24,9 +24,11 @@ const PAUSE_FACTOR: u32 = 30;
 struct Comparison {
     equal: BTreeSet<u64>,
     different: BTreeSet<u64>,
+    /// The highest revision that a voter has reported.
+    revision: i64,
 }
 
-/// Raises the alarm CORRUPT for a member that differs in two consecutive rounds. Runs until it is dropped.
+/// Raises the CORRUPT alarm if a voter differs in two consecutive rounds. Runs until it is dropped.
 pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
     let (mut pause, mut suspects) = (PERIOD_MIN, BTreeSet::new());
     // The applied index at which all members were last found equal. The revision would not do: an entry may have changed only
@@ -59,29 +61,27 @@ pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
         found.different.retain(|id| earlier.contains(id));
         let voters = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
         found.different.difference(&voters).for_each(|id| report_non_voter(*id));
-        for id in blame(node.local.member_id(), &voters, &found) {
-            raise_alarm(&node.proposer, id);
+        if !found.different.is_disjoint(&voters) {
+            outliers::raise_alarms(&node, &reader, found.revision, limit).await;
         }
     }
 }
 
 /// Compares each other member's hash with the local one. Also returns how long the slowest request took.
 async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
-    let mut requests = JoinSet::new();
-    for member in reader.members().into_iter().filter(|member| member.id != node.local.member_id())
-    {
-        let (dialer, cluster) =
-            (node.membership.network().dialer().clone(), node.local.cluster_id());
-        requests.spawn(async move {
-            let began = Instant::now();
-            let answer = fetch_hash(&dialer, cluster, &member.peer_urls, 0, limit).await;
-            (member.id, answer.ok(), began.elapsed())
-        });
+    let (dialer, cluster) = (node.membership.network().dialer(), node.local.cluster_id());
+    let (mut comparison, mut answers) = (Comparison::default(), Vec::new());
+    // One at a time, since etcd applies no write while it hashes.
+    for member in reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
+        let began = Instant::now();
+        let answer = fetch_hash(dialer, cluster, &member.peer_urls, 0, limit).await.ok();
+        if let Some(answer) = answer.filter(|_| !member.is_learner) {
+            comparison.revision = comparison.revision.max(answer.header.revision);
+        }
+        answers.push((member.id, answer, began.elapsed()));
     }
-    let answers = requests.join_all().await;
     // Timeouts count too: that member may still be reading its database.
     let slowest = answers.iter().map(|(_, _, took)| *took).max().unwrap_or_default();
-    let mut comparison = Comparison::default();
     // After this, this member has applied every entry that another one had applied when it answered.
     if node.reads.read_barrier().await.is_err() {
         return (comparison, slowest);
@@ -118,35 +118,4 @@ async fn is_equal(database: &Database, reader: &Reader, other: &HashAnswer) -> O
         return Some(true);
     }
     (own.compact_revision == other.compact_revision).then_some(own.hash == other.hash)
-}
-
-/// The members that get the alarm: those outside the majority, or 0 if there is none.
-fn blame(own: u64, voters: &BTreeSet<u64>, found: &Comparison) -> Vec<u64> {
-    let different: Vec<u64> = found.different.intersection(voters).copied().collect();
-    let quorum = voters.len() / 2 + 1;
-    if different.is_empty() || found.equal.intersection(voters).count() + 1 >= quorum {
-        different
-    } else if different.len() >= quorum {
-        vec![own]
-    } else {
-        vec![0]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_voters_outside_the_majority_are_blamed() {
-        let blamed = |equal: &[u64], different: &[u64]| {
-            let [equal, different] = [equal, different].map(|ids| ids.iter().copied().collect());
-            blame(1, &BTreeSet::from([1, 2, 3]), &Comparison { equal, different })
-        };
-        assert_eq!(blamed(&[2], &[3]), [3]);
-        assert_eq!(blamed(&[], &[2, 3]), [1]);
-        assert_eq!(blamed(&[], &[2]), [0], "the third member has not answered");
-        assert!(blamed(&[], &[]).is_empty());
-        assert!(blamed(&[2, 3], &[4]).is_empty(), "a learner does not stop the voters");
-    }
 }

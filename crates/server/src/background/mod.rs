@@ -10,6 +10,7 @@ mod divergence;
 mod history_mark;
 mod leases;
 mod member_repair;
+mod outliers;
 mod publish;
 mod shadow;
 mod space;

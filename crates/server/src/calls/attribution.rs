@@ -96,6 +96,8 @@ fn is_monitoring(rpc: Rpc) -> bool {
             | Rpc::Members
             | Rpc::Kinds
             | Rpc::Redundancy
+            | Rpc::Conditions
+            | Rpc::ClusterHealth
             | Rpc::Migration
     )
 }

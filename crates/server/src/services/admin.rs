@@ -114,6 +114,11 @@ impl Sources for Services {
         if let Some(shadow) = self.node.local.shadow() {
             shadow.sample(&self.reader, metrics);
         }
+        metrics.member_condition.clear();
+        for condition in super::conditions::current(self) {
+            let labels = [condition.code().as_str_name(), condition.severity().as_str_name()];
+            metrics.member_condition.with(labels).set(1.0);
+        }
         metrics.member_kind.clear();
         metrics.member_kind.with([self.node.status.kind().name()]).set(1.0);
         metrics.observer_source.clear();

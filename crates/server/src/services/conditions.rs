@@ -1,14 +1,17 @@
-//! Conditions that an operator should know about, such as damage, lag or lost redundancy. The status and the log use the same texts.
+//! This member's conditions, for its status, its log, its metrics and `Inspection.Conditions`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use retcd_api::error::RpcError;
+use retcd_health::condition::{self, Code, Condition, ConditionSeverity};
 use retcd_replica::DiskProblem;
 use retcd_telemetry::reminder::Reminder;
 
-use super::Services;
+use super::{Services, admission, maintenance};
+use crate::background::backup::BackupStatus;
 
 /// Linearizable reads that take longer than this are reported as slow.
 const SLOW_READ: Duration = Duration::from_secs(2);
@@ -26,62 +29,100 @@ pub(super) fn unwritable(services: &Services) -> Option<&'static str> {
     shortage.or_else(|| node.replica.have_commits_stalled().then_some(COMMITS_STALL))
 }
 
-pub(super) fn current(services: &Services) -> Vec<String> {
+/// May be called on the background runtime.
+pub(super) fn current(services: &Services) -> Vec<Condition> {
     let node = &services.node;
     let mut conditions = Vec::new();
-    if let Some(damage) = node.failures.damage().first_report() {
-        conditions.push(format!(
-            "files of this member are damaged ({damage}); it serves what is intact until it is replaced"
-        ));
-    }
-    if let Some(problem) = &*services.encryption.problem.lock() {
-        conditions.push(format!("a restart of this member would fail: {problem}"));
-    }
-    conditions.extend(node.local.shadow().and_then(|shadow| shadow.problem()));
-    conditions.extend(node.history_problem());
-    let stalls = |it: DiskProblem| {
-        format!("{}; check whether its volume is frozen or hangs", it.description())
+    let mut add = |code, evidence: Option<&str>| {
+        conditions.extend(evidence.map(|text| condition::new(code, text)));
     };
-    // A write also waits while the disk is full, which the status reports by itself.
+    add(Code::NoLeader, node.status.leader().is_none().then_some(RpcError::NoLeader.message()));
+    let lost = "this member has lost entries of its log; remove it and add it again";
+    add(Code::EntriesLost, node.replica.raft().has_lost_entries().then_some(lost));
+    let damage = node.failures.damage().first_report().map(|damage| {
+        format!(
+            "files of this member are damaged ({damage}); it serves what is intact until it is \
+             replaced"
+        )
+    });
+    add(Code::FilesDamaged, damage.as_deref());
+    if let Some(problem) = &*services.encryption.problem.lock() {
+        add(
+            Code::RestartWouldFail,
+            Some(&format!("a restart of this member would fail: {problem}")),
+        );
+    }
+    add(Code::ShadowDiffers, node.local.shadow().and_then(|shadow| shadow.problem()).as_deref());
+    add(Code::ForeignHistory, node.history_problem().as_deref());
+    add(Code::ForeignCalls, foreign_calls(services).as_deref());
+    // A write also waits while the disk is full, which is a condition of its own.
     let has_log_stalled = node.replica.stalled_for(node.local.now()) > SLOW_WRITE
         && !node.database.disk_space().is_log_full();
-    conditions.extend(has_log_stalled.then_some(DiskProblem::LogStalls).map(stalls));
-    conditions.extend(
-        node.replica.disk_problem().filter(|it| *it == DiskProblem::DatabaseStalls).map(stalls),
-    );
-    conditions.extend(node.replica.have_commits_stalled().then(|| COMMITS_STALL.to_owned()));
-    conditions.extend(services.waiting.lock().clone());
-    if node.status.is_learner_without_leader() {
-        conditions.push("this member has no vote, and waits for contact with a leader".to_owned());
-    } else if node.status.leader().is_some() && node.status.serving_leader().is_none() {
-        conditions.push(
-            "the arbiter leads, so nothing is served until a member with keys has all entries; if the arbiter's log does not reach \
-             far enough, the member with the newest data has to return".to_owned(),
-        );
-    } else if node.status.is_catching_up() && !has_log_stalled {
-        conditions.push(
-            "this member lags behind the leader; linearizable reads wait until it has caught up"
-                .to_owned(),
-        );
-    } else if node.status.leader().is_some() && services.has_slow_reads.load(Ordering::Relaxed) {
-        conditions.push(format!(
-            "linearizable reads take longer than {} s; the leader's responses or entries reach this member late, or it applies them \
-             slowly",
-            SLOW_READ.as_secs()
-        ));
+    let database = node.replica.disk_problem().filter(|it| *it == DiskProblem::DatabaseStalls);
+    for stall in has_log_stalled.then_some(DiskProblem::LogStalls).into_iter().chain(database) {
+        let text = format!("{}; check whether its volume is frozen or hangs", stall.description());
+        add(Code::DiskStalled, Some(&text));
+    }
+    add(Code::CommitsStalled, node.replica.have_commits_stalled().then_some(COMMITS_STALL));
+    add(Code::Waiting, services.waiting.lock().as_deref());
+    if let Some((code, text)) = read_delay(services, has_log_stalled) {
+        add(code, Some(&text));
     }
     if let Some(redundancy) = node.leader_requests.own_redundancy() {
-        if redundancy.lacks_second_copy() {
-            let left = if redundancy.copies() == 0 { "no intact copy" } else { "only one copy" };
-            conditions.push(format!(
-                "{left} of the data is left; the other voters with keys are missing, lagging or damaged"
-            ));
-        }
-        if !redundancy.commits() {
-            conditions.push("too few voters are caught up; writes wait".to_owned());
-        }
+        let left = if redundancy.copies() == 0 { "no intact copy" } else { "only one copy" };
+        let text = format!(
+            "{left} of the data is left; the other voters with keys are missing, lagging or damaged"
+        );
+        add(Code::OneCopy, redundancy.lacks_second_copy().then_some(&text));
+        let text = "too few voters are caught up; writes wait";
+        add(Code::CommitsStalled, (!redundancy.commits()).then_some(text));
     }
+    add(Code::DiskFull, node.database.disk_space().shortage());
+    add(Code::Replaced, services.replacements.problem().as_deref());
+    if maintenance::has_other_kinds(services)
+        && let Err(denial) = admission::check_kinds_are_known(services)
+    {
+        add(Code::KindsUnsupported, Some(&denial.to_string()));
+    }
+    add(Code::BackupFailing, services.backup.as_ref().and_then(BackupStatus::problem).as_deref());
+    conditions.extend(services.reader.alarms().iter().map(condition::of_alarm));
     conditions
+}
+
+fn foreign_calls(services: &Services) -> Option<String> {
+    let callers = services.node.membership.network().foreign_callers();
+    let callers: Vec<_> =
+        callers.iter().map(|(id, url)| format!("{url} (cluster {id:x})")).collect();
+    (!callers.is_empty()).then(|| {
+        format!("members of another cluster or history call this member: {}", callers.join(", "))
+    })
+}
+
+/// Why linearizable reads wait at this member.
+fn read_delay(services: &Services, has_log_stalled: bool) -> Option<(Code, String)> {
+    let status = &services.node.status;
+    let has_leader = status.leader().is_some();
+    Some(if status.is_learner_without_leader() {
+        (Code::NoLeader, "this member has no vote, and waits for contact with a leader".to_owned())
+    } else if has_leader && status.serving_leader().is_none() {
+        let text = "the arbiter leads, so nothing is served until a member with keys has all \
+                    entries; if the arbiter's log does not reach far enough, the member with the \
+                    newest data has to return";
+        (Code::ArbiterLeads, text.to_owned())
+    } else if status.is_catching_up() && !has_log_stalled {
+        let text =
+            "this member lags behind the leader; linearizable reads wait until it has caught up";
+        (Code::Lagging, text.to_owned())
+    } else if has_leader && services.has_slow_reads.load(Ordering::Relaxed) {
+        let text = format!(
+            "linearizable reads take longer than {} s; the leader's responses or entries reach \
+             this member late, or it applies them slowly",
+            SLOW_READ.as_secs()
+        );
+        (Code::Lagging, text)
+    } else {
+        return None;
+    })
 }
 
 /// Measures read latency with probe reads while other reads are waiting, and then until a probe is fast again. Client reads cannot
@@ -101,20 +142,26 @@ pub(crate) async fn probe_reads(services: Arc<Services>) {
     }
 }
 
-/// Logs each condition that lasts for an election timeout, and repeats it while it lasts. Runs until it is dropped.
+/// Logs each condition that lasts for an election timeout, and repeats it while it lasts, unless it
+/// is a notice. Runs until it is dropped.
 pub(crate) async fn log(services: Arc<Services>) {
     let (mut seen, mut logged) = (BTreeSet::new(), BTreeSet::new());
     let mut repetition = Reminder::default();
     loop {
         tokio::time::sleep(services.config.election_timeout).await;
-        let now: BTreeSet<String> = current(&services).into_iter().collect();
+        let mut conditions = current(&services);
+        // Alarms and elections are logged when they happen.
+        let no_leader = condition::new(Code::NoLeader, RpcError::NoLeader.message());
+        conditions.retain(|it| !condition::is_alarm(it) && *it != no_leader);
+        let now: BTreeSet<_> =
+            conditions.into_iter().map(|it| (it.severity(), it.evidence)).collect();
         if repetition.is_due() {
-            logged.clear();
+            logged.retain(|(severity, _)| *severity == ConditionSeverity::Notice);
         }
         logged.retain(|condition| now.contains(condition));
         for condition in now.intersection(&seen) {
             if logged.insert(condition.clone()) {
-                tracing::warn!("{condition}");
+                tracing::warn!("{}", condition.1);
             }
         }
         seen = now;

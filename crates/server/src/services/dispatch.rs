@@ -12,8 +12,8 @@ use retcd_telemetry::metrics::{Metrics, timeline};
 use retcd_telemetry::rpc::Rpc;
 
 use super::{
-    Services, admission, auth, cluster, election, health, inspection, kv, lease, limits, lock,
-    maintenance, migration, overview, snapshot, values, watch,
+    Services, admission, auth, cluster, cluster_health, election, health, inspection, kv, lease,
+    limits, lock, maintenance, migration, overview, snapshot, values, watch,
 };
 use crate::calls::attribution::AttributedCall;
 use crate::calls::logged_calls::{self, LoggedCall};
@@ -111,6 +111,8 @@ async fn unary(
         Rpc::AddObserver => cluster::add_observer(services, metadata, message).boxed().await,
         Rpc::JoinToken => admission::join_token(services, metadata, message).boxed().await,
         Rpc::Redundancy => inspection::redundancy(services, metadata).boxed().await,
+        Rpc::Conditions => cluster_health::conditions(services, metadata, message).boxed().await,
+        Rpc::ClusterHealth => cluster_health::health(services, metadata).boxed().await,
         Rpc::Migration => migration::state(services, metadata).boxed().await,
         Rpc::Overview => overview::overview(services, metadata, message).boxed().await,
         Rpc::Kinds => inspection::kinds(services, metadata).boxed().await,

@@ -1,28 +1,20 @@
 //! The inspection service: the contents of the store, the state of all members, and the load of this one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb as pb;
 use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
-use retcd_load::ETCD_MEMBER;
-use retcd_net::{Dialer, Url};
-use retcd_peer::client;
-use retcd_replica::redundancy::Progress;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
-use super::{Services, cluster, maintenance};
+use super::{Services, member_states};
 use crate::calls::metering::{ResponseMeters, admit_read};
 use crate::calls::{Answer, HeaderKind, decode, guard};
-
-pub(super) const NO_PEER_URL: &str = "the member has no usable peer URL";
 
 pub(super) async fn children(
     services: &Services,
@@ -95,24 +87,12 @@ pub(super) async fn locks(
 
 pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
-    let own_id = services.node.local.member_id();
-    let dialer = services.node.membership.network().dialer();
-    // Query all members concurrently.
-    let asked = services.reader.members().into_iter().map(|member| {
-        let urls = member.peer_urls.clone();
-        let state = (member.id != own_id).then(|| {
-            tokio::spawn(fetch_state(dialer.clone(), urls, services.config.peer_timeout()))
-        });
-        (member, state)
-    });
-    let mut members = Vec::new();
-    for (member, state) in asked.collect::<Vec<_>>() {
-        let state = match state {
-            None => own_state(services).await,
-            Some(state) => state.await.map_err(|_| RpcError::Stopped)?,
-        };
-        members.push(pb::MemberState { member: Some(cluster::to_api(member)), ..state });
+    let mut states = member_states::of_others(services, services.config.peer_timeout()).await;
+    if services.reader.member(services.node.local.member_id()).is_some() {
+        states.push(member_states::own(services).await);
     }
+    states.sort_by_key(|state| state.member.as_ref().map(|member| member.id));
+    let members = states.into_iter().map(member_states::without_report).collect();
     Ok(answer(services, &pb::MembersResponse { header: None, members }))
 }
 
@@ -143,15 +123,7 @@ pub(super) async fn redundancy(
     let mut response = pb::RedundancyResponse::default();
     if let Ok(redundancy) = services.node.leader_requests.redundancy().await {
         response.copies = u32::try_from(redundancy.copies()).unwrap_or(u32::MAX);
-        for voter in &redundancy.voters {
-            let mut state = pb::VoterState::default();
-            state.member = voter.id;
-            state.answers = voter.progress != Progress::Missing;
-            state.is_caught_up = voter.progress == Progress::CaughtUp;
-            state.is_damaged = voter.is_damaged;
-            state.is_needed = redundancy.needs(voter);
-            response.voters.push(state);
-        }
+        response.voters = member_states::voters(&redundancy);
     }
     Ok(answer(services, &response))
 }
@@ -166,18 +138,8 @@ async fn admit_prefix(
     admit_read(&services.calls, metadata, read).await
 }
 
-fn answer(services: &Services, message: &impl prost::Message) -> Answer {
+pub(super) fn answer(services: &Services, message: &impl prost::Message) -> Answer {
     Answer::message(HeaderKind::Full { revision: services.reader.revision() }, message)
-}
-
-/// This member's status and its round-trip times to its peers.
-pub(super) async fn own_state(services: &Services) -> pb::MemberState {
-    let round_trips = services.node.membership.network().round_trips().into_iter();
-    let round_trips = round_trips
-        .map(|(member, took)| pb::RoundTrip { member, seconds: took.as_secs_f64() })
-        .collect();
-    let status = Some(maintenance::own_status(services).await);
-    pb::MemberState { member: None, status, error: String::new(), round_trips }
 }
 
 /// The highest index that this member and all other voters have applied; 0 if a voter does not respond.
@@ -186,36 +148,15 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
         |member: &Member| !member.is_learner && member.id != services.node.local.member_id();
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
-        let state = fetch_state(
-            services.node.membership.network().dialer().clone(),
-            member.peer_urls,
+        let state = member_states::fetch(
+            services.node.membership.network().dialer(),
+            &member.peer_urls,
             services.config.peer_timeout(),
         )
         .await;
         applied = applied.min(state.status.map_or(0, |status| status.raft_applied_index));
     }
     applied.min(services.reader.applied_index())
-}
-
-/// Fetches another member's state from its peer URLs. A failure is returned in the `error` field.
-pub(super) async fn fetch_state(
-    dialer: Dialer,
-    urls: Vec<String>,
-    limit: Duration,
-) -> pb::MemberState {
-    let unknown = |error: String| pb::MemberState { error, ..Default::default() };
-    let mut error = NO_PEER_URL.to_owned();
-    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = client::Client { dialer: &dialer, url: &url, limit };
-        match client.state().await {
-            Ok(state) => return state,
-            Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
-                return unknown(format!("{ETCD_MEMBER} tells its state only to clients"));
-            }
-            Err(failure) => error = failure.to_string(),
-        }
-    }
-    unknown(error)
 }
 
 /// Measures the load for as long as it is polled.

@@ -8,11 +8,11 @@ use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use retcd_api::{ETCD_VERSION, etcdserverpb as pb, membershippb};
 use retcd_config::Gate;
+use retcd_health::condition::status_error;
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::Minor;
 
-use super::{Services, admission, conditions};
-use crate::background::backup::BackupStatus;
+use super::{Services, conditions};
 use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::Request;
 
@@ -27,25 +27,7 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     services.node.database.storage().measure().await;
     let size = services.reader.size();
     let downgrade = services.reader.downgrade();
-    let mut errors = Vec::new();
-    if status.leader.is_none() {
-        errors.push(RpcError::NoLeader.message().to_owned());
-    }
-    if services.node.replica.raft().has_lost_entries() {
-        errors.push(
-            "etcdserver: this member has lost entries of its log; remove it and add it again"
-                .to_owned(),
-        );
-    }
-    errors.extend(conditions::current(services).iter().map(|text| format!("etcdserver: {text}")));
-    errors.extend(services.reader.alarms().iter().map(alarm_text));
-    errors.extend(services.node.database.disk_space().shortage().map(str::to_owned));
-    errors.extend(services.replacements.problem());
-    if has_other_kinds(services) {
-        let unknown = admission::check_kinds_are_known(services).err();
-        errors.extend(unknown.map(|denial| format!("etcdserver: {denial}")));
-    }
-    errors.extend(services.backup.as_ref().and_then(BackupStatus::problem));
+    let errors = conditions::current(services).iter().filter_map(status_error).collect();
     pb::StatusResponse {
         header: None,
         version: ETCD_VERSION.to_owned(),
@@ -66,20 +48,8 @@ pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
     }
 }
 
-fn has_other_kinds(services: &Services) -> bool {
+pub(super) fn has_other_kinds(services: &Services) -> bool {
     services.reader.members().iter().any(|member| !member.kind.is_full())
-}
-
-/// An alarm in protobuf's text format, for the errors of a status.
-fn alarm_text(alarm: &pb::AlarmMember) -> String {
-    let mut fields = Vec::new();
-    if alarm.member_id != 0 {
-        fields.push(format!("memberID:{}", alarm.member_id));
-    }
-    if alarm.alarm() != pb::AlarmType::None {
-        fields.push(format!("alarm:{}", alarm.alarm().as_str_name()));
-    }
-    fields.join(" ")
 }
 
 pub(super) async fn alarm(

@@ -5,13 +5,12 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use retcd_api::RETCD_VERSION;
 use retcd_api::error::RpcError;
-use retcd_api::etcdserverpb::Member;
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_http_server::grpc::Metadata;
 use retcd_net::{Dialer, Url};
 use retcd_peer::client::Client;
 
-use super::{Services, cluster, inspection};
+use super::{Services, cluster, member_states};
 use crate::background::backup::BackupStatus;
 use crate::calls::{Answer, HeaderKind, decode, guard};
 
@@ -59,11 +58,7 @@ pub(super) async fn own(
     services: &Services,
     request: OverviewRequest,
 ) -> Result<MemberOverview, RpcError> {
-    let mut state = inspection::own_state(services).await;
-    // A member that has just joined does not yet find itself in the list.
-    let id = services.node.local.member_id();
-    let unlisted = || Member { id, name: services.config.name.clone(), ..Member::default() };
-    state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_api));
+    let state = member_states::without_report(member_states::own(services).await);
     let mut overview = MemberOverview::default();
     overview.state = Some(state);
     overview.release = format!("retcd {RETCD_VERSION}");
@@ -104,20 +99,21 @@ async fn fetch(
     limit: Duration,
 ) -> MemberOverview {
     let mut overview = MemberOverview::default();
-    let mut error = inspection::NO_PEER_URL.to_owned();
+    let mut error = member_states::NO_PEER_URL.to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         let client = Client { dialer, url: &url, limit };
         match client.overview(request).await {
             Ok(Some(overview)) => return overview,
             Ok(None) => {
-                let state = inspection::fetch_state(dialer.clone(), vec![url.to_string()], limit);
+                let urls = [url.to_string()];
+                let state = member_states::fetch(dialer, &urls, limit);
                 let (state, version) = tokio::join!(state, client.version());
                 if state.status.is_some() {
                     overview.release = retcd_load::OLDER_RETCD.into();
                 } else if let Ok(version) = version {
                     overview.release = format!("etcd {}", version.etcdserver);
                 }
-                overview.state = Some(state);
+                overview.state = Some(member_states::without_report(state));
                 overview.load_error = "only etcdctl console can read its metrics".into();
                 return overview;
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
-use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
+use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_http_server::grpc::Credentials;
 use retcd_peer::joining::{Denial, JoinRequest};
 use retcd_peer::{BoxFuture, Follower, LeaseError, Minor, PeerRequests, Versions};
@@ -16,7 +16,7 @@ use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
-use super::{Services, admission, cluster, inspection, lease, overview};
+use super::{Services, admission, cluster, lease, member_states, overview};
 use crate::background::held_version;
 use crate::calls::guard;
 use crate::node::mailbox::Mailbox;
@@ -132,9 +132,9 @@ impl PeerRequests for PeerService {
         })
     }
 
-    fn state(&self) -> BoxFuture<MemberState> {
+    fn state(&self) -> BoxFuture<MemberConditions> {
         let services = self.services.clone();
-        Box::pin(async move { inspection::own_state(&services).await })
+        Box::pin(async move { member_states::own(&services).await })
     }
 
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {

@@ -155,20 +155,6 @@ export interface Kinds extends Reply {
   arbiters?: string[];
 }
 
-/** A voter as the leader sees it. */
-export interface VoterState {
-  member: Int64;
-  answers?: boolean;
-  is_caught_up?: boolean;
-  is_damaged?: boolean;
-  is_needed?: boolean;
-}
-
-export interface Redundancy extends Reply {
-  voters?: VoterState[];
-  copies?: number;
-}
-
 export interface ShadowReport {
   verified_revision?: Int64;
   differences?: number;
@@ -222,7 +208,8 @@ export function hex(id: Int64 | undefined): string {
   return BigInt.asUintN(64, BigInt(id ?? 0)).toString(16);
 }
 
-const ALARM = /^(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)\s*$/;
+/** The spaces differ between builds of etcd. */
+const ALARM = /^(?:memberID:\s*(\d+)\s+)?alarm:\s*(NOSPACE|CORRUPT)\s*$/;
 
 /** Whether one of the errors of a status is an alarm. */
 export const isAlarmText = (text: string) => ALARM.test(text);

@@ -7,12 +7,12 @@ use super::{AUTO_COMPACT, AUTO_DEFRAG, LOAD, Size, load_size};
 use crate::failure;
 use crate::http;
 use crate::interrupts::Interrupts;
-use crate::metrics::Metrics;
 use crate::print::write_out;
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Unit};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
+use retcd_health::metrics::Metrics;
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options]",

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use retcd_api::etcdserverpb::{Member, MemberListResponse, ResponseHeader, StatusResponse};
+use futures_util::future::join_all;
+use retcd_api::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 use retcd_api::retcdpb::{Curve, MemberOverview};
 use retcd_client::{Client, Error};
-use tokio::task::JoinSet;
+use retcd_health::facts::{Facts, Kind};
+use retcd_health::metrics::Metrics;
+use retcd_health::{is_same, name};
 
 use crate::connector::Connector;
-use crate::diagnosis::{Denial, Outcome, Probe, Survey, cause, is_same, known_list, name};
-use crate::http;
-use crate::metrics::Metrics;
+use crate::diagnosis::{Denial, cause};
 use crate::overview::{self, Scraped};
-use retcd_command_line::Failure;
+use crate::survey::endpoint::Reply;
+use crate::survey::{Survey, Surveyor};
 
 /// A member that does not answer within this time is shown as down, so that it does not delay the frame.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
@@ -33,23 +35,18 @@ pub(super) struct Members {
     connector: Connector,
     /// Whether members are shown that are not among the given endpoints.
     pub(super) shows_all: bool,
-    /// The given endpoints, then those of the other members.
-    endpoints: Vec<(String, Client)>,
-    timeout: Duration,
+    surveyor: Surveyor,
+    pub(super) facts: Facts,
     /// The given endpoints that answered the last poll.
     answering: Vec<String>,
     /// The endpoints of the client for prefixes and limits.
     in_use: Vec<String>,
-    /// The last one that a member has told.
-    list: Option<MemberListResponse>,
+    /// The last known member list.
+    list: Vec<Member>,
     /// Names by id.
     pub(super) names: BTreeMap<u64, String>,
     /// In the order of the endpoints.
     pub(super) states: Vec<State>,
-    /// Who is missing, and what that means.
-    pub(super) notes: Vec<String>,
-    /// What only the leader knows: who lags, and whom the cluster depends on.
-    pub(super) leader_notes: Vec<String>,
     /// The histories of members that report no overview, by endpoint.
     scraped: BTreeMap<String, Scraped>,
     /// The cluster's [`SUMMARY`], as the console shows it.
@@ -102,45 +99,39 @@ pub(super) struct Rates {
 }
 
 impl Members {
-    pub(super) fn new(connector: &Connector, shows_all: bool) -> Result<Self, Failure> {
-        let mut members = Members {
+    pub(super) fn new(connector: &Connector, shows_all: bool) -> Self {
+        let mut surveyor =
+            Surveyor::continuous(connector, connector.command_timeout.min(TIMEOUT_MAX));
+        (surveyor.follows_list, surveyor.questions.metrics) = (shows_all, true);
+        Members {
             connector: connector.clone(),
             shows_all,
-            endpoints: Vec::new(),
-            timeout: connector.command_timeout.min(TIMEOUT_MAX),
+            surveyor,
+            facts: Facts::default(),
             answering: Vec::new(),
             in_use: connector.config.endpoints.clone(),
-            list: None,
+            list: Vec::new(),
             names: BTreeMap::new(),
             states: Vec::new(),
-            notes: Vec::new(),
-            leader_notes: Vec::new(),
             scraped: BTreeMap::new(),
             summary: Vec::new(),
-        };
-        for endpoint in &connector.config.endpoints {
-            members.add(endpoint).map_err(|error| Failure::bad_args(error.to_string()))?;
         }
-        Ok(members)
     }
 
-    fn add(&mut self, endpoint: &String) -> Result<(), Error> {
-        let client = self.connector.client_of(std::slice::from_ref(endpoint))?;
-        let client = client.with_timeout(self.timeout).with_reach_timeout(Duration::ZERO);
-        self.endpoints.push((endpoint.clone(), client));
-        Ok(())
-    }
-
-    /// Polls all endpoints at once, and then those of members that are new.
     pub(super) async fn poll(&mut self) {
-        let before = std::mem::take(&mut self.states);
-        self.poll_rest().await;
+        let began = Instant::now();
+        let Survey { replies, facts } = self.surveyor.take().await;
+        if let Some(list) = &facts.list {
+            self.names.extend(list.members.iter().map(|member| (member.id, name(member))));
+            self.list.clone_from(&list.members);
+        }
+        self.facts = facts;
+        let states = join_all(replies.iter().map(|it| State::of(it, &self.list, began))).await;
+        let before = std::mem::replace(&mut self.states, states);
         let given = self.states.iter().take(self.connector.config.endpoints.len());
         self.answering = given.filter(|it| it.answers()).map(|it| it.endpoint.clone()).collect();
         if self.shows_all {
-            self.follow_list();
-            self.poll_rest().await;
-            self.complete().await;
+            self.complete(&replies).await;
         }
         for state in &mut self.states {
             let earlier = before.iter().find(|earlier| earlier.endpoint == state.endpoint);
@@ -174,89 +165,19 @@ impl Members {
         self.summary = retcd_load::combine(&request, by_member.into_values().collect()).curves;
     }
 
-    /// Polls the endpoints that have no state yet.
-    async fn poll_rest(&mut self) {
-        let mut answers = JoinSet::new();
-        let rest = self.endpoints.iter().enumerate().skip(self.states.len());
-        for (position, (endpoint, client)) in rest {
-            let (endpoint, client, timeout) = (endpoint.clone(), client.clone(), self.timeout);
-            let connector = self.connector.clone();
-            answers.spawn(async move {
-                (position, poll_one(&connector, endpoint, &client, timeout).await)
-            });
-        }
-        let mut found = answers.join_all().await;
-        found.sort_by_key(|(position, _)| *position);
-        // The member that has applied the most knows the members best.
-        let applied = |state: &State| state.status.as_ref().map_or(0, |it| it.raft_applied_index);
-        let lists =
-            found.iter().filter_map(|(_, (state, list))| Some((applied(state), list.as_ref()?)));
-        if let Some((_, list)) = lists.max_by_key(|(applied, _)| *applied) {
-            self.names.extend(list.members.iter().map(|member| (member.id, name(member))));
-            self.list = Some(list.clone());
-        }
-        self.states.extend(found.into_iter().map(|(_, (state, _))| state));
-        let members = self.list.iter().flat_map(|list| &list.members);
-        for state in self.states.iter_mut().filter(|state| state.id.is_none()) {
-            state.id = members.clone().find(|it| is_at(it, &state.endpoint)).map(|it| it.id);
-        }
-    }
-
-    /// Drops the endpoints of members that have left, and adds one for each member that has none.
-    fn follow_list(&mut self) {
-        let members = self.list.clone().unwrap_or_default().members;
-        for position in (self.connector.config.endpoints.len()..self.endpoints.len()).rev() {
-            if !members.iter().any(|member| is_at(member, &self.endpoints[position].0)) {
-                self.endpoints.remove(position);
-                self.states.remove(position);
-            }
-        }
-        for member in &members {
-            let is_polled = self.states.iter().any(|state| state.id == Some(member.id))
-                || self.endpoints.iter().any(|(endpoint, _)| is_at(member, endpoint));
-            if let Some(url) =
-                member.client_ur_ls.iter().find(|url| !is_polled && self.connector.may_call(url))
-            {
-                // Without an endpoint it is shown as others see it.
-                let _ = self.add(url);
-            }
-        }
-    }
-
     /// Gives each member one line. Those that do not answer here are shown as another member sees them.
-    async fn complete(&mut self) {
-        let probe = |state: &State| Probe {
-            endpoint: self.advertised(state).unwrap_or(&state.endpoint).clone(),
-            outcome: Outcome::of(&state.endpoint, state.status.clone()),
-            view: Vec::new(),
-        };
-        let probes = self.states.iter().map(probe).collect();
-        let mut survey = Survey { list: self.list.clone(), probes, voter_states: Vec::new() };
-        let answering = self.states.iter().position(|state| state.status.is_ok());
-        let is_complete = survey.members().iter().all(|member| survey.answers(member));
+    async fn complete(&mut self, replies: &[Reply]) {
+        let has_relayed =
+            self.facts.members.iter().any(|it| it.is_up() && it.seen.endpoint.is_empty());
+        let relay = replies.iter().find(|it| has_relayed && it.status.is_ok());
         let mut relayed = Vec::new();
-        if let Some(position) = answering.filter(|_| !is_complete) {
+        if let Some(client) = relay.and_then(|it| it.client.as_ref()) {
             let mut request = overview::request(&SUMMARY);
             request.local = false;
-            let inspection = self.endpoints[position].1.inspection();
-            let (view, overview) = tokio::join!(inspection.members(), inspection.overview(request));
-            survey.probes[position].view = view.unwrap_or_default().members;
-            relayed = overview.unwrap_or_default().members;
+            relayed = client.inspection().overview(request).await.unwrap_or_default().members;
         }
-        let without_leader = survey.notes();
-        if let Some(position) = answering {
-            // The leader answers by itself; another member would open a connection to it for each poll.
-            let is_leader =
-                |state: &State| state.status.as_ref().is_ok_and(|it| Some(it.leader) == state.id);
-            let position = self.states.iter().position(is_leader).unwrap_or(position);
-            survey.ask_leader(&self.endpoints[position].1).await;
-        }
-        // If none answers, it may be this machine that is cut off.
-        let notes = if answering.is_some() { survey.notes() } else { Vec::new() };
-        (self.notes, self.leader_notes) =
-            notes.into_iter().partition(|note| without_leader.contains(note));
         let reference = self.reference().and_then(|status| status.header).unwrap_or_default();
-        for member in survey.members() {
+        for member in &self.list {
             let is_member = |state: &State| state.id == Some(member.id);
             let position = self.states.iter().position(is_member).unwrap_or(self.states.len());
             let (own, others): (Vec<_>, _) =
@@ -265,11 +186,13 @@ impl Members {
             let best =
                 own.into_iter().min_by_key(|state| (state.status.is_err(), !state.answers()));
             let mut state = best.unwrap_or_else(|| State::without_endpoint(member));
-            if let Some(status) = survey.status_of(member.id).filter(|_| state.status.is_err()) {
+            if let Some(known) = self.facts.member(member.id).filter(|_| state.status.is_err())
+                && let Some(status) = known.status()
+            {
                 let header = Some(ResponseHeader { member_id: member.id, ..reference });
                 state.status = Ok(StatusResponse { header, ..status.clone() });
                 state.kind =
-                    (member.client_ur_ls.is_empty() && !member.is_learner).then_some("arbiter");
+                    matches!(known.kind, Kind::Arbiter | Kind::Observer).then(|| known.kind.name());
             }
             if state.overview.release.is_empty() {
                 state.overview = relayed
@@ -282,24 +205,14 @@ impl Members {
         }
     }
 
-    /// An endpoint as its member has written it. A survey knows only by this which member has denied its status.
-    fn advertised(&self, state: &State) -> Option<&String> {
-        let mut members = self.list.iter().flat_map(|list| &list.members);
-        if state.denial().is_some() {
-            return members.find(|member| Some(member.id) == state.id)?.client_ur_ls.first();
-        }
-        members.flat_map(|member| &member.client_ur_ls).find(|url| is_same(url, &state.endpoint))
-    }
-
     /// The name of a member, or else its endpoint.
     pub(super) fn name<'a>(&'a self, state: &'a State) -> &'a str {
         state.id.and_then(|id| self.names.get(&id)).unwrap_or(&state.endpoint)
     }
 
     /// Why endpoints do not answer, unless the notes say it.
-    pub(super) fn errors(&self) -> impl Iterator<Item = String> {
-        let unexplained =
-            self.states.iter().filter(|state| state.id.is_none() || self.notes.is_empty());
+    pub(super) fn errors(&self, has_notes: bool) -> impl Iterator<Item = String> {
+        let unexplained = self.states.iter().filter(move |state| state.id.is_none() || !has_notes);
         unexplained.filter_map(|state| {
             let error = state.status.as_ref().err().filter(|_| !state.answers())?;
             if matches!(error, Error::NoEndpoints) {
@@ -333,6 +246,39 @@ pub(super) fn is_leader(status: &StatusResponse) -> bool {
 }
 
 impl State {
+    async fn of(reply: &Reply, list: &[Member], at: Instant) -> Self {
+        let (endpoint, seen) = (reply.endpoint(), &reply.response.seen);
+        let metrics = seen.metrics.as_ref().ok();
+        let (mut overview, mut is_unreported) = (MemberOverview::default(), false);
+        if let Some(client) = reply.client.as_ref().filter(|_| reply.response.silence().is_none()) {
+            let reported = overview::reported(client, &overview::request(&SUMMARY)).await;
+            is_unreported = matches!(reported, Ok(None));
+            overview = reported.ok().flatten().unwrap_or_default();
+            if overview.release.is_empty() {
+                overview.release = match (metrics.and_then(Metrics::release), &reply.status) {
+                    (None, Ok(status)) => {
+                        overview::unreported_release(client, &status.version).await
+                    }
+                    (release, _) => release,
+                }
+                .unwrap_or_default();
+            }
+        }
+        let listed =
+            list.iter().find(|it| it.client_ur_ls.iter().any(|url| is_same(url, endpoint)));
+        State {
+            endpoint: endpoint.to_owned(),
+            overview,
+            id: reply.response.member_id.or_else(|| listed.map(|member| member.id)),
+            status: reply.status.clone(),
+            counters: metrics.map(|metrics| counters(metrics, at)),
+            metrics_error: seen.metrics.as_ref().err().map(ToString::to_string),
+            kind: metrics.and_then(Metrics::member_kind),
+            unrecorded: metrics.filter(|_| is_unreported).cloned(),
+            rates: None,
+        }
+    }
+
     /// Why a member that is up does not tell its status.
     pub(super) fn denial(&self) -> Option<Denial> {
         Denial::of(self.status.as_ref().err()?)
@@ -357,58 +303,10 @@ impl State {
     }
 }
 
-fn is_at(member: &Member, endpoint: &str) -> bool {
-    member.client_ur_ls.iter().any(|url| is_same(url, endpoint))
-}
-
-async fn poll_one(
-    connector: &Connector,
-    endpoint: String,
-    client: &Client,
-    timeout: Duration,
-) -> (State, Option<MemberListResponse>) {
-    let request = overview::request(&SUMMARY);
-    let (reported, status, page, list) = tokio::join!(
-        overview::reported(client, &request),
-        client.status(),
-        http::get(connector, &endpoint, "/metrics", timeout),
-        known_list(client),
-    );
-    let metrics = page.as_ref().ok().map(|page| Metrics::parse(&page.body));
-    // A member that denies its status may still return its member list.
-    let header = status.as_ref().map_or_else(
-        |error| Denial::of(error).and_then(|_| list.as_ref()?.header),
-        |status| status.header,
-    );
-    let is_unreported = matches!(reported, Ok(None));
-    let mut overview = reported.ok().flatten().unwrap_or_default();
-    if let Some(metrics) = metrics.as_ref().filter(|_| overview.release.is_empty()) {
-        overview.release = metrics.release().unwrap_or_default();
-    }
-    if let Ok(status) = &status
-        && overview.release.is_empty()
-    {
-        overview.release =
-            overview::unreported_release(client, &status.version).await.unwrap_or_default();
-    }
-    let state = State {
-        endpoint,
-        overview,
-        id: header.map(|header| header.member_id),
-        status,
-        counters: metrics.as_ref().map(counters),
-        metrics_error: page.err(),
-        kind: metrics.as_ref().and_then(Metrics::member_kind),
-        unrecorded: metrics.filter(|_| is_unreported),
-        rates: None,
-    };
-    (state, list)
-}
-
-fn counters(metrics: &Metrics) -> Counters {
+fn counters(metrics: &Metrics, at: Instant) -> Counters {
     let sum = |names: &[&str]| names.iter().filter_map(|name| metrics.sum(name)).sum();
     Counters {
-        at: Instant::now(),
+        at,
         puts: sum(&["etcd_mvcc_put_total"]),
         reads: sum(&["etcd_mvcc_range_total"]),
         transactions: sum(&["etcd_mvcc_txn_total"]),
@@ -457,10 +355,10 @@ mod tests {
                 f64::from(syncs) * 0.5
             )
         };
-        let then = counters(&Metrics::parse(&page(10, 2)));
+        let then = counters(&Metrics::parse(&page(10, 2)), Instant::now());
         let later = |page: &str| Counters {
             at: then.at + Duration::from_secs(2),
-            ..counters(&Metrics::parse(page))
+            ..counters(&Metrics::parse(page), Instant::now())
         };
         let grown = rates(&then, &later(&page(16, 4))).unwrap();
         assert!((grown.puts - 3.0).abs() < 1e-9);

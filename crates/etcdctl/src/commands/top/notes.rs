@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use retcd_api::etcdserverpb::StatusResponse;
+use retcd_health::condition::{Code, ConditionSeverity, is_alarm};
+use retcd_health::{Level, examine, notes};
 
 use super::members::{Members, State};
 use crate::print::color::Style;
@@ -33,29 +34,42 @@ impl Note {
 
 /// The most urgent first.
 pub(super) fn of(members: &Members) -> Vec<Note> {
-    let statuses = || members.states.iter().filter_map(|it| Some((it, it.status.as_ref().ok()?)));
-    let alarms = alarms(statuses().map(|(_, status)| status), &members.names);
-
+    let facts = &members.facts;
     let denials: BTreeSet<_> = members.states.iter().filter_map(State::denial).collect();
     let denials = denials.into_iter().map(|denial| denial.explain(STATUS_PERMISSION));
 
-    let errors = statuses().flat_map(|(state, status)| {
-        let errors = status.errors.iter().filter(|error| alarm(error).is_none());
-        errors.map(move |error| (error.trim().trim_start_matches("etcdserver: "), state))
-    });
-    let errors =
-        grouped(members, errors).map(|(error, names)| format!("error at {names}: {error}"));
+    let conditions = |word: &'static str, is_unfit: bool| {
+        let known = members.states.iter().filter_map(|it| Some((it, facts.member(it.id?)?)));
+        let texts = known.flat_map(move |(state, member)| {
+            let own = member.conditions().filter(|it| !is_alarm(it));
+            own.filter(move |it| (it.severity() == ConditionSeverity::Unfit) == is_unfit)
+                .map(move |it| (it.evidence.as_str(), state))
+        });
+        grouped(members, texts).map(move |(text, names)| format!("{word} at {names}: {text}"))
+    };
 
     let answering = members.states.iter().filter(|state| state.answers());
     let unread = answering.filter_map(|state| Some((state.metrics_error.as_deref()?, state)));
-    let unread = grouped(members, unread).map(|(error, names)| {
-        format!("no rates or memory for {names}: cannot read /metrics ({error})")
-    });
+    let unread = grouped(members, unread)
+        .map(|(error, names)| format!("no rates or memory for {names}: {error}"));
 
-    let missing = members.errors().chain(members.notes.iter().cloned());
-    let warnings = members.leader_notes.iter().cloned().chain(errors).chain(unread);
-    let alarms = alarms.into_iter().map(|text| Note::extra(Style::Critical, text));
-    alarms
+    let (mut headline, mut missing, mut impaired) = (None, Vec::new(), Vec::new());
+    if members.shows_all && facts.list.is_some() {
+        let verdict = examine(facts).verdict;
+        (missing, impaired) = (notes::missing(facts, &verdict), notes::impaired(facts));
+        let text = format!("verdict: {}. Run `etcdctl doctor` for a plan.", verdict.summary);
+        headline = match verdict.level {
+            Level::Healthy => None,
+            Level::Unknown | Level::Degraded => Some(Note::extra(Style::Warning, text)),
+            Level::Critical => Some(Note::extra(Style::Critical, text)),
+        };
+    }
+    let missing = members.errors(!missing.is_empty()).chain(missing);
+    let conditions = conditions("error", true).chain(conditions("notice", false));
+    let warnings = impaired.into_iter().chain(conditions).chain(unread);
+    headline
+        .into_iter()
+        .chain(alarms(members))
         .chain(denials.chain(missing).map(Note::absence))
         .chain(warnings.map(|text| Note::extra(Style::Warning, text)))
         .collect()
@@ -81,62 +95,20 @@ fn grouped<'a>(
     names.into_iter().map(|(text, names)| (text, Vec::from_iter(names).join(", ")))
 }
 
-/// One note per type of alarm. Alarms are replicated, so every member reports all of them.
-fn alarms<'a>(
-    statuses: impl Iterator<Item = &'a StatusResponse>,
-    names: &BTreeMap<u64, String>,
-) -> Vec<String> {
-    let mut raised = BTreeMap::<_, BTreeSet<_>>::new();
-    for (kind, id) in statuses.flat_map(|status| &status.errors).filter_map(|error| alarm(error)) {
-        let name = names.get(&id).cloned().unwrap_or_else(|| match id {
-            0 => "the cluster".to_owned(),
-            id => format!("member {id:x}"),
+/// One note per type of alarm.
+fn alarms(members: &Members) -> impl Iterator<Item = Note> {
+    let types = [
+        (Code::AlarmCorrupt, "CORRUPT", "writes are refused. The alarm may name a healthy member."),
+        (Code::AlarmNospace, "NOSPACE", "puts are refused."),
+    ];
+    types.into_iter().filter_map(|(code, kind, effect)| {
+        let names = members.facts.alarms(code).into_iter().map(|id| match members.names.get(&id) {
+            Some(name) => name.clone(),
+            None if id == 0 => "the cluster".to_owned(),
+            None => format!("member {id:x}"),
         });
-        raised.entry(kind).or_default().insert(name);
-    }
-    let note = |(kind, names): (&str, BTreeSet<String>)| {
-        let advice = match kind {
-            "NOSPACE" => {
-                "puts are refused. Delete keys or raise --quota-backend-bytes, then run `etcdctl compact`, \
-                 `defrag` and `alarm disarm`."
-            }
-            "CORRUPT" => {
-                "writes are refused. Run `etcdctl doctor` to see which member to replace, before you disarm it."
-            }
-            _ => "see `etcdctl alarm list`.",
-        };
-        format!("alarm {kind} for {}: {advice}", Vec::from_iter(names).join(", "))
-    };
-    raised.into_iter().map(note).collect()
-}
-
-/// The type and the member ID of an alarm in protobuf's text format, whose spaces differ between releases of etcd.
-fn alarm(error: &str) -> Option<(&str, u64)> {
-    let words: Vec<&str> = error.split([' ', ':']).filter(|word| !word.is_empty()).collect();
-    match words[..] {
-        ["memberID", id, "alarm", kind] => Some((kind, id.parse().ok()?)),
-        ["alarm", kind] => Some((kind, 0)),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_alarm_is_noted_once_however_members_word_it() {
-        let status = |errors: &[&str]| StatusResponse {
-            errors: errors.iter().map(|&error| error.to_owned()).collect(),
-            ..Default::default()
-        };
-        let statuses = [
-            status(&["memberID:1 alarm:NOSPACE ", "alarm:CORRUPT "]),
-            status(&["memberID:1  alarm:NOSPACE", "memberID:255 alarm:NOSPACE"]),
-            status(&["etcdserver: no leader", "etcdserver: backup: alarm: none"]),
-        ];
-        let notes = alarms(statuses.iter(), &[(1, "a".to_owned())].into());
-        let starts: Vec<_> = notes.iter().filter_map(|note| note.split(':').next()).collect();
-        assert_eq!(starts, ["alarm CORRUPT for the cluster", "alarm NOSPACE for a, member ff"]);
-    }
+        let names = names.collect::<Vec<_>>().join(", ");
+        let text = format!("alarm {kind} for {names}: {effect}");
+        (!names.is_empty()).then(|| Note::extra(Style::Critical, text))
+    })
 }

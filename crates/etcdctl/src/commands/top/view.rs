@@ -7,6 +7,7 @@ use unicode_width::UnicodeWidthStr;
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
 use super::notes::{self, Note};
+use crate::columns::wrap;
 use crate::print::color::{Line, Style};
 use crate::print::{limits, printable, size, without_controls};
 use retcd_go_format::duration;
@@ -189,14 +190,7 @@ fn joined(parts: &[String], columns: usize) -> Vec<String> {
 
 /// A note, indented, on as many lines as it needs.
 fn wrapped(style: Style, note: &str, columns: usize) -> Vec<Line> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in without_controls(note).split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.width() + word.width() < columns => line.extend([" ", word]),
-            Some(_) => lines.push(format!("    {word}")),
-            None => lines.push(format!("  {word}")),
-        }
-    }
+    let lines = wrap(&without_controls(note), 2, columns);
     lines.iter().map(|line| Line::new(style, line)).collect()
 }
 

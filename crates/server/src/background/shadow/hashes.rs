@@ -197,7 +197,7 @@ impl Hashes<'_> {
 }
 
 /// Waits until the voter has applied all committed entries. The downgrade state is the only linearizable read on etcd's peer port.
-pub(super) async fn voter_barrier(
+pub(crate) async fn voter_barrier(
     local: &LocalMember,
     membership: &Membership,
     voter: &Member,

@@ -15,6 +15,7 @@ use retcd_state_machine::Reader;
 use retcd_telemetry::reminder::Reminder;
 
 pub(super) use self::comparison::compare;
+pub(super) use self::hashes::voter_barrier;
 pub(super) use self::identities::identities;
 pub(super) use self::usage::measure;
 use crate::node::{LocalMember, Proposer};

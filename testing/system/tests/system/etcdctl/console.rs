@@ -335,7 +335,7 @@ fn the_overview_page_gets_the_responses_of_its_calls_or_their_error() {
     let member = Member::start(&server_binary(), &[]);
     let console = start(&member.endpoint(), &[]);
     let request = json!({"curves": ["keys"]});
-    for name in ["kinds", "redundancy", "migration"] {
+    for name in ["kinds", "migration"] {
         let both = || {
             let page = console.post("/console/overview", &request)?;
             Ok((page, console.call(&format!("inspection/{name}"), &json!({}))?))

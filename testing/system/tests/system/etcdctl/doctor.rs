@@ -78,9 +78,15 @@ impl Report {
 
     /// Runs the commands of a finding in a shell.
     fn fix(&self, id: &str) {
-        for command in self.finding(id)["fix"]["commands"].as_array().unwrap() {
-            let mut shell = Command::new("/bin/sh");
-            shell.env_clear().env("PATH", binary("etcdctl").parent().unwrap());
+        self.run_commands(id, "");
+    }
+
+    /// Runs only the commands that contain `word`.
+    fn run_commands(&self, id: &str, word: &str) {
+        let commands = self.finding(id)["fix"]["commands"].as_array().unwrap();
+        for command in commands.iter().filter(|it| it.as_str().unwrap().contains(word)) {
+            let (mut shell, dir) = (Command::new("/bin/sh"), tempfile::tempdir().unwrap());
+            shell.current_dir(&dir).env_clear().env("PATH", binary("etcdctl").parent().unwrap());
             let output = shell.args(["-c", command.as_str().unwrap()]).output().unwrap();
             assert!(output.status.success(), "{command}: {output:?}");
         }
@@ -233,16 +239,21 @@ async fn members_with_unreachable_client_urls_are_not_taken_for_down() {
     let closed = Port::reserve();
     for server in servers() {
         let hidden = MemberPlan::of(&server).with_args(&["--advertise-client-urls", &closed.url()]);
-        let cluster = Cluster::start(Plan::of(vec![hidden.clone(); 3])).await;
-        Report::until(&etcdctl(&cluster.endpoint(0)), "", |report| {
-            report.has_exactly("")
-                && report.passes("quorum")
-                && report.all("members", "state").eq(["up"; 3])
-                && !report.passes("hashes")
+        let mut cluster = Cluster::start(Plan::of(vec![hidden.clone(); 3])).await;
+        let leader = cluster.leader().await;
+        let tool = etcdctl(&cluster.endpoint(leader));
+        Report::until(&tool, "", |report| {
+            report.has_exactly("health-unknown") && report.all("members", "state").eq(["up"; 3])
         });
+        // A retcd member relays the others' conditions, but not their hashes.
+        finds(&tool, "--no-hashes", if server == server_binary() { "" } else { "health-unknown" });
         drop(cluster);
         let cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&server), hidden])).await;
-        let report = finds(&etcdctl(&cluster.endpoint(0)), "", "client-url-unreachable two-voters");
+        let report = finds(
+            &etcdctl(&cluster.endpoint(0)),
+            "",
+            "client-url-unreachable health-unknown two-voters",
+        );
         assert!(report.blames("client-url-unreachable", cluster.id(1)));
     }
 }
@@ -330,7 +341,7 @@ fn the_printed_commands_repair_a_full_database() {
         let put = || tool.run_with_input(&["put", "k"], &vec![b'v'; 300_000]).stderr;
         assert!((0..500).any(|_| String::from_utf8_lossy(&put()).contains("space exceeded")));
         finds(&tool, "", "alarm-nospace quota-nearly-full compaction-missing")
-            .fix("compaction-missing");
+            .run_commands("compaction-missing", "compaction");
         // etcd counts pages as free only after later commits.
         let report = Report::until(&tool, "", |report| {
             tool.run(&["user", "add", "u", "--no-password"]);

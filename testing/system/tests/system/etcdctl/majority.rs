@@ -149,8 +149,9 @@ async fn health_notices_members_that_cannot_reach_each_other() {
     Printed::until(&tool, &format!("move-leader {first}"), |printed| printed.code == 0);
     cluster.leader().await;
     cluster.links().between(&[1], &[2], Fault::Refused);
-    let broken = format!("Warning: {} cannot reach {} at", cluster.name(1), cluster.name(2));
-    Printed::until(&tool, line, |printed| printed.code == 0 && printed.stderr.contains(&broken));
+    let broken = format!("{} cannot reach {} at", cluster.name(1), cluster.name(2));
+    // A restart of the leader would stop the cluster.
+    Printed::until(&tool, line, |printed| printed.code == 1 && printed.stderr.contains(&broken));
 
     cluster.links().between(&[0], &[2], Fault::Refused);
     let cause = format!("no leader at {}", cluster.name(2));

@@ -67,12 +67,14 @@ async fn the_last_copy_is_reported_and_cannot_be_removed() {
     let mut cluster = Cluster::start(plan.with_args(&["--strict-reconfig-check=false"])).await;
     cluster.stop(1).await;
     cluster.process(0).expect("only one copy of the data is left", CLUSTER_TIMEOUT);
-    assert!(cluster.status(0).await.unwrap().errors.concat().contains("only one copy"));
+    assert_eq!(cluster.status(0).await.unwrap().errors, [""; 0], "the member serves");
     let metrics = http::get(&cluster.endpoint(0), "/metrics").body;
     let id = format!("{:x}", cluster.id(0));
-    for line in
-        ["retcd_data_copies 1".to_owned(), format!("retcd_member_needed{{member_id=\"{id}\"}} 1")]
-    {
+    for line in [
+        "retcd_data_copies 1".to_owned(),
+        r#"retcd_member_condition{code="ONE_COPY",severity="WARNING"} 1"#.to_owned(),
+        format!("retcd_member_needed{{member_id=\"{id}\"}} 1"),
+    ] {
         assert!(metrics.lines().any(|it| it == line), "{line}");
     }
     let refused = etcdctl_of(&cluster, 0).run(&["member", "remove", &id]);
@@ -142,7 +144,10 @@ async fn an_arbiter_has_no_keys_and_says_so() {
     etcdctl.expect(&["put", "key", "without it"]);
     let health = etcdctl.run(&["endpoint", "health", "--cluster"]);
     assert_eq!(health.code, 1);
-    assert!(String::from_utf8_lossy(&health.stderr).contains("have no leader: m2"), "{health:?}");
+    assert!(
+        String::from_utf8_lossy(&health.stderr).contains("cluster: m2 is missing"),
+        "{health:?}"
+    );
     let server = Server::new("default").with_data_dir(&cluster.data_dir(ARBITER));
     let mut as_member = server.single_member(&server_binary());
     Process::spawn(&mut as_member).expect("start it with --arbiter", TIMEOUT);

@@ -44,6 +44,26 @@ async fn the_periodic_check_raises_an_alarm() {
 }
 
 #[tokio::test]
+async fn a_corrupt_leader_raises_the_alarm_for_itself() {
+    let args = ["--corrupt-check-time", "200ms", "--self-heal=false", "--leader-priority=1"];
+    let checking = MemberPlan::of(&server_binary()).with_args(&args);
+    let members = vec![checking, MemberPlan::new(), MemberPlan::new()];
+    let mut cluster = Cluster::start(Plan::of(members)).await;
+    corrupt(&mut cluster, 0).await;
+    cluster.until("an alarm", async |it| !alarms_if_known(it, 1).await.is_empty()).await;
+    assert_eq!(
+        alarms_if_known(&mut cluster, 1).await,
+        [format!("memberID:{} alarm:CORRUPT", cluster.id(0))]
+    );
+}
+
+/// Works during an election too.
+async fn alarms_if_known(cluster: &mut Cluster, slot: usize) -> Vec<String> {
+    let errors = cluster.status(slot).await.unwrap().errors;
+    errors.into_iter().filter(|error| error.contains("alarm:")).collect()
+}
+
+#[tokio::test]
 async fn a_mixed_cluster_raises_the_alarm_without_a_flag() {
     let Some(etcd) = real_etcd().map(|dir| MemberPlan::of(&dir.join("etcd"))) else { return };
     let ours = MemberPlan::of(&server_binary()).with_args(&["--self-heal=false"]);

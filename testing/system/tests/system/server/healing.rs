@@ -262,7 +262,10 @@ async fn a_damaged_member_waits_for_room_with_its_files_where_they_are() {
     assert!(wal.is_symlink() && fast.join("damaged").is_dir());
     let status = MaintenanceClient::new(cluster.channel(slot)).status(StatusRequest {}).await;
     let errors = status.unwrap().into_inner().errors;
-    assert!(errors.iter().any(|error| error.contains("was replaced")), "{errors:?}");
+    assert!(!errors.concat().contains("was replaced"), "operators act on errors: {errors:?}");
+    let status =
+        retcd_testkit::fixture::etcdctl(&cluster.endpoint(slot)).run(&["endpoint", "status"]);
+    assert!(String::from_utf8_lossy(&status.stdout).contains("notice: files of this member were"));
 
     // As if the disk had damaged them again and again today.
     cluster.stop(slot).await;

@@ -236,7 +236,8 @@ async fn a_leader_without_the_key_leaves_an_encrypted_backup_to_others() {
     // The former leader may have stored the put before this one has looked at the backup.
     cluster
         .until("the missing key is reported", async |it| {
-            it.status(0).await.unwrap().errors.iter().any(|error| error.contains(key[0]))
+            let tool = retcd_testkit::fixture::etcdctl(&it.endpoint(0));
+            String::from_utf8_lossy(&tool.run(&["endpoint", "status"]).stdout).contains(key[0])
         })
         .await;
     let objects = files(Path::new(&location));

@@ -2,15 +2,16 @@
 
 import { useState } from 'preact/hooks';
 import { call } from '../../api/client';
+import { visible } from '../../api/invisible';
 import type { MemberState } from '../../api/messages';
 import { nameOf } from '../../api/overview';
 import { Question } from '../../parts/dialog';
 import { listed } from '../../parts/text';
-import type { Health } from './health';
+import { healthOf, type Report, votersOf } from './health';
 
 export type Change = { kind: 'lead' | 'promote' | 'remove'; of: MemberState } | { kind: 'add' };
 
-export function ChangeDialog({ change, health, onClose }: { change: Change; health: Health | undefined; onClose: () => void }) {
+export function ChangeDialog({ change, health, onClose }: { change: Change; health: Report | undefined; onClose: () => void }) {
   const [urls, setUrls] = useState('');
   const [isLearner, setLearner] = useState(true);
   if (change.kind === 'add') {
@@ -37,6 +38,7 @@ export function ChangeDialog({ change, health, onClose }: { change: Change; heal
   }
   const ID = change.of.member.ID;
   const name = nameOf(change.of);
+  const doubtful = (health ? votersOf(health) : []).filter((voter) => voter.health !== 'working');
   const questions = {
     lead: {
       title: `Make ${name} the leader?`,
@@ -70,9 +72,14 @@ export function ChangeDialog({ change, health, onClose }: { change: Change; heal
       onClose={onClose}
     >
       <p>{text}</p>
-      {change.kind === 'remove' && health && !change.of.member.isLearner && health.missing.length > 0 && !health.missing.some(({ member }) => member.ID === ID) && (
+      {change.kind === 'remove' && health?.findings.some(({ id }) => id === 'alarm-corrupt') && (
         <p class="notice warn">
-          {name} is up, while {listed(health.missing.map(nameOf))} {health.missing.length === 1 ? 'is' : 'are'} not. Remove or restart the missing members first: the cluster
+          The CORRUPT alarm may name a healthy member. Remove only a member that the plan of <code>etcdctl doctor</code> removes.
+        </p>
+      )}
+      {change.kind === 'remove' && !change.of.member.isLearner && doubtful.length > 0 && healthOf(health, change.of)?.health === 'working' && (
+        <p class="notice warn">
+          {name} works, while {listed(doubtful.map((voter) => visible(voter.name)))} {doubtful.length === 1 ? 'is' : 'are'} not known to. Repair those members first: the cluster
           refuses a removal that costs it the quorum.
         </p>
       )}

@@ -3,8 +3,8 @@
 import { useState } from 'preact/hooks';
 import { useRead } from '../../api/hooks';
 import { useNeedsLeader } from '../../api/leader';
-import { alarmsOf, hex } from '../../api/messages';
-import { nameOf, sortMembers } from '../../api/overview';
+import { alarmsOf } from '../../api/messages';
+import { sortMembers } from '../../api/overview';
 import { useAdministration } from '../../api/rights';
 import { LoadGaps } from '../../parts/load-gaps';
 import { Problem } from '../../parts/notes';
@@ -14,7 +14,7 @@ import { Corrupt } from './alarms';
 import { type Change, ChangeDialog } from './changes';
 import { Doctor, useDoctor } from './doctor';
 import { Figures, RecentLoad } from './figures';
-import { healthOf } from './health';
+import { readHealth } from './health';
 import { MemberTable, RoundTrips } from './members';
 import { Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
@@ -22,23 +22,25 @@ import { readReplies } from './replies';
 import { Consoles, Unreachable, Verdict } from './verdict';
 
 async function readCluster(signal: AbortSignal) {
-  const { overview, kinds, redundancy, migration } = (await takePreloaded()) ?? (await readReplies(signal));
+  const { overview, kinds, migration } = (await takePreloaded()) ?? (await readReplies(signal));
   sortMembers(overview);
   const members = overview.members.map(({ state }) => state);
   const own = members.find(({ member }) => member.ID === overview.header?.member_id);
   if (!own) throw new Error('The member that answers is not part of the cluster.');
   const releases = new Map(overview.members.map(({ state, release }) => [state.member.ID, release]));
-  const health = healthOf(members, kinds.arbiters, redundancy);
-  return { overview, members, own, releases, kinds, health, alarms: alarmsOf(own.status), migration, revision: overview.header?.revision ?? '0' };
+  return { overview, members, own, releases, kinds, alarms: alarmsOf(own.status), migration, revision: overview.header?.revision ?? '0' };
 }
 
 export function Cluster() {
   const { data, error, refresh } = useRead(readCluster, [], { interval: 2000 });
+  // A survey waits for members that hang, so it has a request of its own.
+  const survey = useRead(readHealth, [], { interval: 2000 });
+  const health = survey.error ? undefined : survey.data;
   const { isOffered, reason } = useAdministration();
   const [change, setChange] = useState<Change>();
   // Buttons are shown disabled until the user's rights are known, so that the table does not move.
   const guard = { disabled: !isOffered, ...useNeedsLeader() };
-  const examination = useDoctor(data && JSON.stringify([data.health.spare, data.members.map(({ status }) => status && [!status.leader, status.errors?.length]), [...data.releases]]));
+  const examination = useDoctor(data && health && JSON.stringify([health.findings.map(({ id }) => id), [...data.releases]]));
   const mayChange = !reason && !error && data !== undefined;
   const others = isEtcdctl ? [] : (data?.members.filter((state) => state !== data.own) ?? []);
   return (
@@ -62,14 +64,16 @@ export function Cluster() {
       {data && !error && (
         <>
           {data.migration.shadow && <Shadow {...data.migration.shadow} />}
-          <State {...data} onChange={refresh} />
-          <Figures {...data} arbiters={data.kinds.arbiters ?? []} report={examination.data} />
-          <MemberTable {...data} guard={guard} onChange={mayChange ? setChange : undefined} />
+          {survey.error && <Problem error={survey.error} />}
+          {health ? <Verdict report={health} members={data.members} /> : !survey.error && <p class="dim">Checking the cluster's health…</p>}
+          <Alarms {...data} onChange={refresh} />
+          <Figures {...data} health={health} arbiters={data.kinds.arbiters ?? []} report={examination.data} />
+          <MemberTable {...data} health={health} guard={guard} onChange={mayChange ? setChange : undefined} />
           {reason && !data.migration.shadow && <p class="dim">{reason}</p>}
           <RecentLoad overview={data.overview} />
           <LoadGaps overview={data.overview} />
           <div class="columns">
-            <Doctor {...examination} />
+            <Doctor {...examination} live={health} />
             {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
           </div>
           <Rollback {...data.migration} />
@@ -78,7 +82,7 @@ export function Cluster() {
       {change && (
         <ChangeDialog
           change={change}
-          health={data?.health}
+          health={health}
           onClose={() => {
             setChange(undefined);
             refresh();
@@ -89,23 +93,9 @@ export function Cluster() {
   );
 }
 
-/** The verdict and the alarms, the most urgent first. */
-function State({ members, own, health, alarms, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
-  const hasLeader = own.status?.leader !== undefined;
-  const verdict = <Verdict health={health} hasLeader={hasLeader} />;
-  const isVerdictFirst = !hasLeader || alarms.length === 0;
-  return (
-    <>
-      {isVerdictFirst && verdict}
-      {alarms
-        .filter(({ alarm }) => alarm === 'CORRUPT')
-        .map((alarm) => {
-          const state = members.find(({ member }) => member.ID === alarm.memberID);
-          const name = state ? nameOf(state) : alarm.memberID === '0' ? 'a member' : hex(alarm.memberID);
-          return <Corrupt key={alarm.memberID} alarm={alarm} name={name} onChange={onChange} />;
-        })}
-      <MakeRoom members={members} own={own} revision={revision} alarms={alarms.filter(({ alarm }) => alarm === 'NOSPACE')} onChange={onChange} />
-      {!isVerdictFirst && verdict}
-    </>
-  );
+function Alarms({ members, own, alarms, revision, onChange }: Awaited<ReturnType<typeof readCluster>> & { onChange: () => void }) {
+  const corrupt = alarms.filter(({ alarm }) => alarm === 'CORRUPT');
+  // The steps that free space would discard history, and disarm both alarms.
+  if (corrupt.length > 0) return <Corrupt alarms={corrupt} onChange={onChange} />;
+  return <MakeRoom members={members} own={own} revision={revision} alarms={alarms} onChange={onChange} />;
 }

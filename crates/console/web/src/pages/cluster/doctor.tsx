@@ -6,12 +6,11 @@ import { visible } from '../../api/invisible';
 import { Problem } from '../../parts/notes';
 import { things, timestamp } from '../../parts/text';
 import { isEtcdctl } from '../../settings';
+import { Findings, Plan } from './findings';
+import type { Report } from './health';
 
-export interface Report {
-  time: number;
-  findings: { id: string; severity: 'warning' | 'critical'; message: string; detail: string | null; fix: { advice: string; commands: string[] } }[];
-  checks: { name: string; result: string; skipped: string[] }[];
-}
+/** `live` is the report that the verdict shows. Its findings are not repeated. */
+type Props = Read<Report & { time: number }> & { live: Report | undefined };
 
 /** An examination opens new connections to every client and peer URL, which members may log. */
 const INTERVAL_MS = 300_000;
@@ -19,18 +18,18 @@ const INTERVAL_MS = 300_000;
 const DELAY_MS = 300;
 
 /** Examines the cluster once `state` is known, and whenever it changes. The findings of an earlier state are not shown meanwhile. */
-export function useDoctor(state: string | undefined): Read<Report> {
+export function useDoctor(state: string | undefined): Read<Report & { time: number }> {
   const examine = async (signal: AbortSignal) => ({ ...(await callEtcdctl<Report>('doctor', {}, signal)), time: Date.now() });
   return useRead(examine, [state], { interval: INTERVAL_MS, isEnabled: isEtcdctl && state !== undefined, delay: DELAY_MS });
 }
 
 export const summaryOf = ({ findings }: Report) => `Doctor: ${findings.length > 0 ? things(findings.length, 'problem') : 'no problems'}`;
 
-export function Doctor(examination: Read<Report>) {
+export function Doctor(examination: Props) {
   return (
     <section class="doctor" aria-label="Doctor">
       {isEtcdctl ? (
-        <Findings {...examination} />
+        <Examination {...examination} />
       ) : (
         <>
           <h2>Doctor</h2>
@@ -44,7 +43,8 @@ export function Doctor(examination: Read<Report>) {
   );
 }
 
-function Findings({ data, error, refresh }: Read<Report>) {
+function Examination({ data, error, refresh, live }: Props) {
+  const further = data?.findings.filter(({ id }) => !live?.findings.some((shown) => shown.id === id)) ?? [];
   const skipped = data?.checks.filter(({ name, result }) => result === 'skipped' && name !== 'hashes') ?? [];
   return (
     <>
@@ -56,20 +56,9 @@ function Findings({ data, error, refresh }: Read<Report>) {
         </button>
       </div>
       {error && <Problem error={error} />}
-      {data?.findings.map(({ id, severity, message, detail, fix }) => (
-        <details key={`${id} ${message}`} class={`finding ${severity}`}>
-          <summary>
-            <span class={`tag ${severity === 'critical' ? 'bad' : 'warn'}`}>{severity}</span> {visible(message)}
-          </summary>
-          {detail && <p class="dim">{visible(detail)}</p>}
-          <p>{visible(fix.advice)}</p>
-          {fix.commands.map((command) => (
-            <p key={command}>
-              <code>{visible(command)}</code>
-            </p>
-          ))}
-        </details>
-      ))}
+      {data && further.length < data.findings.length && <p class="dim">See the findings and the plan at the top.</p>}
+      <Findings findings={further} />
+      {data && live?.plan.length === 0 && <Plan steps={data.plan} />}
       {skipped.length > 0 && (
         <details class="dim">
           <summary>{things(skipped.length, 'check')} skipped</summary>

@@ -7,8 +7,8 @@ import { latestOf, type MemberOverview, nameOf, type Overview, valuesOf } from '
 import { linkTo } from '../../location';
 import { Plot } from '../../parts/plot';
 import { count, duration, known, listed, perSecond, size, timestamp } from '../../parts/text';
-import { type Report, summaryOf } from './doctor';
-import type { Health } from './health';
+import { summaryOf } from './doctor';
+import { colorOf, type Report } from './health';
 import { fullness, Meter, NEARLY_FULL } from './quota';
 
 const POINTS_MIN = 13;
@@ -33,7 +33,7 @@ function Tile({ name, page, value, detail, level }: Figure & { name: string; pag
 
 interface Props {
   overview: Overview;
-  health: Health;
+  health: Report | undefined;
   alarms: Alarm[];
   /** The IDs of members that hold no keys. */
   arbiters: string[];
@@ -46,13 +46,12 @@ export function Figures({ overview, health, alarms, arbiters, report }: Props) {
     value: known(latestOf(overview, `${kind}s`), perSecond),
     detail: ['p50', 'p99'].map((name) => <div key={name}>{`${name} ${known(latestOf(overview, `${kind}_${name}_seconds`), duration)}`}</div>),
   });
-  const { answering, voters, spare } = health;
   const raised = [...new Set(alarms.map(({ alarm }) => alarm))];
   const severity = report?.findings[0]?.severity;
   const doctor = report && <div class={severity && { critical: 'bad', warning: 'warn' }[severity]}>{summaryOf(report)}</div>;
   return (
     <div class="tiles">
-      <Tile name="Redundancy" value={`${answering} of ${voters}`} level={spare < 0 ? 'bad' : spare === 0 ? 'warn' : undefined} detail={['voters are up', <div key="spare">{spare < 0 ? 'no quorum' : `${spare || 'none'} may fail`}</div>]} />
+      <Tile name="Redundancy" {...redundancyOf(health)} />
       <Tile name="Writes" page="load" {...requests('write')} />
       <Tile name="Reads" page="load" {...requests('read')} />
       <Tile name="Keys" page="keys" value={known(latestOf(overview, 'keys'), count)} detail={`revision ${count(number(overview.header?.revision))}`} />
@@ -62,6 +61,14 @@ export function Figures({ overview, health, alarms, arbiters, report }: Props) {
       <Tile name="Alarms" value={raised.join(', ') || 'None'} level={raised.length > 0 ? 'bad' : undefined} detail={[raised.length > 0 && <div key="effect">writes are refused</div>, doctor]} />
     </div>
   );
+}
+
+function redundancyOf(health: Report | undefined): Figure {
+  if (!health) return { value: '–', detail: 'not known yet' };
+  const { working, voters, spare, level, unknown } = health.verdict;
+  const color = colorOf(health.verdict);
+  const margin = level === 'critical' || unknown.length > 0 ? 'see the verdict' : `${spare || 'none'} may fail`;
+  return { value: `${working} of ${voters}`, level: color === 'good' ? undefined : color, detail: ['voters are known to work', <div key="spare">{margin}</div>] };
 }
 
 /** The fullest database, since it is the first to raise the alarm. */
@@ -82,7 +89,7 @@ export function backupOf(members: MemberOverview[]): Figure {
   const silent = members.filter(({ release }) => !release).map(({ state }) => nameOf(state));
   if (states.length === 0) return { value: 'Off', level: 'dim', detail: silent.length > 0 ? `unknown for ${listed(silent)}` : 'no continuous backup' };
   const failing = states.filter(({ problem }) => problem);
-  if (failing.length > 0) return { value: 'Failing', level: 'bad', detail: `see the error of ${listed(failing.map(({ name }) => name))}` };
+  if (failing.length > 0) return { value: 'Failing', level: 'bad', detail: `see the finding about ${listed(failing.map(({ name }) => name))}` };
   const writer = states.find(({ is_writing }) => is_writing);
   if (!writer) return { value: 'Waiting', level: 'warn', detail: 'no member writes it now' };
   const copy = writer.copy_time_ms && <div title={timestamp(number(writer.copy_time_ms))}>full copy {duration(Math.max(1, Date.now() / 1000 - number(writer.copy_time_ms) / 1000))} ago</div>;

@@ -7,13 +7,14 @@ import { Table } from '../../parts/table';
 import { count, duration, size } from '../../parts/text';
 import { isEtcdctl } from '../../settings';
 import type { Change } from './changes';
-import { answers } from './health';
+import { healthOf, type Report } from './health';
 import { Quota } from './quota';
 
 interface Props {
   members: MemberState[];
   own: MemberState;
   kinds: Kinds;
+  health: Report | undefined;
   /** By member ID. */
   releases: Map<string, string | undefined>;
   /** The attributes of the buttons. */
@@ -48,8 +49,11 @@ export function MemberTable(props: Props) {
   );
 }
 
-function MemberRow({ state, members, own, kinds, releases, guard, onChange }: Props & { state: MemberState }) {
+function MemberRow({ state, members, own, kinds, health, releases, guard, onChange }: Props & { state: MemberState }) {
   const { member, status, error } = state;
+  const found = healthOf(health, state);
+  const answers = status !== undefined || found?.state === 'up';
+  const color = { working: 'good', failed: answers ? 'warn' : 'bad', unknown: 'dim' }[found?.health ?? 'unknown'];
   const committed = Math.max(...members.map((other) => number(other.status?.raftIndex)));
   const applied = number(status?.raftAppliedIndex);
   const kind = kinds.observers?.includes(member.ID) ? 'observer' : kinds.arbiters?.includes(member.ID) ? 'arbiter' : undefined;
@@ -65,18 +69,18 @@ function MemberRow({ state, members, own, kinds, releases, guard, onChange }: Pr
   return (
     <tr>
       <th scope="row">
-        <span class={`dot ${!answers(state) ? 'bad' : status?.errors?.length ? 'warn' : 'good'}`} />
+        <span class={`dot ${color}`} />
         {nameOf(state)} {state === own && !isEtcdctl && <span class="tag dim">this one</span>}
         <small>
           {hex(member.ID)} {visible((member.clientURLs ?? []).join(' '))}
         </small>
         {errors.map((text) => (
-          <small key={text} class={answers(state) && error ? undefined : 'bad'}>
+          <small key={text} class={answers && error ? undefined : 'bad'}>
             {visible(text)}
           </small>
         ))}
       </th>
-      <td data-label="Role">{answers(state) ? role : <span class="bad">no answer{(kind || member.isLearner) && ` (${role})`}</span>}</td>
+      <td data-label="Role">{answers ? role : <span class="bad">no answer{(kind || member.isLearner) && ` (${role})`}</span>}</td>
       <td data-label="Release">{visible(releases.get(member.ID) ?? '')}</td>
       {cell('Term', status?.raftTerm ? count(number(status.raftTerm)) : '–')}
       {cell('Applied', count(applied))}
@@ -92,7 +96,7 @@ function MemberRow({ state, members, own, kinds, releases, guard, onChange }: Pr
               Promote
             </button>
           )}
-          {role === 'follower' && answers(state) && (
+          {role === 'follower' && answers && (
             <button type="button" {...guard} onClick={() => onChange({ kind: 'lead', of: state })}>
               Make leader
             </button>

@@ -90,7 +90,7 @@ export function MakeRoom({ members, own, revision, alarms, onChange }: Props) {
           Delete keys that are not needed. The <a href={linkTo('space')}>Space page</a> shows what is large, and how much is history.
         </li>
         <li>
-          Drop the history, which frees space in the file.
+          Save a snapshot. Then drop the history, which frees space in the file.
           <div class="bar">
             {button({
               action: 'Compact',

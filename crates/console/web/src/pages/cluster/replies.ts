@@ -1,14 +1,13 @@
 // The calls of the Overview page. Members serve them also while they have no leader.
 
 import { call, callEtcdctl, Refused } from '../../api/client';
-import type { Kinds, Migration, Redundancy, Reply } from '../../api/messages';
+import type { Kinds, Migration, Reply } from '../../api/messages';
 import type { Overview } from '../../api/overview';
 import { isEtcdctl } from '../../settings';
 
 export interface Replies {
   overview: Overview;
   kinds: Kinds;
-  redundancy: Redundancy;
   migration: Migration;
 }
 
@@ -17,13 +16,12 @@ const REQUEST = { curves: CURVES, range_seconds: 600, points: 60, brief: true };
 
 export async function readReplies(signal?: AbortSignal): Promise<Replies> {
   if (isEtcdctl) return callEtcdctl<Replies>('overview', REQUEST, signal);
-  const [overview, kinds, redundancy, migration] = await Promise.all([
+  const [overview, kinds, migration] = await Promise.all([
     call<Overview>('inspection/overview', REQUEST, signal),
     ifKnown<Kinds>('inspection/kinds', signal),
-    ifKnown<Redundancy>('inspection/redundancy', signal),
     ifKnown<Migration>('inspection/migration', signal),
   ]);
-  return { overview, kinds, redundancy, migration };
+  return { overview, kinds, migration };
 }
 
 /** The answer to a call that etcd lacks is empty. */

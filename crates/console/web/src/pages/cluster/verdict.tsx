@@ -5,56 +5,36 @@ import type { MemberState } from '../../api/messages';
 import { nameOf } from '../../api/overview';
 import { listed } from '../../parts/text';
 import { isEtcdctl } from '../../settings';
-import { type Health, verdictOf } from './health';
+import { Findings, Plan } from './findings';
+import { colorOf, healthOf, type Report, votersOf } from './health';
 
-export function Verdict({ health, hasLeader }: { health: Health; hasLeader: boolean }) {
-  const { voters, majority, answering, missing, unfit, spare } = health;
-  const { level, text } = verdictOf(health, hasLeader);
-  const names = listed(missing.map(nameOf));
-  const needed = Math.max(1, majority - answering);
+export function Verdict({ report, members }: { report: Report; members: MemberState[] }) {
+  const { level, summary, voters, answering, quorum } = report.verdict;
+  const missing = votersOf(report).filter(({ state }) => state !== 'up');
+  const names = listed(missing.map(({ name }) => visible(name)));
+  const has = (id: string): boolean => report.findings.some((finding) => finding.id === id);
   return (
-    <div class={`notice ${level}`} role="status">
-      <h2>{text}</h2>
+    <section class={`notice ${colorOf(report.verdict)}`} aria-label="Verdict">
+      <div role="status">
+        <h2>{visible(summary)}</h2>
+      </div>
       <p>
         {missing.length > 0 && <strong>{`${names} ${missing.length === 1 ? 'does' : 'do'} not answer. `}</strong>}
-        {answering} of {voters} voting {voters === 1 ? 'member' : 'members'} {answering === 1 ? 'answers' : 'answer'}; writes need {majority}.
-        {spare >= 0 && missing.length > 0 && ` Start ${names} again, or remove and replace members that are permanently lost.`}
+        {answering} of {voters} voting {voters === 1 ? 'member' : 'members'} {answering === 1 ? 'answers' : 'answer'}; writes need {quorum}.
       </p>
-      {spare >= 0 && unfit.length > 0 && (
+      <Findings findings={report.findings} />
+      {report.notices.map((notice) => (
+        <p key={notice}>{visible(notice)}</p>
+      ))}
+      {!isEtcdctl && has('no-quorum') && missing.length > 0 && (
         <p>
-          <strong>{`${listed(unfit.map(nameOf))} ${unfit.length === 1 ? 'is' : 'are'} lagging, damaged or cut off from the leader. `}</strong>
-          {health.needed.length > 0 && `Do not stop or remove ${listed(health.needed.map(nameOf))} until that has changed.`}
+          If only this member is cut off, the others may still work. Look at their consoles:{' '}
+          <Consoles members={members.filter((state) => healthOf(report, state)?.state !== 'up')} />.
         </p>
       )}
-      {spare >= 0 && !hasLeader && <p>An election takes a few seconds. If this lasts, check the network between the members, and their disks.</p>}
-      {spare < 0 && (
-        <>
-          <p>
-            {hasLeader ? 'Unless the leader reaches more members, writes' : 'Writes'}, linearizable reads, lease renewals, logins and changes of
-            members fail until quorum is restored. This console shows one member's copy of the data, which may be stale.
-          </p>
-          <ol>
-            <li>
-              Start {needed < missing.length ? `at least ${needed} of ${names}` : names} again with the same data directory, or repair the network.
-              The cluster then recovers by itself and loses nothing.
-            </li>
-            <li>
-              {isEtcdctl ? (
-                <>If only the network from here is cut, {names} may still work. Check from another host.</>
-              ) : (
-                <>
-                  If only this member is cut off, the others may still work. Look at their consoles: <Consoles members={missing} />.
-                </>
-              )}
-            </li>
-            <li>
-              Only if they are permanently lost: stop the remaining members and create a new cluster from their data. Writes that only the missing
-              members had are lost. “Disaster recovery” in the manual has the steps for <code>etcdutl recover</code>.
-            </li>
-          </ol>
-        </>
-      )}
-    </div>
+      {/* The Quota section has buttons for the steps that free space. */}
+      <Plan steps={report.plan} isOpen={level === 'critical' && !has('alarm-nospace')} />
+    </section>
   );
 }
 

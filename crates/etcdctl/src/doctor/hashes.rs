@@ -1,0 +1,224 @@
+//! Gets comparable hashes from the members while clients write and compact.
+//!
+//! Hashes are comparable only at the same revision and compact revision. A difference counts only if two attempts show it.
+//! Members hash one at a time, since etcd applies no write meanwhile.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use retcd_api::etcdserverpb::RangeRequest;
+use retcd_client::{Client, Consistency, Error, RpcError};
+use retcd_health::facts::{Content, Digest, Facts, Kind, MemberFacts, Missing, Scope};
+
+use crate::connector::Connector;
+use crate::survey::endpoint::{client, missing};
+
+/// Each attempt may make every member read its whole database.
+const ATTEMPTS: usize = 4;
+
+struct Participant<'a> {
+    member: &'a mut MemberFacts,
+    client: Client,
+}
+
+/// Sets the digest of each member. Large etcd members hash only with `allows_large`.
+pub(crate) async fn add_hashes(
+    connector: &Connector,
+    facts: &mut Facts,
+    limit: Duration,
+    allows_large: bool,
+) {
+    if let Some(cost) = facts.hash_cost().filter(|_| !allows_large) {
+        let reason = Missing::Other(format!("{cost}; pass --hash-large to accept that"));
+        return facts.members.iter_mut().for_each(|member| member.digest = Err(reason.clone()));
+    }
+    facts.request.scope = Scope::Data;
+    let has_quorum = facts.has_quorum();
+    let mut all = Vec::new();
+    for member in &mut facts.members {
+        let client = match (&member.seen.serves_reads, member.kind) {
+            (Err(reason), _) => Err(reason.clone()),
+            (_, Kind::Arbiter | Kind::Shadow) => {
+                Err(Missing::because("arbiters and shadows are not compared"))
+            }
+            (Ok(false), _) if has_quorum => Err(Missing::because("it is not caught up")),
+            (Ok(_), _) => client(connector, &member.seen.endpoint, connector.command_timeout)
+                .map_err(|error| missing(&member.seen.endpoint, &error)),
+        };
+        match client {
+            Ok(client) => all.push(Participant { member, client }),
+            Err(reason) => member.digest = Err(reason),
+        }
+    }
+    let (mut has_differed, mut previous_revision, mut was_comparable) = (false, None, true);
+    for _ in 0..ATTEMPTS {
+        let revisions = ask_each(&mut all, current_revision).await.into_iter();
+        let revision = if has_quorum { revisions.max() } else { revisions.min() };
+        let Some(revision) = revision.filter(|_| all.len() > 1) else { break };
+        // An idle cluster may be compacted at its current revision. Releases then differ in how they answer a request for that
+        // revision, but not for revision 0, the current one.
+        let is_idle = previous_revision.replace(revision) == Some(revision);
+        let revision = if is_idle && !was_comparable { 0 } else { revision };
+        if has_quorum {
+            // After this, each member has applied the entry that created the revision.
+            ask_each(&mut all, async |it| it.client.members(Consistency::Linearizable).await).await;
+        }
+        let mut results = Vec::new();
+        for participant in &all {
+            let result = digest(&participant.client, revision, has_quorum, limit).await;
+            // That member may still be hashing, so no other one must begin.
+            if matches!(result, Err(Error::DeadlineExceeded { .. })) {
+                let name = &participant.member.name;
+                let reason = format!("the hash of {name} needs a longer --command-timeout");
+                return give_up(all, &reason);
+            }
+            results.push(result);
+        }
+        let digests = keep_answering(&mut all, results);
+        let digests =
+            match digests.into_iter().collect::<Option<Vec<_>>>().filter(|it| are_comparable(it)) {
+                Some(digests) if !are_equal(digests.iter()) => mark_empty(&all, digests).await,
+                digests => digests,
+            };
+        let Some(digests) = digests else {
+            was_comparable = false;
+            continue;
+        };
+        if are_equal(digests.iter()) || std::mem::replace(&mut has_differed, true) {
+            for (participant, digest) in all.iter_mut().zip(digests) {
+                participant.member.digest = Ok(digest);
+            }
+            return;
+        }
+    }
+    let reason = if all.len() > 1 {
+        "no common revision and compact revision was found"
+    } else {
+        "no other member's hash is available"
+    };
+    give_up(all, reason);
+}
+
+fn give_up(all: Vec<Participant<'_>>, reason: &str) {
+    for participant in all {
+        participant.member.digest = Err(Missing::because(reason));
+    }
+}
+
+/// Calls all participants, and drops those for which the call fails.
+async fn ask_each<T>(
+    all: &mut Vec<Participant<'_>>,
+    call: impl AsyncFn(&Participant<'_>) -> Result<T, Error>,
+) -> Vec<T> {
+    let results = join_all(all.iter().map(|it| call(it))).await;
+    keep_answering(all, results)
+}
+
+fn keep_answering<T>(all: &mut Vec<Participant<'_>>, results: Vec<Result<T, Error>>) -> Vec<T> {
+    let mut answers = Vec::new();
+    for (participant, result) in std::mem::take(all).into_iter().zip(results) {
+        match result {
+            Ok(answer) => {
+                answers.push(answer);
+                all.push(participant);
+            }
+            Err(error) => {
+                participant.member.digest = Err(missing(&participant.member.seen.endpoint, &error));
+            }
+        }
+    }
+    answers
+}
+
+async fn current_revision(participant: &Participant<'_>) -> Result<i64, Error> {
+    let header = participant.client.status().await?.header.unwrap_or_default();
+    // A load balancer may choose another member for each connection.
+    if header.member_id != participant.member.id() {
+        return Err(Error::BadEndpoint("it leads to several members".to_owned()));
+    }
+    Ok(header.revision)
+}
+
+/// `None` if the revision is compacted.
+async fn digest(
+    client: &Client,
+    revision: i64,
+    has_quorum: bool,
+    limit: Duration,
+) -> Result<Option<Digest>, Error> {
+    let patient = client.with_timeout(limit);
+    let mut reply = patient.hash_kv(revision).await;
+    // In a cluster of several releases, etcd 3.5.1 may refuse another member's token, with an error that causes no new login.
+    if reply.as_ref().is_err_and(|error| missing("", error) == Missing::Login)
+        && client.log_in_now().await.is_ok()
+    {
+        reply = patient.hash_kv(revision).await;
+    }
+    match reply {
+        Ok(reply) => {
+            // Early releases of etcd 3.5 do not name the revision of the hash.
+            let named = [revision, reply.hash_revision].into_iter().find(|it| *it > 0);
+            Ok(Some(Digest {
+                revision: named.unwrap_or_else(|| reply.header.unwrap_or_default().revision),
+                content: Content::Hash {
+                    compact_revision: reply.compact_revision,
+                    hash: reply.hash,
+                },
+            }))
+        }
+        Err(Error::Rpc(RpcError::FutureRev)) if has_quorum => {
+            let newest_hash = patient.hash_kv(0).await?.hash;
+            Ok(Some(Digest { revision, content: Content::NoRevision { newest_hash } }))
+        }
+        Err(Error::Rpc(RpcError::Compacted)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Replaces the hashes of members that have no keys. `None` if the revision has been compacted meanwhile.
+async fn mark_empty(all: &[Participant<'_>], digests: Vec<Digest>) -> Option<Vec<Digest>> {
+    let marked = all.iter().zip(digests).map(|(participant, digest)| async move {
+        let count = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            revision: digest.revision,
+            count_only: true,
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        match participant.client.range(count).await {
+            Ok(reply) if reply.count == 0 => Some(Digest { content: Content::NoKeys, ..digest }),
+            Err(Error::Rpc(RpcError::Compacted)) => None,
+            _ => Some(digest),
+        }
+    });
+    join_all(marked).await.into_iter().collect()
+}
+
+fn are_comparable(digests: &[Digest]) -> bool {
+    let compact_revisions = digests.iter().filter_map(|digest| match digest.content {
+        Content::Hash { compact_revision, .. } => Some(compact_revision),
+        Content::NoKeys | Content::NoRevision { .. } => None,
+    });
+    are_equal(compact_revisions) && are_equal(digests.iter().map(|digest| digest.revision))
+}
+
+fn are_equal<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
+    items.next().is_none_or(|first| items.all(|item| item == first))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_are_comparable_only_at_the_same_revision_and_compact_revision() {
+        let at = |revision, compact_revision, hash| Digest {
+            revision,
+            content: Content::Hash { compact_revision, hash },
+        };
+        assert!(are_comparable(&[at(9, 5, 1), at(9, 5, 2)]));
+        assert!(!are_comparable(&[at(9, 5, 1), at(9, 6, 2)]));
+        assert!(!are_comparable(&[at(9, 5, 1), at(8, 5, 2)]));
+    }
+}

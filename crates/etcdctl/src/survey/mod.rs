@@ -1,0 +1,181 @@
+//! The survey: asks every member at once, and merges the responses into the facts that
+//! [`retcd_health`] judges. It needs no quorum, and every call has a timeout.
+
+pub(crate) mod endpoint;
+
+use std::time::{Duration, Instant, SystemTime};
+
+use retcd_api::etcdserverpb::Member;
+use retcd_client::{Client, Error};
+use retcd_health::facts::{Facts, Liveness, Request, Scope};
+use retcd_health::{Response, examine, is_same, merge};
+use tokio::task::JoinSet;
+
+pub(crate) use self::endpoint::known_list;
+use self::endpoint::{Questions, Reply};
+use crate::connector::Connector;
+
+/// A healthy member gets this long, however short the timeouts of the command are.
+const TIME_LIMIT_MIN: Duration = Duration::from_secs(1);
+/// The pause before a possibly transient problem is checked again. It spans several heartbeats.
+const RECHECK_PAUSE: Duration = Duration::from_secs(1);
+
+/// Keeps its connections and the members' URLs between surveys.
+pub(crate) struct Surveyor {
+    connector: Connector,
+    pub(crate) request: Request,
+    pub(crate) questions: Questions,
+    /// Whether members are asked that are not among the given endpoints.
+    pub(crate) follows_list: bool,
+    /// The given endpoints, then the client URLs of the other members.
+    clients: Vec<(String, Result<Client, Error>)>,
+    /// Past surveys that are at least [`RECHECK_PAUSE`] apart, the newer one with its time.
+    older: Option<Facts>,
+    newer: Option<(Instant, Facts)>,
+}
+
+pub(crate) struct Survey {
+    /// Those of the given endpoints come first.
+    pub(crate) replies: Vec<Reply>,
+    pub(crate) facts: Facts,
+}
+
+/// How long a member may take for an answer that needs no other member.
+pub(crate) fn time_limit(connector: &Connector) -> Duration {
+    connector.config.dial_timeout.min(connector.command_timeout).max(TIME_LIMIT_MIN)
+}
+
+/// A single short survey, to explain a failure.
+pub(crate) async fn quick(connector: &Connector) -> Survey {
+    Surveyor::new(connector, Scope::Service, time_limit(connector)).take().await
+}
+
+impl Surveyor {
+    pub(crate) fn new(connector: &Connector, scope: Scope, timeout: Duration) -> Self {
+        let (endpoints, shell) = (connector.config.endpoints.clone(), connector.shell.clone());
+        let is_full = scope != Scope::Service;
+        let clients =
+            endpoints.iter().map(|it| (it.clone(), endpoint::client(connector, it, timeout)));
+        Surveyor {
+            connector: connector.clone(),
+            clients: clients.collect(),
+            request: Request { scope, endpoints, shell, ..Request::default() },
+            questions: Questions { timeout, peers: true, metrics: is_full, settings: is_full },
+            follows_list: true,
+            older: None,
+            newer: None,
+        }
+    }
+
+    /// For a survey every few seconds. Members report their open streams, and do not each connect
+    /// to all others.
+    pub(crate) fn continuous(connector: &Connector, timeout: Duration) -> Self {
+        let mut surveyor = Surveyor::new(connector, Scope::Service, timeout);
+        surveyor.questions.peers = false;
+        surveyor
+    }
+
+    /// Takes a second survey if the first has a problem that may pass, or a member whose traffic
+    /// must be measured.
+    pub(crate) async fn take_settled(&mut self) -> Facts {
+        let facts = self.take().await.facts;
+        let has_unknown = facts.members.iter().any(|it| it.liveness == Liveness::Unknown);
+        if !has_unknown && !examine(&facts).may_be_transient() {
+            return facts;
+        }
+        tokio::time::sleep(RECHECK_PAUSE).await;
+        self.take().await.facts
+    }
+
+    pub(crate) async fn take(&mut self) -> Survey {
+        if let Some((_, facts)) = self.newer.take_if(|(at, _)| at.elapsed() >= RECHECK_PAUSE) {
+            self.older = Some(facts);
+        }
+        let mut replies = self.ask_all().await;
+        let mut facts = self.merge(&replies);
+        let is_incomplete = facts.members.iter().any(|it| it.status().is_none());
+        let relays = facts.members.iter().filter(|it| it.is_retcd && !it.seen.endpoint.is_empty());
+        if is_incomplete
+            && self.follows_list
+            && !self.questions.peers
+            && let Some(relay) = relays.min_by_key(|it| !it.serves_reads())
+            && let Some(reply) = replies.iter_mut().find(|it| it.endpoint() == relay.seen.endpoint)
+        {
+            reply.add_peers(self.questions).await;
+            facts = self.merge(&replies);
+        }
+        if let Some(list) = &facts.list {
+            let urls = list.members.iter().flat_map(|member| &member.client_ur_ls);
+            let current = urls.chain(&self.request.endpoints);
+            self.clients.retain(|(endpoint, _)| current.clone().any(|url| url == endpoint));
+            replies.retain(|reply| current.clone().any(|url| url == reply.endpoint()));
+            self.newer.get_or_insert_with(|| (Instant::now(), facts.clone()));
+        }
+        Survey { replies, facts }
+    }
+
+    fn merge(&self, replies: &[Reply]) -> Facts {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let responses: Vec<Response> = replies.iter().map(|it| it.response.clone()).collect();
+        merge(Request { now, ..self.request.clone() }, &responses, self.older.as_ref())
+    }
+
+    /// Asks each member as soon as a list names it, so that an endpoint that hangs delays no other.
+    async fn ask_all(&mut self) -> Vec<Reply> {
+        let (mut asked, mut replies) = (JoinSet::new(), Vec::new());
+        // Each task sends two lists at most.
+        let (sender, mut lists) = tokio::sync::mpsc::unbounded_channel();
+        let mut clusters = Vec::from_iter(self.older.as_ref().and_then(|it| it.cluster_id));
+        let mut next = 0;
+        loop {
+            for (position, (endpoint, client)) in
+                self.clients.iter().cloned().enumerate().skip(next)
+            {
+                let (connector, questions, sender) =
+                    (self.connector.clone(), self.questions, sender.clone());
+                let on_list = move |list| drop(sender.send((position, list)));
+                asked.spawn(async move {
+                    (
+                        position,
+                        endpoint::ask(&connector, &endpoint, client, questions, on_list).await,
+                    )
+                });
+            }
+            next = self.clients.len();
+            tokio::select! {
+                biased;
+                Some((position, list)) = lists.recv() => {
+                    let cluster = list.header.unwrap_or_default().cluster_id;
+                    clusters.extend((position < self.request.endpoints.len()).then_some(cluster));
+                    if self.follows_list && clusters.contains(&cluster) {
+                        self.add_members(&list.members);
+                    }
+                }
+                reply = asked.join_next() => match reply {
+                    Some(reply) => replies.extend(reply),
+                    None => break,
+                },
+            }
+        }
+        replies.sort_by_key(|(position, _)| *position);
+        replies.into_iter().map(|(_, reply)| reply).collect()
+    }
+
+    pub(crate) fn add_members(&mut self, members: &[Member]) {
+        for url in members.iter().flat_map(|member| &member.client_ur_ls) {
+            let is_known = self.clients.iter().any(|(endpoint, _)| is_same(url, endpoint));
+            if !is_known && self.connector.may_call(url) {
+                let client = endpoint::client(&self.connector, url, self.questions.timeout);
+                self.clients.push((url.clone(), client));
+            }
+        }
+    }
+}
+
+impl Survey {
+    /// Why a client URL does not answer; `None` if it does, or was not asked.
+    pub(crate) fn silence_of(&self, url: &str) -> Option<&str> {
+        let reply = self.replies.iter().find(|reply| is_same(url, reply.endpoint()))?;
+        reply.response.silence().map(String::as_str)
+    }
+}

@@ -1,0 +1,107 @@
+//! Rules for members that disagree about the membership or the data.
+
+use crate::condition::Code;
+use crate::facts::{Facts, MemberFacts, configuration};
+use crate::majority::Comparison;
+use crate::plan::{Action, Remedy, Step};
+use crate::report::Severity::{Critical, Warning};
+use crate::report::{Check, Severity};
+use crate::shell::read_log;
+
+pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
+    let own = facts.cluster_id.unwrap_or(0);
+    for (endpoint, cluster) in &facts.foreign_endpoints {
+        let (id, message) = if *cluster == own {
+            ("member-list-mismatch", format!("The member at {endpoint} has left this cluster."))
+        } else {
+            (
+                "cluster-id-mismatch",
+                format!("{endpoint} belongs to cluster {cluster:x}, not to {own:x}."),
+            )
+        };
+        let is_at = |it: &&MemberFacts| crate::is_same(it.endpoint(), endpoint);
+        check.report(id, Critical, message, Remedy::OneCluster).member =
+            facts.members.iter().find(is_at).map(MemberFacts::hex_id);
+    }
+    let reference = facts.list.as_ref().map(|it| configuration(&it.members));
+    for member in &facts.members {
+        foreign_calls(member, check);
+        let list = check.require(member, &member.seen.list);
+        let Some((list, reference)) = list.zip(reference.as_ref()) else { continue };
+        let own = configuration(&list.members);
+        let mut ids = own.keys().chain(reference.keys());
+        let Some(id) = ids.find(|id| own.get(id) != reference.get(id)) else { continue };
+        let name = &member.name;
+        let message = format!(
+            "The member list of {name} differs from the cluster's, first at member {id:x}."
+        );
+        // After a linearizable read, lag cannot explain the difference.
+        let remedy = if member.serves_reads() {
+            let text = format!(
+                "Compare the members' lists. If that of {name} is the wrong one, run `doctor --lost {:x}`.",
+                member.id()
+            );
+            let list = facts.etcdctl_at(member.endpoint(), &["member", "list"]);
+            Remedy::Now(Step::new(Action::Decide, text, [list]))
+        } else {
+            Remedy::repair(member, "Repair its connection to the leader.", [read_log()])
+        };
+        let severity = Severity::critical_if(member.serves_reads());
+        check.report("member-list-mismatch", severity, message, remedy).about(member);
+    }
+}
+
+fn foreign_calls(member: &MemberFacts, check: &mut Check) {
+    check.require(member, &member.conditions);
+    let Some(calls) = member.condition(Code::ForeignCalls) else { return };
+    let message = format!("Another cluster calls {}, and may take writes too.", member.name);
+    let text = "Find out which cluster is current. If this one was recovered or restored from the \
+                other, stop the other's members, and keep their data directories.";
+    let remedy = Remedy::Now(Step::new(Action::Decide, text, []));
+    check.report("foreign-calls", Warning, message, remedy).about(member).with_evidence(calls);
+}
+
+pub(super) fn hashes(facts: &Facts, check: &mut Check) {
+    let (shadows, members): (Vec<_>, Vec<_>) = facts.with_keys().partition(|it| it.is_shadow());
+    for member in shadows {
+        shadow(facts, member, check);
+    }
+    let digests = members.iter().filter_map(|it| check.require(it, &it.digest));
+    let Some(revision) = digests.map(|digest| digest.revision).max() else { return };
+    match facts.comparison() {
+        Comparison::Equal => {}
+        Comparison::Outliers(ids) => {
+            for member in ids.into_iter().filter_map(|id| facts.member(id)) {
+                let name = &member.name;
+                let message =
+                    format!("The data of {name} differs from the quorum's at revision {revision}.");
+                check.report("hash-mismatch", Critical, message, Remedy::Data).about(member);
+            }
+        }
+        Comparison::NoMajority { .. } => {
+            let message =
+                format!("The members' data differs at revision {revision}, and no quorum agrees.");
+            check.report("hash-mismatch", Critical, message, Remedy::Data);
+        }
+    }
+}
+
+fn shadow(facts: &Facts, member: &MemberFacts, check: &mut Check) {
+    check.require(member, &member.seen.metrics);
+    if member.has(Code::ShadowDiffers) || member.metric("retcd_shadow_differences_total") > Some(0)
+    {
+        let message = format!(
+            "The data of the shadow {} differs from that of at least one voter.",
+            member.name
+        );
+        let advice = "Do not migrate yet, and keep the shadow's data directory. Its status names the voters and the revision; either side may be wrong.";
+        let status = facts.etcdctl_at(member.endpoint(), &["endpoint", "status"]);
+        check
+            .report("shadow-differs", Warning, message, Remedy::Now(Step::advice(advice, [status])))
+            .about(member);
+    } else if member.metric("retcd_shadow_compared_revisions_total") == Some(0) {
+        check.skip_member(member, "the shadow has not compared a revision yet");
+    } else if member.metric("retcd_shadow_unwatched_voters") > Some(0) {
+        check.skip_member(member, "the shadow cannot watch every voter; its status says why");
+    }
+}

@@ -1,0 +1,210 @@
+//! Rules for disks and links, measured against Raft's timeouts, and for clocks.
+
+use crate::condition::Code;
+use crate::facts::{Facts, MemberFacts, Scope};
+use crate::metrics::Sample;
+use crate::plan::{Remedy, Step};
+use crate::report::Severity::Warning;
+use crate::report::{Check, Severity};
+use crate::shell::line;
+
+const HEARTBEAT_DEFAULT_MS: f64 = 100.0;
+const ELECTION_DEFAULT_MS: f64 = 1000.0;
+/// The largest value that members accept.
+const ELECTION_MAX_MS: f64 = 50_000.0;
+/// A few slow syncs, as at a start, do not make a slow disk.
+const SLOW_SYNCS_MIN: f64 = 10.0;
+const SLOW_PROBES_MIN: f64 = 2.0;
+/// etcd's tuning guide asks for an election timeout of ten round trips.
+const ROUND_TRIPS_PER_ELECTION: f64 = 10.0;
+/// Members log a larger difference too.
+const SKEW_MAX_SECONDS: f64 = 1.0;
+
+pub(super) fn disks(facts: &Facts, check: &mut Check) {
+    for member in &facts.members {
+        check.require(member, &member.conditions);
+        if let Some(stall) = member.condition(Code::DiskStalled) {
+            let message = format!("Writes to the disk of {} do not complete.", member.name);
+            let text = "Thaw or repair its volume. The member then continues by itself.";
+            let fix = Remedy::repair(member, text, ["dmesg | tail -n 50".to_owned()]);
+            let severity = Severity::critical_if(member.is_voter());
+            check.report("disk-stalled", severity, message, fix).about(member).with_evidence(stall);
+        }
+        if facts.request.scope == Scope::Service {
+            continue;
+        }
+        let Some(metrics) = check.require(member, &member.seen.metrics) else { continue };
+        let buckets = metrics.named("etcd_disk_wal_fsync_duration_seconds_bucket");
+        let Some(sync_ms) = exceeded_ms(buckets, 0.01, SLOW_SYNCS_MIN) else {
+            check.skip_member(member, "too few WAL syncs since its start");
+            continue;
+        };
+        let heartbeat_ms = timeout_ms(member, "heartbeat-interval", HEARTBEAT_DEFAULT_MS);
+        let limit_ms = heartbeat_ms.unwrap_or(HEARTBEAT_DEFAULT_MS);
+        if sync_ms < limit_ms {
+            continue;
+        }
+        let whose = if heartbeat_ms.is_some() { "its" } else { "the default" };
+        let message = format!(
+            "At least 1% of the WAL syncs of {} since its start took over {sync_ms:.0} ms; {whose} heartbeat interval is {limit_ms} ms.",
+            member.name
+        );
+        let election_ms = timeout_ms(member, "election-timeout", ELECTION_DEFAULT_MS);
+        let severity = Severity::critical_if(
+            !member.member.is_learner && election_ms.is_some_and(|limit| sync_ms >= limit),
+        );
+        let advice = "Move its data to a faster or dedicated disk. If the disk is shared, raise the I/O priority.";
+        let step = Step::advice(advice, ["ionice -c2 -n0 -p $(pgrep -wx etcd)".to_owned()]);
+        let fix = Remedy::WhenHealthy(step.on(member));
+        check.report("slow-disk", severity, message, fix).about(member);
+    }
+}
+
+/// Only links between voters count: learners and observers may be far away by design.
+pub(super) fn links(facts: &Facts, check: &mut Check) {
+    if facts.list.is_none() {
+        return;
+    }
+    let (voters, others): (Vec<_>, Vec<_>) = facts.voters().partition(|it| it.is_up());
+    for member in others {
+        check.require(member, &member.reached_peers);
+    }
+    for (position, a) in voters.iter().enumerate() {
+        for b in &voters[position + 1..] {
+            let broken = [(a, b), (b, a)].into_iter().find(|(from, to)| {
+                check
+                    .require(from, &from.reached_peers)
+                    .is_some_and(|peers| !peers.contains(&to.id()))
+            });
+            let Some((from, to)) = broken else {
+                if facts.request.scope != Scope::Service {
+                    link_speed(facts, a, b, check);
+                }
+                continue;
+            };
+            let message = format!("{} cannot reach {} at its peer URL.", from.name, to.name);
+            let advice = format!(
+                "Check that {} runs. Correct the firewall, the peer certificates or its peer URL.",
+                to.name
+            );
+            let url =
+                format!("{}/version", to.member.peer_ur_ls.first().map_or("URL", String::as_str));
+            check
+                .report(
+                    "link-down",
+                    Warning,
+                    message,
+                    Remedy::repair(from, advice, [line(&["curl", "-m", "5", "--url", &url])]),
+                )
+                .about(from);
+        }
+    }
+}
+
+fn link_speed(facts: &Facts, a: &MemberFacts, b: &MemberFacts, check: &mut Check) {
+    let median = |from: &MemberFacts, to: &MemberFacts| {
+        // etcd records a moving average that begins with the handshakes, so a retcd member's measurement is preferred.
+        if from.round_trips.is_empty() && to.round_trips.contains_key(&from.id()) {
+            return None;
+        }
+        let to = format!("{:x}", to.id());
+        let buckets = from
+            .seen
+            .metrics
+            .as_ref()
+            .ok()?
+            .named("etcd_network_peer_round_trip_time_seconds_bucket");
+        exceeded_ms(buckets.filter(|it| it.label("To") == Some(&to)), 0.5, SLOW_PROBES_MIN)
+    };
+    // The median since the start hides a recent change. A single probe may be an outlier, so both directions must agree.
+    let latest = a.round_trips.get(&b.id()).zip(b.round_trips.get(&a.id()));
+    let latest = latest.map(|(there, back)| there.min(*back) * 1000.0);
+    let Some(trip_ms) = [median(a, b), median(b, a), latest].into_iter().flatten().reduce(f64::max)
+    else {
+        check.skip("too few round trips are known for some links");
+        return;
+    };
+    let timeouts = [a, b].map(|it| timeout_ms(it, "election-timeout", ELECTION_DEFAULT_MS));
+    let election_ms = timeouts.into_iter().flatten().reduce(f64::min);
+    if trip_ms * ROUND_TRIPS_PER_ELECTION <= election_ms.unwrap_or(ELECTION_DEFAULT_MS) {
+        return;
+    }
+    let measured = format!("between {} and {} take at least {trip_ms:.0} ms", a.name, b.name);
+    let Some(election_ms) = election_ms else {
+        check.skip(format!(
+            "round trips {measured}, and the election timeout is not on the command line"
+        ));
+        return;
+    };
+    let message = format!(
+        "Round trips {measured}, over a tenth of the election timeout of {election_ms} ms."
+    );
+    // The true value may be twice the bound of its bucket.
+    let wanted_ms =
+        ((2.0 * trip_ms * ROUND_TRIPS_PER_ELECTION / 1000.0).ceil() * 1000.0).min(ELECTION_MAX_MS);
+    let advice = format!(
+        "Repair the network, or set --heartbeat-interval={} --election-timeout={wanted_ms} and \
+         restart the members one at a time, each after this has succeeded.",
+        wanted_ms / ROUND_TRIPS_PER_ELECTION
+    );
+    let severity = Severity::critical_if(trip_ms >= election_ms / 2.0);
+    let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "health", "--cluster"])]);
+    check.report("slow-link", severity, message, Remedy::WhenHealthy(step));
+}
+
+/// Compares the members with each other, so the local clock may be wrong.
+pub(super) fn clocks(facts: &Facts, check: &mut Check) {
+    let clocks: Vec<_> = facts
+        .members
+        .iter()
+        .filter_map(|it| Some((it, check.require(it, &it.seen.clock_offset)?)))
+        .collect();
+    let distant_from = |position: usize| {
+        let own = clocks[position].1;
+        let gaps = clocks.iter().map(move |(it, other)| {
+            (it, (own.start() - other.end()).max(other.start() - own.end()))
+        });
+        gaps.filter(|(_, gap)| *gap > SKEW_MAX_SECONDS)
+    };
+    // The members that disagree with the most others are at fault.
+    let most = (0..clocks.len()).map(|position| distant_from(position).count()).max();
+    for (position, (member, _)) in clocks.iter().enumerate() {
+        if let Some((other, gap)) = distant_from(position).next()
+            && Some(distant_from(position).count()) == most
+        {
+            let message = format!(
+                "The clock of {} differs from that of {} by at least {} s.",
+                member.name,
+                other.name,
+                gap.floor()
+            );
+            let step =
+                Step::advice("Synchronize the clock.", ["timedatectl set-ntp true".to_owned()]);
+            let fix = Remedy::Now(step.on(member));
+            check.report("clock-skew", Warning, message, fix).about(member);
+        }
+    }
+}
+
+/// `None` if the member may have the setting from its environment or a file.
+fn timeout_ms(member: &MemberFacts, flag: &str, default: f64) -> Option<f64> {
+    let settings = member.seen.settings.as_ref().ok()?;
+    settings
+        .get(flag)
+        .map_or_else(|| settings.is_complete().then_some(default), |value| value.parse().ok())
+}
+
+/// The largest bound of a histogram of seconds that `share` of the observations exceed, and at least `count_min` of them. This
+/// never overestimates the quantile. `None` with fewer observations.
+fn exceeded_ms<'a>(
+    buckets: impl Iterator<Item = &'a Sample>,
+    share: f64,
+    count_min: f64,
+) -> Option<f64> {
+    let buckets: Vec<(f64, f64)> =
+        buckets.filter_map(|it| Some((it.label("le")?.parse().ok()?, it.value))).collect();
+    let total = buckets.iter().map(|(_, count)| *count).fold(0.0, f64::max);
+    let exceeded =
+        buckets.iter().filter(|(_, count)| total - count >= count_min.max(total * share));
+    (total >= count_min).then(|| exceeded.map(|(bound, _)| bound * 1000.0).fold(0.0, f64::max))
+}

@@ -1,0 +1,105 @@
+//! Rules for upgrades and downgrades that are not finished.
+
+use std::collections::BTreeMap;
+
+use crate::facts::{Facts, MemberFacts};
+use crate::metrics::Metrics;
+use crate::plan::{Remedy, Step};
+use crate::report::Check;
+use crate::report::Severity::Warning;
+use crate::shell::read_log;
+
+/// A new cluster has this version until the leader has asked all members for theirs.
+const INITIAL_CLUSTER_VERSION: (u32, u32) = (3, 0);
+
+pub(super) fn versions(facts: &Facts, check: &mut Check) {
+    let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for member in facts.members.iter().filter(|it| !it.is_shadow()) {
+        // Only its metrics show whether a learner is a shadow.
+        if member.member.is_learner && check.require(member, &member.seen.metrics).is_none() {
+            continue;
+        }
+        if let Some(status) = check.require(member, &member.seen.status) {
+            let release = member.seen.metrics.as_ref().ok().and_then(Metrics::release);
+            names.entry(&status.version).or_default().push(match release {
+                Some(release) if release.starts_with("retcd") => {
+                    format!("{} with {release}", member.name)
+                }
+                _ => member.name.clone(),
+            });
+        }
+    }
+    let mut downgrades = facts.members.iter().filter_map(|it| it.status()?.downgrade_info.as_ref());
+    if names.len() > 1 {
+        let groups: Vec<_> = names
+            .iter()
+            .map(|(version, names)| format!("{version} ({})", names.join(", ")))
+            .collect();
+        let message = format!("The members run different versions: {}.", groups.join(", "));
+        let advice = "Finish the upgrade or the migration, one member at a time, each after this \
+                      has succeeded. A retcd member keeps the rollback open only with \
+                      --hold-cluster-version.";
+        let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "health", "--cluster"])]);
+        check.report("mixed-versions", Warning, message, Remedy::WhenHealthy(step));
+    } else if let Some(downgrade) = downgrades.find(|it| it.enabled) {
+        let message =
+            format!("A downgrade to {} is enabled, but not finished.", downgrade.target_version);
+        let step = Step::advice(
+            "Restart the members with that release, or else cancel it.",
+            [facts.etcdctl(&["downgrade", "cancel"])],
+        );
+        check.report("downgrade-pending", Warning, message, Remedy::WhenHealthy(step));
+    } else if let Some(release) = names.keys().next() {
+        cluster_version(facts, release, check);
+    }
+}
+
+fn cluster_version(facts: &Facts, release: &str, check: &mut Check) {
+    let version_at = |member: &MemberFacts| {
+        member
+            .seen
+            .metrics
+            .as_ref()
+            .ok()?
+            .active("etcd_cluster_version", "cluster_version")
+            .filter_map(major_minor)
+            .max()
+    };
+    let Some(version) = facts
+        .members
+        .iter()
+        .filter_map(version_at)
+        .max()
+        .filter(|it| *it > INITIAL_CLUSTER_VERSION)
+    else {
+        check.skip("the cluster version is unknown");
+        return;
+    };
+    let is_held = facts.members.iter().any(|it| it.metric("retcd_cluster_version_held") == Some(1));
+    if is_held || Some(version) >= major_minor(release) {
+        return;
+    }
+    // A member that was not examined may hold the version, or run an older release.
+    for member in &facts.members {
+        check.require(member, &member.seen.metrics);
+    }
+    if check.skipped.is_empty() && facts.missing_list.is_none() {
+        let message = format!(
+            "All members run {release}, but the cluster version is still {}.{}.",
+            version.0, version.1
+        );
+        let advice =
+            "The leader must reach every peer URL to raise it. On the leader's host, read the log.";
+        check.report(
+            "cluster-version-behind",
+            Warning,
+            message,
+            Remedy::Now(Step::advice(advice, [read_log()])),
+        );
+    }
+}
+
+fn major_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    numbers.next()?.zip(numbers.next()?)
+}
