@@ -107,6 +107,9 @@ struct FocusFlags {
     /// Only stories about restores, backups and forked histories
     #[arg(long)]
     restores: bool,
+    /// Only stories in which an operator follows the plan of `etcdctl doctor`
+    #[arg(long, conflicts_with = "restores")]
+    operator: bool,
 }
 
 #[derive(Debug, Args)]
@@ -192,6 +195,7 @@ impl FocusFlags {
             without: self.without.into_iter().collect(),
             without_steps: self.without_steps,
             has_only_restores: self.restores,
+            has_operator: self.operator,
         };
         focus.check().map(|()| focus)
     }

@@ -1,5 +1,6 @@
 //! A host: its addresses, its disk, its process, and what the tester has done to it.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -42,6 +43,8 @@ pub(super) struct Host {
     pub(super) database_bytes: u64,
     /// Overrides the flags of the setup.
     pub(super) extra_flag: Option<&'static str>,
+    /// The flags that a plan of `doctor` has set, by name without dashes. They override all others.
+    pub(super) planned_flags: BTreeMap<String, String>,
     pub(super) addresses: Addresses,
     pub(super) client: Client,
     pub(super) running: Option<Running>,
@@ -205,6 +208,10 @@ impl Host {
         self.data_dir().join("member/snap")
     }
 
+    pub(super) fn has_data(&self) -> bool {
+        self.data_dir().join("member").exists()
+    }
+
     pub(super) fn key_file(&self) -> PathBuf {
         self.disk.with_extension("keys")
     }
@@ -219,6 +226,7 @@ impl Host {
     /// Kills the process and deletes all data.
     pub(super) fn wipe(&mut self) {
         self.running = None;
+        self.planned_flags.clear();
         for dir in [self.data_dir(), self.separate_wal_dir()] {
             remove_dir(&dir);
         }

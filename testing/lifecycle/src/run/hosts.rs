@@ -1,5 +1,6 @@
 //! The hosts of a run: creating, choosing, starting and stopping them, and whether they have a quorum.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -52,6 +53,7 @@ impl Run {
             missed_bytes: 0,
             database_bytes: 0,
             extra_flag: None,
+            planned_flags: BTreeMap::new(),
             client: self.settings.root_client(&addresses.client_url()),
             addresses,
             running: None,
@@ -110,6 +112,7 @@ impl Run {
         if self.held_release.is_some() && host.program == Program::Current && !host.is_shadow() {
             command.arg("--hold-cluster-version");
         }
+        command.args(host.planned_flags.iter().map(|(name, value)| format!("--{name}={value}")));
         command
     }
 
@@ -201,6 +204,19 @@ impl Run {
         let all: Vec<usize> = (0..self.hosts.len()).collect();
         links.between(&self.slots(|host| host.state == State::Throttled), &all, NARROW_LINK);
         links.between(&self.slots(|host| host.state == State::Partitioned), &all, Fault::Silent);
+        for &[one, other] in &self.cut_links {
+            // etcd reports a silent peer as active until TCP times out, which the proxy prevents.
+            // A host without any link still notices that it has no leader.
+            let is_isolated =
+                self.cut_links.iter().filter(|link| link[0] == one).count() + 1 >= all.len();
+            let is_noticed =
+                is_isolated || self.hosts[one].is_retcd() || self.hosts[other].is_retcd();
+            links.between(
+                &[one],
+                &[other],
+                if is_noticed { Fault::Silent } else { Fault::Refused },
+            );
+        }
     }
 
     /// The slots of the members that meet a condition.

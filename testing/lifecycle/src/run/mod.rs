@@ -55,6 +55,10 @@ struct Run {
     /// The etcd release whose cluster version the retcd members hold.
     held_release: Option<Program>,
     lineage: Lineage,
+    /// During an incident the model does not predict what members do, so any of them may exit.
+    has_incident: bool,
+    /// Pairs of hosts that cannot reach each other.
+    cut_links: Vec<[usize; 2]>,
     rng: Rng,
     step: String,
     steps_begun: usize,
@@ -100,6 +104,8 @@ impl Run {
             expected: Expected::default(),
             held_release: None,
             lineage: Lineage::Chain,
+            has_incident: false,
+            cut_links: Vec::new(),
             rng: Rng::from_seed(story.seed),
             step: "setup".to_owned(),
             steps_begun: 0,
@@ -138,6 +144,10 @@ impl Run {
             }
             self.check().await?;
             Box::pin(self.finish_hold()).await?;
+        }
+        if let Some(Step::Incident { .. }) = story.steps.last() {
+            // The step has read all values and killed a voter.
+            return Ok(());
         }
         "the end".clone_into(&mut self.step);
         self.log("== the end");
@@ -202,6 +212,9 @@ impl Run {
 }
 
 fn needs_links(step: &Step) -> bool {
+    if let Step::Incident { fault, and, .. } = step {
+        return fault.is_of_network() || and.is_of_network();
+    }
     matches!(
         step,
         Step::Fail { by: Outage::Partition, .. } | Step::Return { how: Comeback::Narrow, .. }

@@ -64,7 +64,7 @@ impl Settings {
     }
 
     /// An arbiter refuses `--wal-dir`.
-    fn has_separate_wal_dir(&self, host: &Host) -> bool {
+    pub(super) fn has_separate_wal_dir(&self, host: &Host) -> bool {
         self.has(Choice::WalDir) && host.kind != Kind::Arbiter
     }
 
@@ -146,6 +146,10 @@ impl Settings {
         if self.has(Choice::TruncatedLog) && !host.program.is_before_3_6() {
             flags.push("--snapshot-catchup-entries=50".to_owned());
         }
+        if self.has(Choice::CorruptCheck) && host.kind != Kind::Arbiter {
+            let prefix = if host.program.is_before_3_6() { "experimental-" } else { "" };
+            flags.push(format!("--{prefix}corrupt-check-time=3s"));
+        }
         if self.has(Choice::V2Keys) && host.program.is_before_3_6() {
             flags.push("--enable-v2".to_owned());
         }
@@ -186,19 +190,27 @@ impl Settings {
     /// The `etcdctl` of a program, with these endpoints and root's credentials.
     pub(super) fn etcdctl(&self, program: Program, endpoints: &[String]) -> Command {
         let mut command = program_command(program, "etcdctl");
-        command.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
-        if let Some(authority) = &self.authority {
-            let files = [("CACERT", "ca.crt"), ("CERT", "root.crt"), ("KEY", "root.key")];
-            command
-                .envs(files.map(|(name, file)| (format!("ETCDCTL_{name}"), authority.path(file))));
-        }
-        if self.needs_login() {
-            command.env("ETCDCTL_USER", format!("root:{ROOT_PASSWORD}"));
-        }
+        command.envs(self.etcdctl_variables(endpoints));
         command
     }
 
-    /// The same for the v2 API, which has other names for the certificates and users of its own.
+    pub(super) fn etcdctl_variables(&self, endpoints: &[String]) -> Vec<(String, String)> {
+        let options = self.etcdctl_options(endpoints).into_iter();
+        options.map(|(name, value)| (format!("ETCDCTL_{}", name.to_uppercase()), value)).collect()
+    }
+
+    /// The endpoints and root's credentials, by the names of their flags.
+    pub(super) fn etcdctl_options(&self, endpoints: &[String]) -> Vec<(&'static str, String)> {
+        let mut options = vec![("endpoints", endpoints.join(","))];
+        if let Some(authority) = &self.authority {
+            let files = [("cacert", "ca.crt"), ("cert", "root.crt"), ("key", "root.key")];
+            options.extend(files.map(|(name, file)| (name, authority.file(file))));
+        }
+        options.extend(self.needs_login().then(|| ("user", format!("root:{ROOT_PASSWORD}"))));
+        options
+    }
+
+    /// `etcdctl` for the v2 API, which has other names for the certificates and users of its own.
     pub(super) fn etcdctl_v2(&self, endpoint: &str) -> Command {
         let mut command = program_command(Program::Etcd35, "etcdctl");
         command.env("ETCDCTL_API", "2").arg(format!("--endpoints={endpoint}"));
@@ -265,6 +277,6 @@ pub(super) fn program_command(program: Program, name: &str) -> Command {
     clean_command(&program_path(program, name))
 }
 
-fn program_path(program: Program, name: &str) -> PathBuf {
+pub(super) fn program_path(program: Program, name: &str) -> PathBuf {
     programs::directory(program).expect("the step has required the program").join(name)
 }

@@ -20,6 +20,10 @@ words! {
         Join = "join",
         /// The first member runs the programs under test from the start, beside those of the origin.
         Mixed = "mixed",
+        /// The first member starts alone and the others are added one by one, as with kubeadm.
+        Grown = "grown",
+        /// The cluster gets a learner that is not promoted.
+        Learner = "learner",
 
         Mtls = "mtls",
         Auth = "auth",
@@ -50,6 +54,8 @@ words! {
         FrequentSnapshots = "frequent-snapshots",
         /// Hosts that start after the cluster was made get its ID as `--cluster-id`.
         Pinned = "pinned",
+        /// The leader compares hashes every few seconds.
+        CorruptCheck = "corrupt-check",
 
         BeganOnEtcd34 = "began-on-etcd-3.4",
         BeganOnEtcd35 = "began-on-etcd-3.5",
@@ -109,6 +115,7 @@ words! {
         SecondCluster = "second-cluster",
         FailOver = "fail-over",
         Fence = "fence",
+        Incident = "incident",
 
         Stop = "stop",
         Kill = "kill",
@@ -153,6 +160,10 @@ const EXCLUSIVE: &[&[Choice]] = &[
     SIZES,
     ORIGINS,
     KEYS,
+    &[Choice::Grown, Choice::Join],
+    &[Choice::Grown, Choice::TwoAndArbiter],
+    // etcd cannot join a cluster of a newer version.
+    &[Choice::Grown, Choice::Mixed],
     &[Choice::SmallQuota, Choice::UnequalQuotas],
     &[Choice::OneMember, Choice::Mixed],
     &[Choice::AuthFile, Choice::BeganOnLastRelease],

@@ -8,7 +8,8 @@ use retcd_checkers::Rng;
 use super::choice::{KEYS, OF_MIGRATION, ORIGINS, SIZES};
 use super::{
     Admission, Choice, Choices, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick,
-    Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, origin, restores,
+    Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, operator, origin,
+    restores,
 };
 
 /// The chance of each optional choice of the setup, in percent.
@@ -61,6 +62,8 @@ pub(crate) struct Focus {
     pub(crate) without_steps: Vec<String>,
     /// Whether all stories are restore stories.
     pub(crate) has_only_restores: bool,
+    /// Whether all stories are operator stories. Otherwise none is.
+    pub(crate) has_operator: bool,
 }
 
 impl Focus {
@@ -84,13 +87,17 @@ impl Focus {
     }
 
     fn try_setup(&self, rng: &mut Rng) -> Option<Choices> {
+        let mut setup = self.with.clone();
+        if self.has_operator {
+            setup.extend((!self.with_one_of.is_empty()).then(|| pick(rng, &self.with_one_of)));
+            return self.complete(setup, operator::draw_setup(rng));
+        }
         let mut drawn =
             vec![pick(rng, &[SIZES, &[Choice::ThreeMembers, Choice::TwoAndArbiter]].concat())];
         if rng.chance(50) {
             drawn.push(pick(rng, &[ORIGINS, &[Choice::BeganOnEtcd35]].concat()));
         }
         drawn.extend(CHANCES.iter().filter(|(_, percent)| rng.chance(*percent)).map(|row| row.0));
-        let mut setup = self.with.clone();
         if !self.with_one_of.is_empty() {
             setup.insert(pick(rng, &self.with_one_of));
         }
@@ -101,6 +108,11 @@ impl Focus {
         if drawn.contains(&Choice::Auth) && drawn.contains(&Choice::Pinned) {
             drawn.push(Choice::AuthFile);
         }
+        self.complete(setup, drawn)
+    }
+
+    /// Adds the drawn choices that fit the setup and the focus.
+    fn complete(&self, mut setup: Choices, drawn: Vec<Choice>) -> Option<Choices> {
         for choice in drawn {
             if self.without.contains(&choice) || setup.iter().any(|it| it.excludes(choice)) {
                 continue;
@@ -122,6 +134,9 @@ pub(crate) fn generate(seed: u64, focus: &Focus) -> Story {
             break setup;
         }
     };
+    if focus.has_operator {
+        return operator::generate(seed, rng, setup);
+    }
     if focus.has_only_restores || seed % restores::SEED_PERIOD == restores::SEED_PERIOD - 1 {
         return restores::generate(seed, rng, setup, focus);
     }
@@ -357,7 +372,9 @@ mod tests {
 
     #[test]
     fn every_step_is_generated() {
-        let steps = stories(&Focus::default()).flat_map(|story| story.steps).collect::<Vec<_>>();
+        let focuses = [false, true].map(|has_operator| Focus { has_operator, ..Focus::default() });
+        let steps: Vec<_> =
+            focuses.iter().flat_map(stories).flat_map(|story| story.steps).collect();
         let names: BTreeSet<_> = steps.iter().map(Step::name).collect();
         assert_eq!(names, Step::NAMES.iter().copied().collect());
     }
@@ -365,7 +382,8 @@ mod tests {
     #[test]
     fn every_possible_pair_of_the_setup_is_generated() {
         let setups: Vec<_> = stories(&Focus::default()).map(|story| story.setup).collect();
-        let all = || Choice::ALL.iter().filter(|choice| choice.is_of_setup());
+        let of_operator = [Choice::Grown, Choice::Learner, Choice::CorruptCheck];
+        let all = || Choice::ALL.iter().filter(|it| it.is_of_setup() && !of_operator.contains(it));
         for (one, other) in all().flat_map(|one| all().map(move |other| (one, other))) {
             let is_found = setups.iter().any(|setup| setup.contains(one) && setup.contains(other));
             assert_eq!(is_found, !one.excludes(*other), "{one} and {other}");
@@ -379,7 +397,7 @@ mod tests {
             with_one_of: vec![Choice::Backup, Choice::WalDir],
             without: [Choice::Auth].into(),
             without_steps: vec!["recover".to_owned(), "lag".to_owned()],
-            has_only_restores: false,
+            ..Focus::default()
         };
         focus.check().unwrap();
         for story in stories(&focus) {

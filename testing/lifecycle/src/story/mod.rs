@@ -12,6 +12,7 @@
 
 mod choice;
 mod generator;
+mod operator;
 mod restores;
 mod step;
 mod words;
@@ -24,6 +25,7 @@ use anyhow::Context;
 
 pub(crate) use choice::{Choice, Choices, KEYS, check_setup};
 pub(crate) use generator::{Focus, generate, pick};
+pub(crate) use operator::{Access, Endpoints, Trouble};
 pub(crate) use restores::{BackupFile, Defect, Mishap, Point, Sibling, Spared};
 pub(crate) use step::{
     Admission, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick, Picks, Program, Route,

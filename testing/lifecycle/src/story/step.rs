@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, bail};
 
+use super::operator::{Access, Endpoints, Trouble};
 use super::restores::{BackupFile, Defect, Mishap, Point, Sibling, Spared};
 use super::words::words;
 
@@ -104,6 +105,11 @@ steps! {
     SecondCluster = "second-cluster" { from: Sibling },
     /// Recovers a new cluster from an observer while the voters run.
     FailOver = "fail-over" { fence: bool },
+
+    /// Injects a fault on `host` and one on an `other` host, and follows the plan of `doctor`.
+    Incident = "incident" {
+        fault: Trouble, host: Pick, and: Trouble, other: Pick, access: Access, endpoints: Endpoints
+    },
 
     /// A fault that lasts until the host returns.
     Fail = "fail" { host: Pick, by: Outage },

@@ -15,6 +15,10 @@ const EXPLANATION_TIME: Duration = Duration::from_secs(13);
 impl Run {
     pub(in crate::run) fn supervise(&mut self) -> Outcome {
         for slot in self.slots(|host| host.running.is_some()) {
+            if self.has_incident {
+                self.notice_exit(slot);
+                continue;
+            }
             if self.restart_etcd_without_logins(slot) {
                 continue;
             }
@@ -25,6 +29,17 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    fn notice_exit(&mut self, slot: usize) {
+        let host = &mut self.hosts[slot];
+        let running = host.running.as_mut().expect("the caller has checked it");
+        let status = running.process.ended().map(|_| running.process.wait(Duration::ZERO));
+        running.read_log();
+        let Some(status) = status else { return };
+        let line = format!("ended: {}, {status}: {}", host.name, host.complaint());
+        (host.running, host.state) = (None, State::Stopped);
+        self.log(line);
     }
 
     /// If etcd 3.5.1 learns from a snapshot that authentication is enabled, it refuses all tokens until it is restarted.

@@ -66,6 +66,14 @@ impl Run {
         self.background = Some(Background { tasks, registers });
     }
 
+    /// Starts only the writer of the ledger, for these hosts. It ends when the result is dropped.
+    pub(in crate::run) fn start_writer(&self, slots: &[usize]) -> JoinSet<()> {
+        let clients = slots.iter().map(|slot| self.hosts[*slot].client.with_timeout(CALL_TIMEOUT));
+        let targets = Targets { clients: clients.collect(), rng: Rng::random() };
+        let prefix = format!("kept/writer/{}/", self.begun.elapsed().as_micros());
+        JoinSet::from_iter([write_keys(targets, self.ledger.clone(), prefix)])
+    }
+
     /// Stops the background clients, and checks that their operations were linearizable.
     pub(in crate::run) async fn check_background(&mut self, slot: usize) -> Outcome {
         let Some(background) = &mut self.background else { return Ok(()) };

@@ -97,11 +97,14 @@ impl Run {
         require(!self.settings.has(Choice::SmallQuota), "a quota that raises no alarm")?;
         self.make_available().await?;
         self.cover(Choice::CorruptAlarm);
-        let request = AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id: 0,
-            alarm: AlarmType::Corrupt.into(),
-        };
+        self.activate_alarm(AlarmType::Corrupt, 0).await?;
+        self.expected.has_corrupt_alarm = true;
+        Ok(())
+    }
+
+    pub(super) async fn activate_alarm(&mut self, alarm: AlarmType, member_id: u64) -> Outcome {
+        let request =
+            AlarmRequest { action: AlarmAction::Activate.into(), member_id, alarm: alarm.into() };
         self.until(PATIENCE, async |run| {
             let slot = run.any_voter()?;
             let request = request.encode_to_vec();
@@ -111,9 +114,8 @@ impl Run {
                 .await
                 .or_unmet("an alarm")
         })
-        .await?;
-        self.expected.has_corrupt_alarm = true;
-        Ok(())
+        .await
+        .map(drop)
     }
 
     pub(super) async fn end_corrupt_alarm(&mut self) -> Outcome {

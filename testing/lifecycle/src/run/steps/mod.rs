@@ -7,6 +7,7 @@ mod limits;
 mod maintenance;
 mod membership;
 mod migration;
+mod operator;
 mod recovery;
 mod restores;
 mod setup;
@@ -79,6 +80,10 @@ impl Run {
                 self.quietly(async |run| run.run_second_cluster(from).await).await
             }
             Step::FailOver { fence } => self.quietly(async |run| run.fail_over(fence).await).await,
+            Step::Incident { fault, host, and, other, access, endpoints } => {
+                Box::pin(self.handle_incident([(fault, host), (and, other)], access, endpoints))
+                    .await
+            }
             Step::Fail { host, by } => self.fail(host, by).await,
             Step::Lag { host, megabytes } => {
                 self.make_writable().await?;

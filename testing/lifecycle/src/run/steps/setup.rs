@@ -39,6 +39,10 @@ impl Run {
             self.admit(slot, self.usual_admission()).await?;
         }
         self.live_through_history(origin).await?;
+        if self.settings.has(Choice::Learner) {
+            let slot = self.create_host(Kind::Learner, origin);
+            self.admit(slot, Admission::MemberAdd).await?;
+        }
         self.check().await
     }
 
@@ -58,8 +62,9 @@ impl Run {
             self.create_host(kind, if is_mixed && slot == 0 { Program::Current } else { origin });
             self.hosts[slot].is_seed = slot < SEEDS_MAX;
         }
-        let first: Vec<_> =
-            (0..kinds.len()).filter(|slot| !uses_join || *slot < SEEDS_MAX).collect();
+        let is_grown = self.settings.has(Choice::Grown);
+        let count = if is_grown { 1 } else { kinds.len() };
+        let first: Vec<_> = (0..count).filter(|slot| !uses_join || *slot < SEEDS_MAX).collect();
         let members = self.initial_cluster(&first);
         for &slot in &first {
             self.hosts[slot].state = State::Up;
@@ -73,7 +78,13 @@ impl Run {
         }
         self.write_marker().await?;
         for slot in first.len()..kinds.len() {
-            self.start(slot, State::Joining { has_vote: false });
+            if is_grown {
+                self.hosts[slot].kind = Kind::Learner;
+                self.admit(slot, Admission::MemberAdd).await?;
+                self.promote(slot).await?;
+            } else {
+                self.start(slot, State::Joining { has_vote: false });
+            }
         }
         self.await_serving(&self.slots(|_| true)).await
     }

@@ -115,7 +115,10 @@ impl Run {
 
     /// Whether a restore without `--cluster` asks for that flag. Checks that against the lineage.
     pub(in crate::run) fn must_choose_history(&mut self, output: &Output) -> bool {
-        let asks = !output.is_success && output.stderr.contains("--cluster");
+        // Any refusal in the newest history of a chain mentions the flag for the earlier ones.
+        let asks = !output.is_success
+            && output.stderr.contains("--cluster")
+            && !output.stderr.contains("Earlier histories can be chosen");
         let summary = match self.lineage {
             Lineage::Chain if asks => "a restore asks for `--cluster` although there is one chain",
             Lineage::Forked if output.is_success => "a restore chooses among forked histories",

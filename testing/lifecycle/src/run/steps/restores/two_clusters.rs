@@ -85,8 +85,8 @@ impl Run {
         while !unaware.is_empty() && begun.elapsed() < DETECTION_TIME + PATIENCE {
             self.write_to_both(voter, second, DWELL).await?;
             for slot in unaware.concat() {
-                let errors = self.hosts[slot].client.status().await.unwrap_or_default().errors;
-                if errors.iter().any(|error| error.contains("another cluster")) {
+                let status = self.etcdctl_at(&[slot], &["endpoint", "status"]).await?;
+                if status.stdout.contains("another cluster") {
                     unaware.retain(|cluster| !cluster.contains(&slot));
                 }
             }
