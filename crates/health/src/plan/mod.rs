@@ -1,6 +1,6 @@
 //! The plan: one ordered list of steps for all findings.
 //!
-//! 1. Steps that destroy nothing: repair hosts, start members, decide between two clusters.
+//! 1. Restore encryption keys, choose between two clusters, repair hosts and start members.
 //! 2. `data.rs`: replace members or rebuild the cluster, by the steps of `replacement.rs`.
 //! 3. `space.rs`: compact, defragment and disarm.
 //! 4. Maintenance that needs a healthy cluster.

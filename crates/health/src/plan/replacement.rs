@@ -69,7 +69,7 @@ fn save_lost(facts: &Facts) -> impl Iterator<Item = Step> {
 
 pub(super) fn disarm(facts: &Facts, endpoint: &str) -> Step {
     let command = facts.etcdctl_at(endpoint, &["alarm", "disarm"]);
-    Step::destructive("Disarm the CORRUPT alarm: the voters have the same data.", [command])
+    Step::destructive("Disarm the CORRUPT alarm.", [command])
 }
 
 /// One member for each host that has run one, in the order in which they are added again.
@@ -145,7 +145,7 @@ fn restore(facts: &Facts, member: &MemberFacts) -> Step {
     let text = format!(
         "Create a new cluster from this member's data. Acknowledged writes that it lacks, and that \
          {} had, are lost. If a backup is newer than revision {}, restore that instead. {note} If \
-         etcdutl fails, correct and repeat only that command: the old files are intact.{}",
+         etcdutl fails, correct it and continue from that command: the old files are intact.{}",
         names(facts.members.iter().filter(|it| facts.is_lost(it))),
         member.status().and_then(|it| it.header).unwrap_or_default().revision,
         dirs.hint()

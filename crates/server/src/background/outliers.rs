@@ -26,6 +26,7 @@ struct Digest {
 }
 
 /// Raises the CORRUPT alarm for each voter that differs from a majority, or else for member 0.
+/// Raises none if the voters that still answer agree.
 /// `revision` is the highest that any voter has reported.
 pub(super) async fn raise_alarms(node: &Node, reader: &Reader, revision: i64, limit: Duration) {
     for _ in 0..ATTEMPTS {
