@@ -145,7 +145,10 @@ fn fix(steps: &[Step]) -> Fix {
     let is_portable = |it: &&Step| {
         it.action != Action::DeclareLost && (it.host.is_none() || it.action == Action::Repair)
     };
-    // The commands after a change of a host's configuration wait for that host.
-    let steps = steps.iter().take_while(|it| it.action != Action::Configure).filter(is_portable);
+    // The commands after a restore or a change of a host's configuration depend on that step.
+    let is_barrier = |it: &Step| {
+        it.action == Action::Configure || (it.host.is_some() && it.risk == Risk::DataLoss)
+    };
+    let steps = steps.iter().take_while(|it| !is_barrier(it)).filter(is_portable);
     Fix { advice, commands: steps.flat_map(|it| it.commands.clone()).collect() }
 }

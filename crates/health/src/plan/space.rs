@@ -43,7 +43,12 @@ pub(super) fn steps<'a>(facts: &Facts, remedies: impl Iterator<Item = &'a Remedy
                     delete keys or raise --quota-backend-bytes now: the next steps free little.";
         steps.push(Step::advice(text, []));
     }
-    steps.extend(compact(facts, source).filter(|_| needs_compaction));
+    if let Some(mut step) = compact(facts, source).filter(|_| needs_compaction) {
+        if !is_confirmed {
+            step.text += " The members' hashes were not compared.";
+        }
+        steps.push(step);
+    }
     let is_served = |it: &&MemberFacts| matches!(it.kind, Kind::Voter | Kind::Observer);
     let members = facts.members.iter().filter(is_served);
     let members = members.filter(|it| ids.contains(&it.id()) && facts.works(it));

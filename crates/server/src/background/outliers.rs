@@ -64,7 +64,12 @@ async fn compare(
     let mut hashes = Vec::new();
     for voter in &voters {
         let digest = if voter.id == node.local.member_id() {
-            own_digest(node, reader, revision).await
+            let own = own_digest(node, reader, revision).await;
+            // Without keys, healthy etcd members may have different hashes after a compaction.
+            if own.as_ref().is_some_and(|(it, has_keys)| it.has_revision && !has_keys) {
+                return Some(Comparison::Equal);
+            }
+            own.map(|(digest, _)| digest)
         } else {
             peer_digest(node, voter, revision, limit).await
         };
@@ -75,11 +80,13 @@ async fn compare(
     are_comparable.then(|| Comparison::of(voters.len(), &hashes))
 }
 
-async fn own_digest(node: &Node, reader: &Reader, revision: i64) -> Option<Digest> {
+/// Also returns whether any key exists at the hashed revision.
+async fn own_digest(node: &Node, reader: &Reader, revision: i64) -> Option<(Digest, bool)> {
     node.reads.read_barrier().await.ok()?;
     let has_revision = revision <= reader.revision();
     let own = node.database.hash_kv(if has_revision { revision } else { 0 }).await.ok()?;
-    Some(Digest { has_revision, compact_revision: own.compact_revision, hash: own.hash })
+    let digest = Digest { has_revision, compact_revision: own.compact_revision, hash: own.hash };
+    Some((digest, own.has_keys))
 }
 
 async fn peer_digest(
