@@ -22,6 +22,7 @@ mod merge;
 pub mod metrics;
 pub mod notes;
 mod plan;
+mod release;
 mod report;
 mod rules;
 mod settings;

@@ -147,7 +147,8 @@ fn fix(steps: &[Step]) -> Fix {
     };
     // The commands after a restore or a change of a host's configuration depend on that step.
     let is_barrier = |it: &Step| {
-        it.action == Action::Configure || (it.host.is_some() && it.risk == Risk::DataLoss)
+        matches!(it.action, Action::Configure | Action::Upgrade)
+            || (it.host.is_some() && it.risk == Risk::DataLoss)
     };
     let steps = steps.iter().take_while(|it| !is_barrier(it)).filter(is_portable);
     Fix { advice, commands: steps.flat_map(|it| it.commands.clone()).collect() }

@@ -5,6 +5,7 @@ use super::host::{self, Directories, START, STOP};
 use super::{Action, Risk, Step};
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, MemberFacts, names};
+use crate::release::major_minor;
 use crate::shell::{line, quote, until};
 
 /// Members refuse a membership change until they have been connected for five seconds.
@@ -20,6 +21,7 @@ pub(super) fn replace(facts: &Facts, bad: &[&MemberFacts], copies: &[&MemberFact
     steps.extend(save_lost(facts));
     // All are stopped first, so that none of them can lead and hand its data to a new member.
     steps.extend(hosts(bad).into_iter().map(|it| stop(facts, it)));
+    steps.extend(upgrades(facts, bad, copies));
     for member in bad {
         let remove = etcdctl(&["member", "remove", &member.hex_id()]);
         let commands = [SETTLE.to_owned(), until(&etcdctl(&["member", "list"])), remove];
@@ -45,6 +47,7 @@ pub(super) fn rebuild(facts: &Facts, copies: &[&MemberFacts]) -> Vec<Step> {
     let mut others = all;
     others.retain(|it| it.id() != source.id() && !it.shares_host_with(source));
     steps.extend(hosts(&others).into_iter().chain([source]).map(|it| stop(facts, it)));
+    steps.extend(upgrades(facts, &others, &[source]));
     steps.push(restore(facts, source));
     steps.push(Step::new(Action::Run, "Start the new cluster.", [START.to_owned()]).on(source));
     let wait = until(&facts.etcdctl_at(at, &["member", "list"]));
@@ -101,6 +104,25 @@ pub(super) fn stop(facts: &Facts, member: &MemberFacts) -> Step {
          with the same address and configuration in the later steps."
     };
     Step::destructive(text, [STOP.to_owned()]).on(member)
+}
+
+/// Without the `former` members, the cluster version rises to the oldest release among the `kept`
+/// ones. Older releases cannot join then.
+fn upgrades(facts: &Facts, former: &[&MemberFacts], kept: &[&MemberFacts]) -> Vec<Step> {
+    let oldest = kept.iter().filter_map(|it| it.release()).min();
+    let oldest = oldest.filter(|_| !kept.iter().any(|it| it.holds_version()));
+    let Some((major, minor)) = oldest else { return Vec::new() };
+    let stored = || kept.iter().find_map(|it| major_minor(&it.status()?.storage_version));
+    let version = facts.cluster_version().or_else(stored);
+    let may_be_older =
+        |it: &&MemberFacts| it.release().or(version).is_some_and(|it| it < (major, minor));
+    let text = format!(
+        "If the host has an etcd release before {major}.{minor}, install {major}.{minor} or retcd. \
+         The next steps raise the cluster version to {major}.{minor}, which ends a rollback. To avoid \
+         both, run a remaining retcd member with --hold-cluster-version."
+    );
+    let older = hosts(former).into_iter().filter(may_be_older);
+    older.map(|it| Step::new(Action::Upgrade, &text, []).on(it)).collect()
 }
 
 /// Makes a cluster of one member from that member's own files, with the tool of its software.

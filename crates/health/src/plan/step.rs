@@ -41,6 +41,8 @@ pub enum Action {
     Decide,
     /// The operator changes a member's flags.
     Configure,
+    /// The operator installs a newer release on a host.
+    Upgrade,
     /// The cluster repairs itself.
     Wait,
     /// Maintenance that depends on the installation.

@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use crate::facts::{Facts, MemberFacts};
 use crate::metrics::Metrics;
 use crate::plan::{Remedy, Step};
+use crate::release::major_minor;
 use crate::report::Check;
 use crate::report::Severity::Warning;
 use crate::shell::read_log;
-
-/// A new cluster has this version until the leader has asked all members for theirs.
-const INITIAL_CLUSTER_VERSION: (u32, u32) = (3, 0);
 
 pub(super) fn versions(facts: &Facts, check: &mut Check) {
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -55,27 +53,11 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
 }
 
 fn cluster_version(facts: &Facts, release: &str, check: &mut Check) {
-    let version_at = |member: &MemberFacts| {
-        member
-            .seen
-            .metrics
-            .as_ref()
-            .ok()?
-            .active("etcd_cluster_version", "cluster_version")
-            .filter_map(major_minor)
-            .max()
-    };
-    let Some(version) = facts
-        .members
-        .iter()
-        .filter_map(version_at)
-        .max()
-        .filter(|it| *it > INITIAL_CLUSTER_VERSION)
-    else {
+    let Some(version) = facts.cluster_version() else {
         check.skip("the cluster version is unknown");
         return;
     };
-    let is_held = facts.members.iter().any(|it| it.metric("retcd_cluster_version_held") == Some(1));
+    let is_held = facts.members.iter().any(MemberFacts::holds_version);
     if is_held || Some(version) >= major_minor(release) {
         return;
     }
@@ -97,9 +79,4 @@ fn cluster_version(facts: &Facts, release: &str, check: &mut Check) {
             Remedy::Now(Step::advice(advice, [read_log()])),
         );
     }
-}
-
-fn major_minor(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.split('.').map(|number| number.parse().ok());
-    numbers.next()?.zip(numbers.next()?)
 }

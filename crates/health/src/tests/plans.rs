@@ -5,7 +5,7 @@ use retcd_api::etcdserverpb::AlarmType;
 use super::world::Fault::{Corrupt, Down};
 use super::world::World;
 use crate::facts::Scope;
-use crate::{Report, Risk, Shell, examine};
+use crate::{Action, Report, Risk, Shell, examine};
 
 fn script(report: &Report) -> String {
     report.plan.iter().flat_map(|step| step.commands.clone()).collect::<Vec<_>>().join("\n")
@@ -53,6 +53,25 @@ fn a_cluster_is_rebuilt_only_for_lost_members_and_with_the_tool_of_its_software(
         world.request.lost.push(3);
         assert_eq!(risk(&world), Some(Risk::DataLoss));
         assert_order(&world, &["snapshot save", "stop", tool, "--learner", "promote", "-- m3"]);
+    }
+}
+
+#[test]
+fn hosts_that_may_hold_the_cluster_version_down_are_upgraded_before_they_join_again() {
+    for lost in [vec![3], vec![2, 3]] {
+        let mut world = lost.iter().fold(World::new("ree"), |world, id| world.with(*id, Down));
+        world.request.lost.clone_from(&lost);
+        for (version, held, hosts) in [("3.6", 0, lost.len()), ("3.6", 1, 0), ("3.7", 0, 0)] {
+            let mut facts = world.facts(&[]);
+            let text = format!(
+                "etcd_cluster_version{{cluster_version=\"{version}\"}} 1\nretcd_cluster_version_held {held}"
+            );
+            for member in facts.members.iter_mut().filter(|it| it.status().is_some()) {
+                member.seen.metrics = Ok(crate::metrics::Metrics::parse(&text));
+            }
+            let report = examine(&facts);
+            assert_eq!(report.plan.iter().filter(|it| it.action == Action::Upgrade).count(), hosts);
+        }
     }
 }
 

@@ -65,6 +65,7 @@ pub(super) enum Action {
     DeclareLost,
     Decide,
     Configure,
+    Upgrade,
     Wait,
     Advice,
     Examine,

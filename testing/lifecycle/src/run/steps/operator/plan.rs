@@ -10,7 +10,7 @@ use crate::run::Run;
 use crate::run::host::{Bootstrap, State};
 use crate::run::steps::DWELL;
 use crate::run::stop::{Outcome, finding, violated};
-use crate::story::Trouble;
+use crate::story::{Program, Trouble};
 
 /// The open shells, by host.
 type Shells = BTreeMap<Option<usize>, Shell>;
@@ -127,6 +127,12 @@ impl Run {
                 let settings = if joins { &step.settings_with_join } else { &step.settings };
                 host.planned_flags.extend(settings.clone());
                 host.extra_flag = None;
+            }
+            Action::Upgrade => {
+                let host = &mut self.hosts[subject()?];
+                if !host.is_retcd() {
+                    host.program = Program::Etcd37;
+                }
             }
             Action::Wait => self.dwell(3 * DWELL).await?,
             Action::Advice | Action::Examine => {}
