@@ -13,6 +13,14 @@ pub(super) fn steps(facts: &Facts, member: &MemberFacts) -> Vec<Step> {
         return vec![Step::new(Action::Wait, text, []).about(member)];
     }
     if member.member.name.is_empty() {
+        // A self-repair has added this member, and starts it at any moment.
+        let is_replaced =
+            |it: &&MemberFacts| it.shares_host_with(member) && !it.member.name.is_empty();
+        if let Some(old) = facts.members.iter().find(is_replaced) {
+            let text =
+                format!("Wait: member {} is about to replace {}.", member.hex_id(), old.name);
+            return vec![Step::new(Action::Wait, text, []).about(member)];
+        }
         return vec![not_started(facts, member)];
     }
     // Starting old members beside a recovered cluster would give two live clusters.
