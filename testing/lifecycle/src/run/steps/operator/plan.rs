@@ -23,6 +23,8 @@ impl Run {
         plan: &[PlanStep],
         term: u64,
     ) -> Outcome {
+        let changed = incident.slots.iter().filter(|(_, slot)| self.has_changed_value(**slot));
+        incident.spoiled.extend(changed.map(|(id, _)| *id));
         let is_rebuild = plan.iter().any(rebuilds);
         let (mut shells, mut has_touched_host) = (Shells::new(), false);
         for step in plan {

@@ -16,6 +16,12 @@ pub(super) const FORCE_FLAG: &str = "--force-new-cluster";
 /// Covers both meta pages of a database.
 const HEADER_BYTES: usize = 16 << 10;
 
+/// The value of the first key, as field 5 of a `KeyValue`.
+fn marker_field() -> Vec<u8> {
+    let length = u8::try_from(MARKER.len()).expect("the value is short");
+    [&[0x2a, length], MARKER.as_bytes()].concat()
+}
+
 impl Run {
     pub(super) async fn inject(
         &mut self,
@@ -142,9 +148,8 @@ impl Run {
         self.stop(&[slot]).await?;
         let path = self.hosts[slot].snap_dir().join("db");
         let mut bytes = std::fs::read(&path).expect("the database can be read");
-        // Field 5 of a `KeyValue`. Free pages may have further copies.
-        let length = u8::try_from(MARKER.len()).expect("the value is short");
-        let field = [&[0x2a, length], MARKER.as_bytes()].concat();
+        // Free pages may have further copies.
+        let field = marker_field();
         let copies: Vec<_> =
             (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&field)).collect();
         assert!(!copies.is_empty(), "the database has the first key");
@@ -160,6 +165,14 @@ impl Run {
             self.etcdctl_at(&[leader], &["move-leader", &id]).await?;
         }
         Ok(())
+    }
+
+    /// Whether a host's database has the changed value, which a leader's snapshot can spread.
+    pub(super) fn has_changed_value(&self, slot: usize) -> bool {
+        let mut field = marker_field();
+        field[2] ^= 1;
+        let bytes = std::fs::read(self.hosts[slot].snap_dir().join("db")).unwrap_or_default();
+        bytes.windows(field.len()).any(|window| window == field)
     }
 
     async fn secede(&mut self, slot: usize, keeps_data: bool) -> Outcome {
