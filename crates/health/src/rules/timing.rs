@@ -60,7 +60,7 @@ pub(super) fn disks(facts: &Facts, check: &mut Check) {
     }
 }
 
-/// Only links between voters count: learners and observers may be far away by design.
+/// Only links between voters can be too slow: learners and observers may be far away by design.
 pub(super) fn links(facts: &Facts, check: &mut Check) {
     if facts.list.is_none() {
         return;
@@ -82,23 +82,35 @@ pub(super) fn links(facts: &Facts, check: &mut Check) {
                 }
                 continue;
             };
-            let message = format!("{} cannot reach {} at its peer URL.", from.name, to.name);
-            let advice = format!(
-                "Check that {} runs. Correct the firewall, the peer certificates or its peer URL.",
-                to.name
-            );
-            let url =
-                format!("{}/version", to.member.peer_ur_ls.first().map_or("URL", String::as_str));
-            check
-                .report(
-                    "link-down",
-                    Warning,
-                    message,
-                    Remedy::repair(from, advice, [line(&["curl", "-m", "5", "--url", &url])]),
-                )
-                .about(from);
+            link_down(from, to, check);
         }
     }
+    // A learner that is cut off usually shows that by having no leader. A rebuild would wait for it.
+    if facts.lacks_quorum() {
+        for learner in facts.members.iter().filter(|it| it.is_up() && !it.is_voter()) {
+            let mut links = voters.iter().flat_map(|voter| [(learner, *voter), (*voter, learner)]);
+            if let Some((from, to)) = links.find(|(from, to)| from.reaches(to) == Some(false)) {
+                link_down(from, to, check);
+            }
+        }
+    }
+}
+
+fn link_down(from: &MemberFacts, to: &MemberFacts, check: &mut Check) {
+    let message = format!("{} cannot reach {} at its peer URL.", from.name, to.name);
+    let advice = format!(
+        "Check that {} runs. Correct the firewall, the peer certificates or its peer URL.",
+        to.name
+    );
+    let url = format!("{}/version", to.member.peer_ur_ls.first().map_or("URL", String::as_str));
+    check
+        .report(
+            "link-down",
+            Warning,
+            message,
+            Remedy::repair(from, advice, [line(&["curl", "-m", "5", "--url", &url])]),
+        )
+        .about(from);
 }
 
 fn link_speed(facts: &Facts, a: &MemberFacts, b: &MemberFacts, check: &mut Check) {

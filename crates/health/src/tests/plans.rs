@@ -76,6 +76,13 @@ fn hosts_that_may_hold_the_cluster_version_down_are_upgraded_before_they_join_ag
 }
 
 #[test]
+fn a_learners_link_is_repaired_before_a_rebuild_waits_for_it() {
+    let mut world = World::new("rrrl").with(2, Down).with(3, Down);
+    (world.cut, world.request.lost) = ([1, 4], vec![2, 3]);
+    assert_order(&world, &["curl", "etcdutl recover"]);
+}
+
+#[test]
 fn healthy_members_that_are_declared_lost_are_reported_and_saved() {
     let mut world = World::new("eee").with(1, Corrupt(1));
     world.request.lost = vec![2, 3];
