@@ -58,11 +58,14 @@ fn peak(call: impl FnOnce()) -> usize {
 }
 
 fn check(decoder: &Decoder, input: &[u8]) {
-    let bytes = peak(|| {
+    let decode = || {
         let outcome = catch_unwind(|| (decoder.decode)(input));
         assert!(outcome.is_ok(), "{}: {}", decoder.name, input.escape_ascii());
-    });
+    };
     let allowed = BYTES_ALLOWED + BYTES_ALLOWED_PER_BYTE * input.len();
+    // The first use of a static table allocates it. The example may not have reached that table.
+    let bytes =
+        Some(peak(decode)).filter(|bytes| *bytes <= allowed).unwrap_or_else(|| peak(decode));
     assert!(bytes <= allowed, "{}: {bytes} bytes for {}", decoder.name, input.escape_ascii());
 }
 
