@@ -16,6 +16,11 @@ pub(crate) struct Certificates(TempDir);
 
 impl Certificates {
     pub(crate) fn generate(parent: &Path) -> Result<Certificates> {
+        Certificates::with_member_key(parent, KeyPair::generate()?)
+    }
+
+    /// Uses a key of any type for the members.
+    pub(crate) fn with_member_key(parent: &Path, member_key: KeyPair) -> Result<Certificates> {
         let files = tempfile::Builder::new()
             .prefix("etcd-bench-")
             .permissions(Permissions::from_mode(0o700))
@@ -27,13 +32,13 @@ impl Certificates {
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         fs::write(files.path("ca.crt"), ca.self_signed(&ca_key)?.pem())?;
         let issuer = Issuer::new(ca, ca_key);
-        for (name, usages) in
-            [("member", vec![ServerAuth, ClientAuth]), ("client", vec![ClientAuth])]
-        {
+        for (name, key, usages) in [
+            ("member", member_key, vec![ServerAuth, ClientAuth]),
+            ("client", KeyPair::generate()?, vec![ClientAuth]),
+        ] {
             let mut params = CertificateParams::new(["127.0.0.1".to_owned()])?;
             params.distinguished_name.push(DnType::CommonName, name);
             params.extended_key_usages = usages;
-            let key = KeyPair::generate()?;
             fs::write(files.path(&format!("{name}.crt")), params.signed_by(&key, &issuer)?.pem())?;
             fs::write(files.path(&format!("{name}.key")), key.serialize_pem())?;
         }

@@ -10,6 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::compare::Compare;
 use crate::conditions::Conditions;
+use crate::costs::Costs;
 use crate::delay::Injection;
 use crate::endpoint::{Endpoint, TlsFiles};
 use crate::engine::{Extent, Load, Workload, drive};
@@ -50,6 +51,8 @@ pub(crate) struct Cli {
 pub(crate) enum Output {
     Table,
     Json,
+    /// Only for `costs`
+    Markdown,
 }
 
 #[derive(Debug, Subcommand)]
@@ -58,6 +61,8 @@ pub(crate) enum Command {
     Measure(Measure),
     /// Measure two servers alternately and compare them
     Compare(Compare),
+    /// Measure what many workloads cost two servers, at a usual size and at ten times that
+    Costs(Costs),
     /// Inject a delay; started by `compare`
     #[command(subcommand, hide = true)]
     Inject(Injection),

@@ -49,10 +49,23 @@ pub(crate) enum Method {
     LeaseRevoke,
     LeaseKeepAlive,
     Status,
+    HashKv,
+    Snapshot,
+    Defragment,
+    LeaseLeases,
+    AuthEnable,
+    Authenticate,
+    UserAdd,
+    UserList,
+    UserGrantRole,
+    RoleAdd,
+    RoleGrantPermission,
+    Lock,
+    Unlock,
 }
 
 impl Method {
-    const PATHS: [(Method, &'static str); 11] = [
+    const PATHS: [(Method, &'static str); 24] = [
         (Method::Range, "/etcdserverpb.KV/Range"),
         (Method::RangeStream, "/etcdserverpb.KV/RangeStream"),
         (Method::Put, "/etcdserverpb.KV/Put"),
@@ -64,6 +77,19 @@ impl Method {
         (Method::LeaseRevoke, "/etcdserverpb.Lease/LeaseRevoke"),
         (Method::LeaseKeepAlive, "/etcdserverpb.Lease/LeaseKeepAlive"),
         (Method::Status, "/etcdserverpb.Maintenance/Status"),
+        (Method::HashKv, "/etcdserverpb.Maintenance/HashKV"),
+        (Method::Snapshot, "/etcdserverpb.Maintenance/Snapshot"),
+        (Method::Defragment, "/etcdserverpb.Maintenance/Defragment"),
+        (Method::LeaseLeases, "/etcdserverpb.Lease/LeaseLeases"),
+        (Method::AuthEnable, "/etcdserverpb.Auth/AuthEnable"),
+        (Method::Authenticate, "/etcdserverpb.Auth/Authenticate"),
+        (Method::UserAdd, "/etcdserverpb.Auth/UserAdd"),
+        (Method::UserList, "/etcdserverpb.Auth/UserList"),
+        (Method::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole"),
+        (Method::RoleAdd, "/etcdserverpb.Auth/RoleAdd"),
+        (Method::RoleGrantPermission, "/etcdserverpb.Auth/RoleGrantPermission"),
+        (Method::Lock, "/v3lockpb.Lock/Lock"),
+        (Method::Unlock, "/v3lockpb.Lock/Unlock"),
     ];
 }
 
@@ -105,6 +131,7 @@ pub(crate) struct Channel {
     /// `grpc-timeout` of each call.
     timeout: Option<HeaderValue>,
     requires_leader: bool,
+    token: Option<HeaderValue>,
     buffer: BytesMut,
 }
 
@@ -137,7 +164,14 @@ impl Channel {
             }
             None => start_http2(socket, windows).await?,
         };
-        Ok(Channel { sender, uris, timeout: None, requires_leader: false, buffer: BytesMut::new() })
+        Ok(Channel {
+            sender,
+            uris,
+            timeout: None,
+            requires_leader: false,
+            token: None,
+            buffer: BytesMut::new(),
+        })
     }
 
     /// Tells the server how long the caller of each further call waits. The caller has to end the call by itself.
@@ -149,6 +183,11 @@ impl Channel {
     /// Has the server end the streams of further calls when its cluster has no leader.
     pub(crate) fn require_leader(&mut self) {
         self.requires_leader = true;
+    }
+
+    /// Sends an authentication token with each further call.
+    pub(crate) fn set_token(&mut self, token: HeaderValue) {
+        self.token = Some(token);
     }
 
     /// Makes a unary call, and returns the encoded response.
@@ -235,6 +274,9 @@ impl Channel {
         }
         if self.requires_leader {
             headers.insert("hasleader", HeaderValue::from_static("true"));
+        }
+        if let Some(token) = &self.token {
+            headers.insert("token", token.clone());
         }
         Ok(self.sender.send_request(request, false)?)
     }

@@ -10,6 +10,7 @@
 //! | `process` | CPU time and memory of processes; starts and stops servers |
 //! | `report` | metrics and their output |
 //! | `compare`, `suite` | compares two servers; the list of workloads for that |
+//! | `costs` | compares the CPU time, memory and I/O of two servers for fixed amounts of work |
 //! | `conditions`, `delay`, `certificates` | the delays and TLS of a comparison |
 //!
 //! The speed of a machine changes within minutes, so measurements at different times are hard to compare. Therefore
@@ -33,6 +34,7 @@ mod cli;
 mod client;
 mod compare;
 mod conditions;
+mod costs;
 mod delay;
 mod endpoint;
 mod engine;
@@ -46,7 +48,7 @@ mod workload;
 
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Parser as _;
 
 use crate::cli::{Cli, Command, Output};
@@ -67,6 +69,10 @@ fn main() -> ExitCode {
 
 /// Runs a command. Returns whether all requests succeeded.
 fn run(cli: &Cli) -> Result<bool> {
+    ensure!(
+        cli.output != Output::Markdown || matches!(cli.command, Command::Costs(_)),
+        "only `costs` supports --output markdown"
+    );
     match &cli.command {
         Command::Measure(measure) => {
             let reports = measure.run()?;
@@ -76,11 +82,12 @@ fn run(cli: &Cli) -> Result<bool> {
         Command::Compare(compare) => {
             let comparison = compare.run()?;
             match cli.output {
-                Output::Table => println!("{comparison}"),
+                Output::Table | Output::Markdown => println!("{comparison}"),
                 Output::Json => println!("{}", serde_json::to_string_pretty(&comparison)?),
             }
             Ok(comparison.errors() == 0)
         }
+        Command::Costs(costs) => costs.run(cli.output),
         Command::Inject(injection) => Injector::run(*injection).map(|()| true),
     }
 }
@@ -88,7 +95,7 @@ fn run(cli: &Cli) -> Result<bool> {
 fn print(reports: &[Report], output: Output) -> Result<()> {
     for report in reports {
         match output {
-            Output::Table => println!("{report}"),
+            Output::Table | Output::Markdown => println!("{report}"),
             Output::Json => println!("{}", serde_json::to_string(report)?),
         }
     }

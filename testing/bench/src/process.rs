@@ -97,7 +97,7 @@ pub(crate) struct ServerCommand {
     pub(crate) command: Vec<String>,
 }
 
-/// The space quota: no workload reaches it.
+/// The space quota of a command that sets none.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 impl std::str::FromStr for ServerCommand {
@@ -121,6 +121,15 @@ impl ServerCommand {
     pub(crate) fn with_flags(&self, flags: &[String]) -> ServerCommand {
         let command = self.command.iter().chain(flags).cloned().collect();
         ServerCommand { name: self.name.clone(), command }
+    }
+
+    /// The same server, started by a program such as `env` that replaces itself with the server.
+    pub(crate) fn with_launcher(&self, launcher: &[&str]) -> ServerCommand {
+        let launcher = launcher.iter().map(ToString::to_string);
+        ServerCommand {
+            name: self.name.clone(),
+            command: launcher.chain(self.command.clone()).collect(),
+        }
     }
 
     fn contains(&self, placeholder: &str) -> bool {
@@ -152,6 +161,9 @@ impl ServerCommand {
         let mut arguments = self.command.clone();
         if !self.has_placeholders() {
             arguments.extend(member_flags(instance));
+            if !self.contains("--quota-backend-bytes") {
+                arguments.push(format!("--quota-backend-bytes={QUOTA_BYTES}"));
+            }
         }
         for argument in &mut arguments {
             for (placeholder, value) in PLACEHOLDERS {
@@ -183,7 +195,6 @@ fn member_flags(instance: &Instance) -> Vec<String> {
         format!("--listen-peer-urls={}", url(peer_tls, instance.peer_port)),
         format!("--initial-advertise-peer-urls={}", instance.advertised_peer_url),
         "--initial-cluster={cluster}".to_owned(),
-        format!("--quota-backend-bytes={QUOTA_BYTES}"),
     ];
     for (has_tls, prefix) in [(client_tls, "--"), (peer_tls, "--peer-")] {
         if has_tls && let Some(certificates) = &instance.certificates {
@@ -294,6 +305,22 @@ impl Instance {
         Ok(instances)
     }
 
+    /// The flags with which `etcdutl snapshot restore` creates this member's data directory.
+    pub(crate) fn restore_flags(&self) -> [String; 4] {
+        [
+            format!("--name={}", self.name),
+            format!("--data-dir={}", self.data_dir()),
+            format!("--initial-cluster={}", self.initial_cluster),
+            format!("--initial-advertise-peer-urls={}", self.advertised_peer_url),
+        ]
+    }
+
+    /// Serves clients over mutual TLS with these certificates.
+    pub(crate) fn set_client_tls(&mut self, certificates: Certificates) {
+        self.conditions.client_tls = true;
+        self.certificates = Some(Rc::new(certificates));
+    }
+
     fn tls_files(&self) -> TlsFiles {
         let certificates = self.certificates.as_deref().filter(|_| self.conditions.client_tls);
         certificates.map(Certificates::client_files).unwrap_or_default()
@@ -303,7 +330,7 @@ impl Instance {
         format!("127.0.0.1:{}", self.client_port)
     }
 
-    fn data_dir(&self) -> String {
+    pub(crate) fn data_dir(&self) -> String {
         self.dir.path().join("data").to_string_lossy().into_owned()
     }
 
@@ -374,7 +401,8 @@ impl Server {
         Ok(servers)
     }
 
-    fn spawn(command: &ServerCommand, instance: &Instance) -> Result<Server> {
+    /// Starts a server without waiting for it.
+    pub(crate) fn spawn(command: &ServerCommand, instance: &Instance) -> Result<Server> {
         let arguments = command.arguments(instance);
         let log = File::options().create(true).append(true).open(instance.log())?;
         let mut process = Command::new(&arguments[0]);
@@ -445,7 +473,11 @@ impl Server {
 }
 
 /// Waits until the server at `index` responds. `servers` are all members of its cluster: it cannot respond without them.
-fn wait_until_ready(servers: &mut [Server], index: usize, begun: Instant) -> Result<StartTimes> {
+pub(crate) fn wait_until_ready(
+    servers: &mut [Server],
+    index: usize,
+    begun: Instant,
+) -> Result<StartTimes> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tls = servers[index].tls_files.read()?;
     let endpoint = Endpoint { address: servers[index].endpoint.clone(), tls };

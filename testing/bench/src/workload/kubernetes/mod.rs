@@ -25,7 +25,7 @@ mod cache;
 mod compactor;
 mod deliveries;
 mod event_lease;
-mod object;
+pub(crate) mod object;
 mod population;
 mod schedule;
 mod tally;

@@ -85,7 +85,7 @@ const NAMESPACES: u64 = 20;
 
 /// The name and the place of one object.
 #[derive(Debug, Clone)]
-pub(super) struct Name {
+pub(crate) struct Name {
     resource: &'static Resource,
     namespace: String,
     /// Without the namespace.
@@ -103,7 +103,7 @@ impl Name {
     }
 
     /// Its key is at a random place among the others, as those of several namespaces and deployments are.
-    pub(super) fn pod(number: u64) -> Name {
+    pub(crate) fn pod(number: u64) -> Name {
         let mut random = Random::new(number);
         let namespace = format!("team-{:02}", random.below(NAMESPACES));
         let deployment = random.next() >> 32;
@@ -116,14 +116,14 @@ impl Name {
         Name { resource: &EVENTS, namespace: self.namespace.clone(), leaf }
     }
 
-    pub(super) fn key(&self) -> Bytes {
+    pub(crate) fn key(&self) -> Bytes {
         let Name { resource: Resource { path, .. }, namespace, leaf } = self;
         let separator = if namespace.is_empty() { "" } else { "/" };
         format!("/registry/{path}/{namespace}{separator}{leaf}").into()
     }
 
     /// A value of this object. Each `change` gives another one of the same size.
-    pub(super) fn value(&self, change: u64) -> Bytes {
+    pub(crate) fn value(&self, change: u64) -> Bytes {
         let id = self.leaf.bytes().fold(0_u64, |hash, byte| {
             hash.wrapping_mul(0x100_0000_01b3).wrapping_add(u64::from(byte))
         });

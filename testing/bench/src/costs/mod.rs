@@ -1,0 +1,28 @@
+//! The `costs` command: what fixed amounts of work cost two servers, at two sizes.
+//!
+//! A *workload* starts its own servers, and yields one or more *rows*, such as `pods/list`. A *run*
+//! is one workload on one server at one size. Runs never overlap.
+//!
+//! | module | content |
+//! |---|---|
+//! | `command` | the options, and the order of runs |
+//! | `workloads` | the workloads, one file per subject |
+//! | `run` | the definition of a workload; records the values and failures of a run |
+//! | `cluster` | the servers of a run, and what they have used |
+//! | `requests`, `watch_stream`, `probe` | calls that several workloads make |
+//! | `cgroup`, `page_cache` | memory pressure |
+//! | `table`, `chart` | the result |
+
+mod cgroup;
+mod chart;
+mod cluster;
+mod command;
+mod page_cache;
+mod probe;
+mod requests;
+mod run;
+mod table;
+mod watch_stream;
+mod workloads;
+
+pub(crate) use command::Costs;
