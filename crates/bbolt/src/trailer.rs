@@ -9,7 +9,7 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 /// Bytes of the digest.
 pub const TRAILER_BYTES: u64 = 32;
@@ -56,7 +56,7 @@ pub fn verify_sha256_trailer(path: &Path) -> Result<u64, Error> {
 }
 
 fn digest_of(file: &mut impl Read, len: u64) -> io::Result<[u8; 32]> {
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut left = len;
     while left > 0 {
@@ -65,19 +65,18 @@ fn digest_of(file: &mut impl Read, len: u64) -> io::Result<[u8; 32]> {
         hash.update(&buffer[..part]);
         left -= part as u64;
     }
-    Ok(hash.finalize().into())
+    Ok(hash.finish().as_ref().try_into().expect("a SHA-256 digest has 32 bytes"))
 }
 
 /// Writes bytes to `out` and hashes them, to append the digest at the end.
-#[derive(Debug)]
 pub struct HashingWriter<W> {
     out: W,
-    hash: Sha256,
+    hash: Context,
 }
 
 impl<W: Write> HashingWriter<W> {
     pub fn new(out: W) -> Self {
-        HashingWriter { out, hash: Sha256::new() }
+        HashingWriter { out, hash: Context::new(&SHA256) }
     }
 
     /// Writes the digest of all that was written, and flushes.
@@ -85,7 +84,7 @@ impl<W: Write> HashingWriter<W> {
     /// # Errors
     /// I/O.
     pub fn finish(mut self) -> io::Result<W> {
-        self.out.write_all(&self.hash.finalize())?;
+        self.out.write_all(self.hash.finish().as_ref())?;
         self.out.flush()?;
         Ok(self.out)
     }

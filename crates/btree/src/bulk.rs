@@ -2,8 +2,9 @@
 
 use crate::inner::{INNER_MAX, Inner};
 use crate::key::separator;
-use crate::leaf::{LEAF_BYTES_MAX, LEAF_MAX, Leaf, Weight};
+use crate::leaf::{LEAF_BYTES_MAX, LEAF_MAX, Leaf};
 use crate::node::Node;
+use crate::summary::Weight;
 
 /// Entries of a leaf and children of an inner node as built: 85 % full, so that the first inserts split nothing.
 const LEAF_FILL: usize = LEAF_MAX * 85 / 100;

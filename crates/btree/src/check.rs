@@ -1,8 +1,9 @@
 //! Checks the invariants that are listed in `lib.rs`, for tests.
 
 use crate::inner::{INNER_MAX, Inner};
-use crate::leaf::{LEAF_BYTES_MAX, LEAF_MAX, Leaf, Weight};
+use crate::leaf::{LEAF_BYTES_MAX, LEAF_MAX, Leaf};
 use crate::node::Node;
+use crate::summary::{Summary, Weight};
 use crate::tree::BTree;
 
 /// The part of the key space a subtree is responsible for: from the first key on, to below the second.
@@ -56,11 +57,12 @@ fn check_inner<V: Weight>(inner: &Inner<V>, (low, high): Fences<'_>) -> Subtree 
     inner.slots.assert_valid();
     let children = inner.children.len();
     assert!((2..=INNER_MAX).contains(&children), "{children} children");
-    assert_eq!((inner.slots.len(), inner.counts.len()), (children - 1, children));
+    assert_eq!((inner.slots.len(), inner.summaries.len()), (children - 1, children));
     let separators: Vec<Vec<u8>> =
         (0..children - 1).map(|at| inner.slots.key(at).to_vec()).collect();
     let subtrees = inner.children.iter().enumerate().map(|(at, child)| {
-        assert_eq!(inner.counts[at], child.live(), "a count is what lives below");
+        let (kept, found) = (inner.summaries[at], child.summary());
+        assert_eq!(kept, Summary { changed: kept.changed.max(found.changed), ..found });
         let from = if at == 0 { low } else { &separators[at - 1] };
         check_node(child, (from, separators.get(at).map_or(high, |key| Some(key))), false)
     });

@@ -6,9 +6,10 @@ use std::slice;
 
 use crate::inner::Inner;
 use crate::key::Key;
-use crate::leaf::{Leaf, Weight};
+use crate::leaf::Leaf;
 use crate::node::Node;
 use crate::slots::Suffixes;
+use crate::summary::Weight;
 
 /// The entries of a range in key order, each key in its two parts.
 ///

@@ -1,8 +1,8 @@
-//! Inner node: separators, counts and children.
+//! Inner node: separators, summaries and children.
 
-use crate::leaf::Weight;
 use crate::node::{Node, Split};
 use crate::slots::{ENTRIES_SPARE, Slots, give_back, insert_entry};
+use crate::summary::{Change, Summary, Weight};
 
 /// Most children of an inner node.
 pub(crate) const INNER_MAX: usize = if cfg!(test) { 5 } else { 64 };
@@ -14,8 +14,8 @@ const INNER_MIN: usize = if cfg!(test) { 2 } else { INNER_MAX / 4 };
 #[derive(Debug)]
 pub(crate) struct Inner<V> {
     pub(crate) slots: Slots<usize>,
-    /// Live entries below each child.
-    pub(crate) counts: Vec<u64>,
+    /// One for each child.
+    pub(crate) summaries: Vec<Summary>,
     pub(crate) children: Vec<Node<V>>,
 }
 
@@ -28,7 +28,7 @@ impl<V: Weight> Inner<V> {
     }
 
     pub(crate) fn with_first(first: Node<V>) -> Self {
-        Self { slots: Slots::new(), counts: vec![first.live()], children: vec![first] }
+        Self { slots: Slots::new(), summaries: vec![first.summary()], children: vec![first] }
     }
 
     /// Adds a child behind all others.
@@ -41,20 +41,17 @@ impl<V: Weight> Inner<V> {
         self.slots.search(key).map_or_else(|at| at, |at| at + 1)
     }
 
-    pub(crate) fn live(&self) -> u64 {
-        self.counts.iter().sum()
-    }
-
-    pub(crate) fn add_live(&mut self, child: usize, change: i64) {
-        let count = &mut self.counts[child];
-        *count = count
-            .checked_add_signed(change)
-            .expect("a child has as many live entries as were counted");
+    /// Applies a change below child `at` to its summary. Returns how that has changed, if at all.
+    pub(crate) fn update(&mut self, at: usize, change: Change) -> Option<Change> {
+        let before = self.summaries[at];
+        let after = before.updated(change).unwrap_or_else(|| self.children[at].summary());
+        self.summaries[at] = after;
+        (before != after).then_some(Change { before, after })
     }
 
     /// Takes in what child `at` split off; may split this node in turn.
     pub(crate) fn attach(&mut self, at: usize, split: Split<V>) -> Option<Split<V>> {
-        self.counts[at] = self.children[at].live();
+        self.summaries[at] = self.children[at].summary();
         self.insert_child(at + 1, &split.separator, split.right);
         self.split_if_overfull()
     }
@@ -84,7 +81,7 @@ impl<V: Weight> Inner<V> {
     pub(crate) fn absorb(&mut self, separator: &[u8], mut right: Self) {
         self.slots.insert(self.slots.len(), separator);
         self.slots.append(right.slots);
-        self.counts.append(&mut right.counts);
+        self.summaries.append(&mut right.summaries);
         self.children.append(&mut right.children);
     }
 
@@ -94,14 +91,14 @@ impl<V: Weight> Inner<V> {
 
     fn insert_child(&mut self, at: usize, separator: &[u8], child: Node<V>) {
         self.slots.insert(at - 1, separator);
-        insert_entry(&mut self.counts, at, child.live());
+        insert_entry(&mut self.summaries, at, child.summary());
         insert_entry(&mut self.children, at, child);
     }
 
     fn remove_child(&mut self, at: usize) -> Node<V> {
-        self.counts.remove(at);
+        self.summaries.remove(at);
         let child = self.children.remove(at);
-        give_back(&mut self.counts, ENTRIES_SPARE);
+        give_back(&mut self.summaries, ENTRIES_SPARE);
         give_back(&mut self.children, ENTRIES_SPARE);
         child
     }
@@ -121,7 +118,7 @@ impl<V: Weight> Inner<V> {
         let separator = self.slots.key(left).to_vec();
         self.slots.remove(left);
         self.children[left].absorb(&separator, right);
-        self.counts[left] = self.children[left].live();
+        self.summaries[left] = self.children[left].summary();
         if let Some(split) = self.children[left].split_if_overfull() {
             let overflow = self.attach(left, split);
             debug_assert!(overflow.is_none(), "two children became two children");
@@ -135,7 +132,7 @@ impl<V: Weight> Inner<V> {
         self.slots.remove(at - 1);
         let right = Self {
             slots: right_slots,
-            counts: tail(&mut self.counts, at),
+            summaries: tail(&mut self.summaries, at),
             children: tail(&mut self.children, at),
         };
         Split { separator, right: Node::Inner(right) }

@@ -54,6 +54,12 @@ impl<'a> Key<'a> {
     }
 }
 
+impl<'a> From<&'a [u8]> for Key<'a> {
+    fn from(key: &'a [u8]) -> Self {
+        Key::new(&[], key)
+    }
+}
+
 impl PartialEq<[u8]> for Key<'_> {
     fn eq(&self, other: &[u8]) -> bool {
         self.len() == other.len() && self.cmp_bytes(other).is_eq()

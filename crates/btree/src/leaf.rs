@@ -4,6 +4,7 @@ use crate::key::{Key, common_len, separator};
 use crate::live::LiveSet;
 use crate::node::{Growth, Node, Split};
 use crate::slots::{ENTRIES_SPARE, Slots, give_back, insert_entry};
+use crate::summary::{Change, Summary, Weight};
 
 /// Most entries of a leaf.
 pub const LEAF_MAX: usize = if cfg!(test) { 8 } else { 48 };
@@ -19,14 +20,6 @@ const RUN_MIN: usize = LEAF_MAX / 4;
 
 // A full leaf that takes in one below the minimum is split at once, but must be describable until then.
 const _: () = assert!(LEAF_MAX + LEAF_MIN <= LiveSet::CAPACITY);
-
-/// What the tree must know of its values.
-pub trait Weight {
-    /// Whether the entry counts. A tombstone does not, though it is still found and walked.
-    ///
-    /// The answer may depend on the value only, and may change only where the tree hands the value out as `&mut`.
-    fn is_live(&self) -> bool;
-}
 
 /// What [`BTree::upsert`](crate::BTree::upsert) found under a key.
 #[derive(Debug)]
@@ -123,8 +116,9 @@ impl<V: Weight> Leaf<V> {
     ) -> (R, Growth<V>) {
         match self.slots.search(key) {
             Ok(at) => {
+                let before = Summary::of(&self.values[at]);
                 let result = f(Slot::Occupied(&mut self.values[at]));
-                (result, Growth { live: self.refresh_live(at), added: false, split: None })
+                (result, Growth { change: self.refresh(at, before), added: false, split: None })
             }
             Err(at) => {
                 let mut value = None;
@@ -135,14 +129,14 @@ impl<V: Weight> Leaf<V> {
     }
 
     fn grow(&mut self, at: usize, key: &[u8], value: V) -> Growth<V> {
-        let live = i64::from(value.is_live());
+        let change = Some(Change { before: Summary::EMPTY, after: Summary::of(&value) });
         let split = if self.would_bloat(key) {
             Some(self.split_beside(at, key, value))
         } else {
             self.insert(at, key, value);
             self.split_point(at).map(|point| self.split_off(point))
         };
-        Growth { live, added: true, split: split.map(Box::new) }
+        Growth { change, added: true, split: split.map(Box::new) }
     }
 
     pub(crate) fn insert(&mut self, at: usize, key: &[u8], value: V) {
@@ -162,11 +156,11 @@ impl<V: Weight> Leaf<V> {
         Some(value)
     }
 
-    /// Brings the live bit of `at` up to date; returns by how much the live count changed.
-    pub(crate) fn refresh_live(&mut self, at: usize) -> i64 {
-        let (before, now) = (self.live.get(at), self.values[at].is_live());
-        self.live.set(at, now);
-        i64::from(now) - i64::from(before)
+    /// Updates the live bit of an entry that had the summary `before`. Returns the change, if any.
+    pub(crate) fn refresh(&mut self, at: usize, before: Summary) -> Option<Change> {
+        let after = Summary::of(&self.values[at]);
+        self.live.set(at, after.live > 0);
+        (before != after).then_some(Change { before, after })
     }
 
     pub(crate) fn is_underfull(&self) -> bool {

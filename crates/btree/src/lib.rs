@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! inner   separators  [ "c"    "pod-7"  …  ]            up to 64 children, stored in the node itself
-//!         counts      [ 40     17     38 … ]            live entries below each child
+//!         summaries   [ 40     17     38 … ]            live entries below each child, and their times
 //!         children    [ leaf   leaf   leaf … ]
 //!                       │
 //! leaf    bytes       [ /registry/pods/ | a1 | a2 | b ] prefix shared by all keys once, then the suffixes
@@ -48,6 +48,10 @@
 //! **How it counts.** A parent keeps the number of live entries of each child, a leaf one bit per entry.
 //! [`BTree::count_range`] walks the two edges of the range and adds up what lies between them.
 //!
+//! **How it skips.** The parent's [`Summary`] also says when the entries of a child became live or
+//! dead. So [`BTree::walk`] can pass over tombstones and count at an earlier time, and
+//! [`BTree::narrow`] finds the oldest entry of a range.
+//!
 //! **Long keys.** A leaf splits at [`LEAF_BYTES_MAX`] of suffixes even when it has few entries, so a huge key ends
 //! up with a leaf of its own and never makes its neighbours expensive.
 //!
@@ -55,7 +59,7 @@
 //! - keys ascend strictly, within a leaf and across leaves; all leaves are equally deep;
 //! - `separator[i]` is above every key of child `i` and not above any key of child `i + 1`;
 //! - the prefix of a node is a prefix of all its keys, not always the longest one;
-//! - `counts[i]` is the number of set live bits below child `i`, and a bit is set when its value is live;
+//! - `summaries[i]` describes the entries below child `i`, and a bit is set when its value is live;
 //! - only the root may be an empty leaf, and every inner node has at least two children;
 //! - a node that falls below a quarter of its capacity is merged with a neighbour if their bytes fit, so memory is
 //!   released.
@@ -71,12 +75,16 @@ mod key;
 mod leaf;
 mod live;
 mod node;
+mod search;
 mod slots;
+mod summary;
 mod tree;
 
 pub use cursor::{Cursor, Range};
 pub use key::Key;
-pub use leaf::{LEAF_BYTES_MAX, LEAF_MAX, Slot, Vacant, Weight};
+pub use leaf::{LEAF_BYTES_MAX, LEAF_MAX, Slot, Vacant};
+pub use search::Visitor;
+pub use summary::{Summary, Weight};
 pub use tree::{BTree, KEY_LEN_MAX};
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! Node: a leaf or an inner node, and the operations that descend through both.
 //!
-//! Each writing operation is one recursion: the leaf does the work, and on return every parent updates its count
+//! Each writing operation is one recursion: the leaf does the work, and on return every parent updates its summary
 //! of that child, and adds a split or rebalances an underfull child.
 
 use std::ops::{Bound, ControlFlow};
 
 use crate::cursor::join;
 use crate::inner::Inner;
-use crate::leaf::{Leaf, Slot, Weight};
+use crate::leaf::{Leaf, Slot};
+use crate::summary::{Change, Summary, Weight};
 
 /// Stored in its parent's array by value, which saves a pointer between the parent's array and the child's fields.
 #[derive(Debug)]
@@ -26,8 +27,7 @@ pub(crate) struct Split<V> {
 /// What an upsert did to a subtree.
 #[derive(Debug)]
 pub(crate) struct Growth<V> {
-    /// Change of the live count: -1, 0 or 1.
-    pub(crate) live: i64,
+    pub(crate) change: Option<Change>,
     /// Whether there is one more entry.
     pub(crate) added: bool,
     /// Boxed because it is rare and large.
@@ -36,15 +36,19 @@ pub(crate) struct Growth<V> {
 
 impl<V> Growth<V> {
     pub(crate) fn none() -> Self {
-        Self { live: 0, added: false, split: None }
+        Self { change: None, added: false, split: None }
     }
 }
 
 impl<V: Weight> Node<V> {
-    pub(crate) fn live(&self) -> u64 {
+    pub(crate) fn summary(&self) -> Summary {
         match self {
-            Self::Leaf(leaf) => leaf.live.count(),
-            Self::Inner(inner) => inner.live(),
+            Self::Leaf(leaf) => {
+                leaf.values.iter().map(Summary::of).fold(Summary::EMPTY, Summary::join)
+            }
+            Self::Inner(inner) => {
+                inner.summaries.iter().copied().fold(Summary::EMPTY, Summary::join)
+            }
         }
     }
 
@@ -68,22 +72,26 @@ impl<V: Weight> Node<V> {
             Self::Inner(inner) => {
                 let at = inner.child_of(key);
                 let (result, growth) = inner.children[at].upsert(key, f);
-                inner.add_live(at, growth.live);
+                let change = growth.change.and_then(|change| inner.update(at, change));
                 let split = growth.split.and_then(|split| inner.attach(at, *split)).map(Box::new);
-                (result, Growth { split, ..growth })
+                (result, Growth { change, split, ..growth })
             }
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<(V, Option<Change>)> {
         match self {
-            Self::Leaf(leaf) => leaf.remove(key),
+            Self::Leaf(leaf) => {
+                let value = leaf.remove(key)?;
+                let change = Change { before: Summary::of(&value), after: Summary::EMPTY };
+                Some((value, Some(change)))
+            }
             Self::Inner(inner) => {
                 let at = inner.child_of(key);
-                let value = inner.children[at].remove(key)?;
-                inner.add_live(at, -i64::from(value.is_live()));
+                let (value, change) = inner.children[at].remove(key)?;
+                let change = change.and_then(|change| inner.update(at, change));
                 inner.rebalance(at);
-                Some(value)
+                Some((value, change))
             }
         }
     }
@@ -102,7 +110,7 @@ impl<V: Weight> Node<V> {
                 if first > last {
                     return 0;
                 }
-                let between: u64 = inner.counts[first + 1..last].iter().sum();
+                let between: u64 = inner.summaries[first + 1..last].iter().map(|it| it.live).sum();
                 inner.count_child(first, from, Bound::Unbounded)
                     + between
                     + inner.count_child(last, Bound::Unbounded, to)
@@ -110,24 +118,25 @@ impl<V: Weight> Node<V> {
         }
     }
 
-    /// Visits a range mutably; returns how it ended and by how much the live count changed.
+    /// Visits a range mutably; returns how it ended and whether a summary changed.
     pub(crate) fn visit_mut<F>(
         &mut self,
         (from, to): (Bound<&[u8]>, Bound<&[u8]>),
         buffer: &mut Vec<u8>,
         f: &mut F,
-    ) -> (ControlFlow<()>, i64)
+    ) -> (ControlFlow<()>, bool)
     where
         F: FnMut(&[u8], &mut V) -> ControlFlow<()>,
     {
-        let mut change = 0;
+        let mut has_changed = false;
         match self {
             Self::Leaf(leaf) => {
                 for at in leaf.slots.lower(from)..leaf.slots.upper(to) {
+                    let before = Summary::of(&leaf.values[at]);
                     let flow = f(join(buffer, leaf.slots.key(at)), &mut leaf.values[at]);
-                    change += leaf.refresh_live(at);
+                    has_changed |= leaf.refresh(at, before).is_some();
                     if flow.is_break() {
-                        return (flow, change);
+                        return (flow, has_changed);
                     }
                 }
             }
@@ -137,15 +146,17 @@ impl<V: Weight> Node<V> {
                     let from = if at == first { from } else { Bound::Unbounded };
                     let to = if at == last { to } else { Bound::Unbounded };
                     let (flow, below) = inner.children[at].visit_mut((from, to), buffer, f);
-                    inner.add_live(at, below);
-                    change += below;
+                    if below {
+                        inner.summaries[at] = inner.children[at].summary();
+                    }
+                    has_changed |= below;
                     if flow.is_break() {
-                        return (flow, change);
+                        return (flow, has_changed);
                     }
                 }
             }
         }
-        (ControlFlow::Continue(()), change)
+        (ControlFlow::Continue(()), has_changed)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -191,7 +202,7 @@ impl<V: Weight> Node<V> {
         match self {
             Self::Leaf(leaf) => leaf.slots.heap_bytes() + leaf.values.capacity() * size_of::<V>(),
             Self::Inner(inner) => {
-                let arrays = inner.counts.capacity() * size_of::<u64>()
+                let arrays = inner.summaries.capacity() * size_of::<Summary>()
                     + inner.children.capacity() * size_of::<Self>();
                 let below: usize = inner.children.iter().map(Self::heap_bytes).sum();
                 inner.slots.heap_bytes() + arrays + below
@@ -217,7 +228,7 @@ impl<V: Weight> Inner<V> {
     /// Live entries of a range within one child; a child that is completely inside the range is not visited.
     fn count_child(&self, at: usize, from: Bound<&[u8]>, to: Bound<&[u8]>) -> u64 {
         match (from, to) {
-            (Bound::Unbounded, Bound::Unbounded) => self.counts[at],
+            (Bound::Unbounded, Bound::Unbounded) => self.summaries[at].live,
             _ => self.children[at].count(from, to),
         }
     }

@@ -346,6 +346,7 @@ impl<O: Offset> Slots<O> {
 }
 
 /// The first 8 bytes of a suffix as a number that orders like them; what is missing counts as zero.
+#[inline]
 fn head(suffix: &[u8]) -> u64 {
     if let Some(first) = suffix.first_chunk() {
         return u64::from_be_bytes(*first);

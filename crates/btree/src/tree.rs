@@ -6,8 +6,9 @@ use std::ops::{Bound, ControlFlow};
 use crate::bulk;
 use crate::cursor::{Cursor, Range};
 use crate::inner::Inner;
-use crate::leaf::{Leaf, Slot, Weight};
+use crate::leaf::{Leaf, Slot};
 use crate::node::Node;
+use crate::summary::Weight;
 
 /// Longest key in bytes, far above what any request may carry. Longer ones cannot be inserted.
 pub const KEY_LEN_MAX: usize = 512 << 20;
@@ -67,7 +68,7 @@ impl<V: Weight> BTree<V> {
 
     /// How many entries are live.
     pub fn live_len(&self) -> u64 {
-        self.root.live()
+        self.root.summary().live
     }
 
     /// The value of `key`, live or not.
@@ -106,7 +107,7 @@ impl<V: Weight> BTree<V> {
 
     /// Removes `key` altogether, live or not, and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<V> {
-        let value = self.root.remove(key)?;
+        let (value, _) = self.root.remove(key)?;
         self.len -= 1;
         self.lower_root();
         Some(value)

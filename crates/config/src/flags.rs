@@ -151,15 +151,15 @@ pub static FLAGS: &[Flag] = &[
     flag("distributed-tracing-sampling-rate", "0", Int, Tracing, "distributed-tracing-sampling-rate", "samples per million spans"),
     flag("corrupt-check-time", "0s", Duration, Features, "corrupt-check-time", "period of the cluster-wide hash comparison, 0 = off"),
     flag("compact-hash-check-time", "1m0s", Duration, Features, "compact-hash-check-time", "period of the leader's compaction-hash comparison (gate CompactHashCheck); must be > 0"),
-    flag("compaction-batch-limit", "0", Int, Features, "compaction-batch-limit", "revisions scanned per compaction batch; 0 = {zero}").zero_is("1000"),
-    flag("compaction-sleep-interval", "0s", Duration, Features, "compaction-sleep-interval", "pause between batches; 0 = {zero}").zero_is("10ms"),
+    flag("compaction-batch-limit", "0", Int, Features, "compaction-batch-limit", "revisions scanned per compaction batch; 0 = {zero}").zero_is("5000"),
+    flag("compaction-sleep-interval", "0s", Duration, Features, "compaction-sleep-interval", "pause between batches; 0 = {zero}").zero_is("1ms"),
     flag("peer-skip-client-san-verification", "false", Bool, Features, "peer-transport-security.skip-client-san-verification", "do not match the SAN of peer client certificates to their address"),
     flag("watch-progress-notify-interval", "0s", Duration, Features, "watch-progress-notify-interval", "period of progress notifications; 0 = {zero} (+ up to 10% jitter), minimum 100ms").zero_is("10m"),
     flag("warning-apply-duration", "100ms", Duration, Features, "warning-apply-duration", "log applies that take longer"),
     flag("bootstrap-defrag-threshold-megabytes", "0", Uint, Features, "bootstrap-defrag-threshold-megabytes", "defragment at boot when at least this much can be freed, 0 = off"),
     flag("max-learners", "1", Int, Features, "max-learners", "maximum number of learners in the cluster"),
     flag("downgrade-check-time", "5s", Duration, Features, "downgrade-check-time", "how often the leader checks whether a downgrade has finished, 0 = never"),
-    flag("snapshot-catchup-entries", "5000", Uint, Features, "snapshot-catchup-entries", "entries kept in memory after a snapshot for slow followers (0 is replaced by {zero})").zero_is("5000"),
+    flag("snapshot-catchup-entries", "5000", Uint, Features, "snapshot-catchup-entries", "entries that a slow follower can get instead of a snapshot; beyond 16 MiB they are read from the WAL (0 is replaced by {zero})").zero_is("5000"),
     flag("force-new-cluster", "false", Bool, Unsafe, "force-new-cluster", "restart as a one-member cluster from existing data"),
     flag("unsafe-no-fsync", "false", Bool, Unsafe, "unsafe-no-fsync", "never fsync"),
     flag("config-file", "", Text, Meta, "", "YAML/JSON file; when given, ALL other flags and ETCD_ variables are ignored"),
@@ -197,7 +197,7 @@ pub static FLAGS: &[Flag] = &[
     flag("console-color", "", Text, Own, "console-color", "color of the console's header: red, orange, yellow, green, blue, purple, gray, or #rrggbb"),
     flag("experimental-value-cache-bytes", "0", Uint, Own, "experimental-value-cache-bytes", "size of the cache of current values, which prefers recently read ones; 0 = 128 MiB or a quarter of the host's RAM, 1 = as small as possible"),
     flag("experimental-request-memory-bytes", "0", Uint, Own, "experimental-request-memory-bytes", "memory budget for requests: responses, queued and unwritten changes, watch events; 0 = an eighth of the host's RAM"),
-    flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, minus one with four or more cores"),
+    flag("experimental-client-threads", "0", Uint, Own, "experimental-client-threads", "threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16"),
 ];
 
 const fn flag(

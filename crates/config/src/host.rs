@@ -37,11 +37,14 @@ pub(super) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
+/// More threads cost memory and add little, since one thread applies all writes: see decision 009.
+const CLIENT_THREADS_MAX: usize = 16;
+
 /// Threads that serve clients: one per core, but from four cores up one core is left for everything else.
 pub fn client_threads() -> usize {
     match cores() {
         cores @ 0..4 => cores.max(1),
-        cores => cores - 1,
+        cores => CLIENT_THREADS_MAX.min(cores - 1),
     }
 }
 

@@ -61,7 +61,8 @@ impl Node {
 
     /// The term of the entry at `index`, if the log in memory has that entry or the next one.
     pub fn term_of(&self, index: u64) -> Option<u64> {
-        self.library.0.raft.raft_log.term(index).ok().filter(|term| *term != 0)
+        let term = self.library.0.raft.raft_log.term(index).ok();
+        term.filter(|term| *term != 0 && index >= self.first_index() - 1)
     }
 
     /// The approximate size of the entries that no output has taken yet.
@@ -234,7 +235,8 @@ impl Library {
         self.0.apply_conf_change(change).map(convert::conf_state_from_raft)
     }
 
-    /// Sends an append even if there are no new entries.
+    /// Sends an append even if there are no new entries. If the log reports its entries as
+    /// temporarily unavailable, the library sends nothing and leaves the progress unchanged.
     pub(crate) fn send_append(&mut self, to: u64) {
         self.0.raft.send_append(to);
     }

@@ -8,7 +8,7 @@
 //!
 //! The log has all entries that the member may still have to send or apply: [`Node`](crate::Node) appends each output's entries
 //! before the caller writes them, and only applied entries are compacted. A peer that needs an entry at or below the base gets
-//! a snapshot, as in etcd; so only an arbiter reads entries back from the disk.
+//! a snapshot, as in etcd, unless that entry is only [evicted](crate::eviction).
 //!
 //! Invariants
 //! - entries have consecutive indexes, the first one is base + 1;
@@ -26,9 +26,15 @@ use crate::convert;
 const ENTRY_OVERHEAD_BYTES: u64 = 16;
 
 pub(crate) struct Log {
-    /// The last entry that is not in the log: that of the snapshot, or the last compacted one.
+    /// The last entry that is not in the log: that of the snapshot, or the last dropped one.
     base_index: u64,
     base_term: u64,
+    /// Index and term of the last compacted entry. Those between it and the base are evicted.
+    compacted: (u64, u64),
+    /// The last index and the term of each run of evicted entries.
+    evicted: VecDeque<(u64, u64)>,
+    /// Evicted entries that were read from the WAL, while the library makes an append of them.
+    pub(crate) fetched: Vec<raftpb::Entry>,
     entries: VecDeque<raftpb::Entry>,
     /// A running total of the entries' sizes: its value at the base, and after each entry.
     totals: VecDeque<u64>,
@@ -51,6 +57,9 @@ impl Log {
         let mut log = Self {
             base_index,
             base_term,
+            compacted: (base_index, base_term),
+            evicted: VecDeque::new(),
+            fetched: Vec::new(),
             entries: VecDeque::new(),
             totals: VecDeque::from([0]),
             initial,
@@ -106,15 +115,37 @@ impl Log {
     pub(crate) fn restore(&mut self, index: u64, term: u64) {
         self.base_index = index;
         self.base_term = term;
+        self.compacted = (index, term);
+        self.evicted.clear();
         self.entries.clear();
         self.totals.truncate(1);
     }
 
     /// Drops the entries up to and including `index`, which must be applied.
     pub(crate) fn compact(&mut self, index: u64) {
+        self.evict(index);
+        if let Some((_, term)) = self.evicted_term(index) {
+            self.compacted = (index, term);
+            self.evicted.retain(|(last, _)| *last > index);
+        }
+    }
+
+    /// If the entry at `index` is evicted: the last evicted index of its term, and that term.
+    pub(crate) fn evicted_term(&self, index: u64) -> Option<(u64, u64)> {
+        let run = self.evicted.partition_point(|(last, _)| *last < index);
+        self.evicted.get(run).copied().filter(|_| index > self.compacted.0)
+    }
+
+    /// Like [`compact`](Self::compact), but keeps the terms.
+    pub(crate) fn evict(&mut self, index: u64) {
         let Some(term) = self.term_at(index) else { return };
         let count = position(index - self.base_index);
-        self.entries.drain(..count);
+        for entry in self.entries.drain(..count) {
+            match self.evicted.back_mut() {
+                Some((last, term)) if *term == entry.term => *last = entry.index,
+                _ => self.evicted.push_back((entry.index, entry.term)),
+            }
+        }
         self.totals.drain(..count);
         self.base_index = index;
         self.base_term = term;
@@ -151,8 +182,15 @@ impl Storage for Log {
         low: u64,
         high: u64,
         max_bytes: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<eraftpb::Entry>> {
+        if self.fetched.first().is_some_and(|entry| entry.index == low) {
+            let entries = self.fetched.iter().cloned().map(convert::entry_to_raft);
+            return entries.collect::<Result<_, _>>().map_err(|_| StorageError::Compacted.into());
+        }
+        if context.can_async() && self.evicted_term(low).is_some() {
+            return Err(StorageError::LogTemporarilyUnavailable.into());
+        }
         if low < self.first() {
             return Err(StorageError::Compacted.into());
         }
@@ -180,13 +218,16 @@ impl Storage for Log {
 
     fn term(&self, index: u64) -> raft::Result<u64> {
         if index < self.base_index {
-            return Err(StorageError::Compacted.into());
+            let known = self
+                .evicted_term(index)
+                .or_else(|| Some(self.compacted).filter(|it| it.0 == index));
+            return known.map(|(_, term)| term).ok_or_else(|| StorageError::Compacted.into());
         }
         self.term_at(index).ok_or_else(|| StorageError::Unavailable.into())
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.first())
+        Ok(self.compacted.0 + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

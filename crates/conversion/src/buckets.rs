@@ -57,7 +57,8 @@ pub(crate) fn write_changed<S: Sink>(
     for bucket in Bucket::ALL {
         writer.bucket(bucket.name().as_bytes())?;
         let mut outcome = Ok(());
-        state.scan(bucket, &[], &mut |key, value| {
+        let is_measuring = writer.is_measuring();
+        let mut visit = |key: &[u8], value: &[u8]| {
             touched_bytes += key.len() + value.len();
             outcome = match change(bucket, key) {
                 Kept::AsItIs => put(state, writer, key, value, &mut touched_bytes),
@@ -65,7 +66,16 @@ pub(crate) fn write_changed<S: Sink>(
                 Kept::With(value) => put(state, writer, key, &value, &mut touched_bytes),
             };
             if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
+        };
+        if bucket == Bucket::Key && is_measuring {
+            let mut zeros = Vec::new();
+            state.scan_heads(&mut |key, _, len| {
+                zeros.resize(len.max(zeros.len()), 0);
+                visit(key, &zeros[..len])
+            })?;
+        } else {
+            state.scan(bucket, &[], &mut visit)?;
+        }
         outcome?;
     }
     Ok(())

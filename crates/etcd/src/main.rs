@@ -3,6 +3,8 @@
 mod allocator;
 mod gateway;
 mod grpc_proxy;
+#[cfg(target_os = "linux")]
+mod huge_pages;
 #[cfg(test)]
 mod manual;
 mod member;
@@ -59,6 +61,8 @@ fn run(config: Config) -> ExitCode {
     #[cfg(target_os = "linux")]
     if config.is_arbiter {
         small_memory::prefer(&config);
+    } else {
+        huge_pages::defer(config.client_threads());
     }
     if let Err(error) = logging::install(&config.log) {
         log_with_defaults();

@@ -6,6 +6,8 @@
 //!
 //! Large requests are refused when three quarters of the budget are in use. The last quarter is for small ones and for
 //! leases, so that one client's large requests do not starve the others. Raft's own messages are never refused.
+//! Requests and proposals always have half of the budget, however much slow readers hold. So the
+//! total can reach one and a half times the budget.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,6 +37,14 @@ pub enum Use {
 impl Use {
     pub const ALL: [Use; 6] =
         [Use::Answers, Use::Requests, Use::Proposals, Use::Unwritten, Use::Watches, Use::Snapshots];
+
+    /// Whether the memory is held until a client reads.
+    fn is_output(self) -> bool {
+        match self {
+            Use::Answers | Use::Watches | Use::Snapshots => true,
+            Use::Requests | Use::Proposals | Use::Unwritten => false,
+        }
+    }
 
     /// The value of the metric's label.
     pub fn name(self) -> &'static str {
@@ -89,14 +99,18 @@ impl MemoryBudget {
         self.held(by) >= self.limit
     }
 
-    /// Whether there is room for `bytes` more.
+    /// Whether a use may take `bytes` more.
     ///
     /// # Errors
     /// A refusal for the client.
-    pub fn check(&self, bytes: usize) -> Result<(), RpcError> {
+    pub fn check(&self, by: Use, bytes: usize) -> Result<(), RpcError> {
         let limit = if bytes <= SMALL_BYTES { self.limit } else { self.limit / 4 * 3 };
-        let held = Use::ALL.iter().fold(0_usize, |sum, by| sum.saturating_add(self.held(*by)));
-        if held.saturating_add(bytes) <= limit {
+        let [input, output] = [false, true].map(|is_output| {
+            let uses = Use::ALL.into_iter().filter(|it| it.is_output() == is_output);
+            uses.map(|it| self.held(it)).fold(0, usize::saturating_add)
+        });
+        let output = if by.is_output() { output } else { output.min(self.limit / 4) };
+        if input.saturating_add(output).saturating_add(bytes) <= limit {
             return Ok(());
         }
         Err(RpcError::other(
@@ -110,7 +124,7 @@ impl MemoryBudget {
     /// # Errors
     /// As [`check`](Self::check).
     pub fn reserve(self: &Arc<Self>, by: Use, bytes: usize) -> Result<Reservation, RpcError> {
-        self.check(bytes)?;
+        self.check(by, bytes)?;
         Ok(self.take(by, bytes))
     }
 
@@ -154,12 +168,20 @@ mod tests {
     }
 
     #[test]
+    fn readers_do_not_use_up_the_memory_of_writers() {
+        let budget = MemoryBudget::new(LIMIT);
+        budget.set(Use::Watches, 2 * LIMIT);
+        budget.check(Use::Answers, SMALL_BYTES + 1).unwrap_err();
+        budget.check(Use::Requests, LIMIT / 2).unwrap();
+    }
+
+    #[test]
     fn small_requests_have_the_last_quarter() {
         let budget = Arc::new(MemoryBudget::new(LIMIT));
         budget.set(Use::Unwritten, LIMIT / 4 * 3);
-        budget.check(SMALL_BYTES + 1).unwrap_err();
-        budget.check(SMALL_BYTES).unwrap();
+        budget.check(Use::Proposals, SMALL_BYTES + 1).unwrap_err();
+        budget.check(Use::Proposals, SMALL_BYTES).unwrap();
         budget.set(Use::Unwritten, LIMIT);
-        budget.check(1).unwrap_err();
+        budget.check(Use::Proposals, 1).unwrap_err();
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
-use retcd_http_server::grpc::{FRAME_PREFIX_BYTES, MessageReader, MessageStream, Metadata};
+use retcd_http_server::grpc::{MessageLengths, MessageReader, MessageStream, Metadata};
 use retcd_http_server::http2::RequestBody;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_http_server::received_message::ReceivedMemory;
@@ -98,15 +98,6 @@ impl<M: Deref<Target = Metrics>> Call<M> {
         }
     }
 
-    /// Records messages to the client, given as whole gRPC frames.
-    fn sent_frames(&mut self, mut frames: &[u8]) {
-        while let Some(&[_, a, b, c, d]) = frames.first_chunk::<FRAME_PREFIX_BYTES>() {
-            let bytes = u32::from_be_bytes([a, b, c, d]) as usize;
-            self.sent(bytes);
-            frames = frames.get(FRAME_PREFIX_BYTES + bytes..).unwrap_or_default();
-        }
-    }
-
     /// Records the status of the call. Only the first status counts.
     pub fn end(&mut self, error: Option<&RpcError>) {
         if std::mem::replace(&mut self.is_ended, true) {
@@ -176,13 +167,14 @@ impl<M: Deref<Target = Metrics>> Drop for Call<M> {
 
 /// The response stream of a call, which records each message and the status.
 pub struct CountedStream {
+    lengths: MessageLengths,
     stream: Box<dyn MessageStream>,
     call: SharedCall,
 }
 
 impl CountedStream {
     pub fn new(stream: Box<dyn MessageStream>, call: SharedCall) -> Self {
-        Self { stream, call }
+        Self { stream, call, lengths: MessageLengths::default() }
     }
 }
 
@@ -194,7 +186,7 @@ impl MessageStream for CountedStream {
         let output = ready!(self.stream.poll_messages(context));
         let mut call = self.call.lock();
         match &output {
-            Some(Ok(frames)) => call.sent_frames(frames),
+            Some(Ok(frames)) => self.lengths.read(frames, |bytes| call.sent(bytes)),
             Some(Err(error)) => call.end(Some(error)),
             None => call.end(None),
         }

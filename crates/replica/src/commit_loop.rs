@@ -81,8 +81,10 @@ pub enum Progress {
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Applied entries that stay in memory for followers that lag.
+    /// Applied entries that are kept for followers that lag.
     pub catch_up_entries: u64,
+    /// The most bytes of them that stay in memory. The others are read from the WAL.
+    pub catch_up_bytes: usize,
     /// The time from a request to its [deadline](Waiter::deadline).
     pub request_timeout: Duration,
     pub sync: SyncSettings,
@@ -178,7 +180,7 @@ impl<R: Copy + Ord> CommitLoop<R> {
             term: 0,
             sweep_due: Duration::ZERO,
             results: Vec::new(),
-            log: MemoryLog::new(settings.catch_up_entries),
+            log: MemoryLog::new(settings.catch_up_entries, settings.catch_up_bytes),
             settings,
         }
     }
@@ -540,8 +542,10 @@ impl<R: Copy + Ord> CommitLoop<R> {
         // A member that receives a snapshot needs the entries after it.
         let needed = environment.needed_index();
         if let Some(index) = self.log.cut(raft.applied_index(), needed) {
-            raft.compact_log(index);
+            raft.evict_entries(index);
         }
+        let expired = self.log.expired(raft.applied_index(), needed).min(raft.first_index() - 1);
+        raft.compact_log(expired);
     }
 }
 

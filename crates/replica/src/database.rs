@@ -27,7 +27,7 @@ pub enum Compaction {
     Idle,
     /// The compaction waits for readers of the records that it would drop.
     Held,
-    /// The newest records had to be written first.
+    /// A batch of newer records had to be written first.
     Flushed,
     /// This many records were dropped.
     Dropped(usize),
@@ -122,7 +122,18 @@ impl DatabaseWriter {
     /// # Errors
     /// Those of the environment.
     pub fn flush(&mut self, environment: &mut impl DatabaseEnvironment) -> Result<bool, Failure> {
-        let target = self.reader.applied_index();
+        self.flush_to(self.reader.applied_index(), environment)
+    }
+
+    /// Writes one batch, and further ones until the entry at `target` is in the database.
+    ///
+    /// # Errors
+    /// Those of the environment.
+    pub fn flush_to(
+        &mut self,
+        target: u64,
+        environment: &mut impl DatabaseEnvironment,
+    ) -> Result<bool, Failure> {
         loop {
             self.take(FLUSH_BYTES_MAX)?;
             if self.taken.is_none() {
@@ -156,7 +167,8 @@ impl DatabaseWriter {
         Ok(match step {
             CompactionStep::Idle => Compaction::Idle,
             CompactionStep::Held => Compaction::Held,
-            CompactionStep::NotFlushed if self.flush(environment)? => Compaction::Flushed,
+            // One batch only: later entries may need the pages that this compaction frees.
+            CompactionStep::NotFlushed if self.flush_to(0, environment)? => Compaction::Flushed,
             CompactionStep::NotFlushed => Compaction::DiskFull,
             CompactionStep::Work(batch) => {
                 hit("compactAfterAcquiredBatchTxLock");

@@ -4,8 +4,6 @@ use std::collections::VecDeque;
 
 use retcd_api::raftpb::Entry;
 
-/// The payload bytes above which applied entries are dropped from memory.
-const BYTES_MAX: usize = 16 << 20;
 /// The limit while another member receives the database, because that member needs the following entries next.
 const NEEDED_BYTES_MAX: usize = 256 << 20;
 
@@ -14,12 +12,14 @@ pub(crate) struct MemoryLog {
     batches: VecDeque<(u64, usize)>,
     bytes: usize,
     entries_max: u64,
+    bytes_max: usize,
 }
 
 impl MemoryLog {
-    /// `entries_max` is the number of applied entries to retain.
-    pub(crate) fn new(entries_max: u64) -> Self {
-        MemoryLog { batches: VecDeque::new(), bytes: 0, entries_max }
+    /// `entries_max` is the number of applied entries to retain, and `bytes_max` the most bytes of
+    /// them that stay in memory.
+    pub(crate) fn new(entries_max: u64, bytes_max: usize) -> Self {
+        MemoryLog { batches: VecDeque::new(), bytes: 0, entries_max, bytes_max }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -40,7 +40,13 @@ impl MemoryLog {
         later.map(|(_, bytes)| bytes).sum()
     }
 
-    /// The index up to which applied entries can be dropped, if there are any. A member that receives the database at
+    /// The index up to which followers get a snapshot instead of entries, once these have left the
+    /// memory. They get the later ones from the WAL.
+    pub(crate) fn expired(&self, applied: u64, needed: Option<u64>) -> u64 {
+        applied.saturating_sub(self.entries_max).min(needed.unwrap_or(u64::MAX))
+    }
+
+    /// The index up to which applied entries can leave the memory, if there are any. A member that receives the database at
     /// index `needed` asks for the entries after it soon: these may take more memory for a while.
     pub(crate) fn cut(&mut self, applied: u64, needed: Option<u64>) -> Option<u64> {
         let mut cut = None;
@@ -49,7 +55,7 @@ impl MemoryLog {
             let is_over = if is_needed {
                 self.bytes > NEEDED_BYTES_MAX
             } else {
-                index.saturating_add(self.entries_max) < applied || self.bytes > BYTES_MAX
+                index.saturating_add(self.entries_max) < applied || self.bytes > self.bytes_max
             };
             if !is_over || index > applied {
                 break;
@@ -66,6 +72,8 @@ impl MemoryLog {
 mod tests {
     use super::*;
 
+    const BYTES_MAX: usize = 1000;
+
     fn entries(indices: std::ops::RangeInclusive<u64>, bytes: usize) -> Vec<Entry> {
         let entry = |index| Entry { index, data: vec![0; bytes].into(), ..Default::default() };
         indices.map(entry).collect()
@@ -73,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_log_in_memory_is_bounded_in_entries() {
-        let mut log = MemoryLog::new(100);
+        let mut log = MemoryLog::new(100, BYTES_MAX);
         log.add(&entries(1..=60, 1));
         log.add(&entries(61..=120, 1));
         assert_eq!(log.cut(120, None), None, "entry 60 is within 100 of the applied one");
@@ -85,7 +93,7 @@ mod tests {
 
     #[test]
     fn entries_after_a_database_that_is_being_sent_stay() {
-        let mut log = MemoryLog::new(100);
+        let mut log = MemoryLog::new(100, BYTES_MAX);
         log.add(&entries(1..=60, 1));
         log.add(&entries(61..=120, 1));
         assert_eq!(log.cut(500, Some(60)), Some(60));
@@ -95,7 +103,7 @@ mod tests {
 
     #[test]
     fn the_log_in_memory_is_bounded_in_bytes_but_keeps_what_is_not_applied() {
-        let mut log = MemoryLog::new(100);
+        let mut log = MemoryLog::new(100, BYTES_MAX);
         for index in 1..=5 {
             log.add(&entries(index..=index, BYTES_MAX / 2));
         }

@@ -157,8 +157,9 @@ impl<'l> Applier<'_, 'l> {
         let is_awaited = applied.request_id != 0 && is_awaited(applied.request_id);
         applied.outcome = match self.check(&request) {
             Ok(()) => {
-                let fits_quota =
-                    self.shared.fits_quota(self.store.pending.bytes(), quota_charge(&request));
+                // A member that catches up has far more unwritten changes than the proposer had.
+                let pending_bytes = if is_awaited { self.store.pending.bytes() } else { 0 };
+                let fits_quota = self.shared.fits_quota(pending_bytes, quota_charge(&request));
                 let (revision, records) = (self.store.revision, self.store.sizes.records);
                 let outcome = self.request(&request, entry.index, is_awaited)?;
                 if let Some(header) = &request.header {
@@ -281,7 +282,7 @@ impl<'l> Applier<'_, 'l> {
         let caller = Caller::from(request.header.as_ref());
         let is_as_etcd = action.has_empty_range() && self.store.cluster.rules_level() == 0;
         let empty_ranges = if is_as_etcd { EmptyRanges::AsEtcd } else { EmptyRanges::AsFirstKey };
-        self.store.auth.check(caller, action, &self.shared.lessor.lock(), empty_ranges)
+        self.store.auth.check(caller, action, Some(&self.shared.lessor.lock()), empty_ranges)
     }
 
     fn request(

@@ -104,7 +104,7 @@ pub trait Backend: Send + Sync + 'static {
     fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Failure>;
 
     /// Looks up many records of bucket `key` at once; `visit` gets the position in `keys` and the value, if there is
-    /// one.
+    /// one, in the order of `keys`.
     fn get_records(
         &self,
         keys: &[RecordKey],

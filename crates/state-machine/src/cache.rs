@@ -94,24 +94,28 @@ impl Shared {
         true
     }
 
-    /// Loads values while there is room. Returns whether to call again.
+    /// Loads values until one does not fit. Returns whether to call again.
     pub(crate) fn warm(&self, keys: usize) -> Result<bool, Failure> {
         let mut cursors = self.cache_cursors.lock();
         let cursor = &mut cursors.warm;
         let mut left = keys;
         while left > 0 {
             let slice = left.min(SLICE);
+            let mut is_full = false;
             let (missing, last, backend) = {
                 let store = self.store.read();
-                if store.cached_bytes >= self.config.cache_bytes {
-                    return Ok(false);
-                }
+                let mut free = self.config.cache_bytes.saturating_sub(store.cached_bytes) as u64;
                 let mut missing: Vec<(Vec<u8>, Version)> = Vec::new();
                 let mut seen = 0;
                 let mut last = None;
                 let _ =
                     store.index.for_each_range(cursor.bound(), Bound::Unbounded, |key, entry| {
                         if entry.value.is_none() && entry.is_live() {
+                            is_full = entry.newest.put_bytes() > free;
+                            if is_full {
+                                return ControlFlow::Break(());
+                            }
+                            free -= entry.newest.put_bytes();
                             missing.push((key.to_vec(), entry.newest));
                         }
                         seen += 1;
@@ -132,7 +136,7 @@ impl Shared {
                 values[position] = value.map(Encoded::from);
             })?;
             cursor.has_effect |= self.fill(missing, values, self.config.cache_bytes);
-            if !cursor.advance(last) {
+            if is_full || !cursor.advance(last) {
                 return Ok(false);
             }
             left -= slice;

@@ -106,7 +106,7 @@ pub enum LongEntry {
 
 /// The writer. See the [module](self).
 pub struct StateMachine {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl StateMachine {
@@ -124,7 +124,7 @@ impl StateMachine {
             metadata: RwLock::new(Metadata::of(&store)),
             store: StoreLock::new(store),
             lessor: Mutex::new(lessor),
-            tokens: Mutex::new(Tokens::new(config.token_ttl)),
+            tokens: RwLock::new(Tokens::new(config.token_ttl)),
             hashes: Mutex::default(),
             holds: Mutex::default(),
             recent_reads,
@@ -255,7 +255,7 @@ impl StateMachine {
         let (auth, before) = (&store.auth, &old.auth);
         self.shared
             .tokens
-            .lock()
+            .write()
             .retain(|user| auth.is_enabled() && auth.has_same_password(before, user));
         self.shared.publish(&store);
         self.shared.gauges.set_size(size);

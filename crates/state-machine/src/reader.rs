@@ -19,7 +19,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::ConfChange;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::auth::{Action, Identity};
+use crate::auth::{Action, EmptyRanges, Identity};
 use crate::backend::{Backend, Batch, Encoded, Failure, Size};
 use crate::backup::Backup;
 use crate::cluster::{Downgrade, Member};
@@ -27,7 +27,7 @@ use crate::flush::Flush;
 use crate::history::HistoryRecord;
 use crate::lease::Lessor;
 use crate::machine::Response;
-use crate::mvcc::cost::{self, LONG_KEYS};
+use crate::mvcc::cost;
 use crate::mvcc::index::Version;
 use crate::mvcc::pieces::{Answer, Hold, Limits, Parts, Pieces};
 use crate::mvcc::range::{Query, read_revision};
@@ -168,9 +168,13 @@ impl Reader {
 
 impl Shared {
     /// Compares the quota with the size of the file and of everything that is not written yet.
+    /// The latter does not count during a compaction, which may free the pages for it.
     pub(crate) fn fits_quota(&self, pending_bytes: usize, charge: u64) -> bool {
         let Some(quota) = self.config.quota_bytes else { return true };
-        let used = self.gauges.size().total_bytes + pending_bytes as u64;
+        let finished = self.gauges.finished_compaction.load(Ordering::Acquire);
+        let is_compacting = self.gauges.compacted.load(Ordering::Acquire) > finished;
+        let used =
+            self.gauges.size().total_bytes + if is_compacting { 0 } else { pending_bytes as u64 };
         charge == 0 || used + charge < quota
     }
 }
@@ -202,15 +206,19 @@ impl Reader {
         })
     }
 
-    /// Whether a range visits so many keys that it takes longer than a millisecond: it should not run on a thread that
-    /// others wait for.
-    pub fn is_long_range(&self, request: &pb::RangeRequest) -> bool {
-        !request.range_end.is_empty() && cost::range(&self.shared.store.read(), request) > LONG_KEYS
+    /// About how many keys a range visits. Above [`LONG_KEYS`](crate::mvcc::LONG_KEYS) it should
+    /// not run on a thread that others wait for.
+    pub fn range_cost(&self, request: &pb::RangeRequest) -> u64 {
+        if request.range_end.is_empty() {
+            1
+        } else {
+            cost::range(&self.shared.store.read(), request)
+        }
     }
 
     /// The same for a transaction.
-    pub fn is_long_txn(&self, request: &pb::TxnRequest) -> bool {
-        cost::txn(&self.shared.store.read(), request) > LONG_KEYS
+    pub fn txn_cost(&self, request: &pb::TxnRequest) -> u64 {
+        cost::txn(&self.shared.store.read(), request)
     }
 
     /// The response in chunks at one revision. `chunk_bytes` is the intended size of a chunk (max-request-bytes).
@@ -381,7 +389,7 @@ impl View for Pinned {
         }
     }
 
-    fn offer(&self, version: Version, record: &Encoded) {
+    fn offer(&self, version: Version, record: &[u8]) {
         self.shared.recent_reads.offer(version, record);
     }
 }
@@ -634,8 +642,8 @@ impl Reader {
 
     /// Checks whether a caller may do that now. `None` is an unauthenticated caller.
     pub fn permit(&self, caller: Option<&Identity>, action: Action<'_>) -> Result<(), Rejection> {
-        let lessor = self.shared.lessor.lock();
-        self.metadata().auth.check(caller.into(), action, &lessor, crate::auth::EmptyRanges::AsEtcd)
+        let lessor = action.concerns_leases().then(|| self.shared.lessor.lock());
+        self.metadata().auth.check(caller.into(), action, lessor.as_deref(), EmptyRanges::AsEtcd)
     }
 
     /// The identity under which the member itself changes data.
@@ -662,7 +670,7 @@ impl Reader {
     pub fn token_user(&self, token: &str, now: Duration) -> Option<Identity> {
         // Read first: any later change of users or roles must make the identity outdated.
         let revision = self.auth_revision();
-        let user = self.shared.tokens.lock().user(token, now)?;
+        let user = self.shared.tokens.read().user(token, now)?;
         Some(Identity { user, revision })
     }
 }

@@ -62,11 +62,11 @@ impl RecentReads {
     }
 
     /// Offers a record that was read from disk.
-    pub(crate) fn offer(&self, version: Version, record: &Encoded) {
+    pub(crate) fn offer(&self, version: Version, record: &[u8]) {
         let mut offered = self.offered.lock();
         if offered.bytes + record.len() <= OFFERED_BYTES_MAX {
             offered.bytes += record.len();
-            offered.records.push((version, Encoded::clone(record)));
+            offered.records.push((version, record.into()));
         }
     }
 

@@ -138,7 +138,7 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) store: StoreLock,
     pub(crate) lessor: Mutex<Lessor>,
-    pub(crate) tokens: Mutex<Tokens>,
+    pub(crate) tokens: RwLock<Tokens>,
     pub(crate) hashes: Mutex<Hashes>,
     pub(crate) cache_cursors: Mutex<CacheCursors>,
     pub(crate) holds: Mutex<Holds>,

@@ -160,6 +160,15 @@ impl StorageHandle {
         stalls.then_some(DiskProblem::DatabaseStalls)
     }
 
+    /// Whether a commit of the database has begun or ended within `period`.
+    pub fn is_committing(&self, period: Duration) -> bool {
+        match *self.last_commit.lock() {
+            LastCommit::Began(at) | LastCommit::Ended(at) | LastCommit::AwaitsLog(at) => {
+                at.elapsed() < period
+            }
+        }
+    }
+
     pub(crate) fn memory(&self) -> &Arc<MemoryBudget> {
         &self.memory
     }

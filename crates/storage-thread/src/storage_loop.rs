@@ -10,7 +10,9 @@ use retcd_api::error::{Code, RpcError};
 use retcd_api::{raftpb, walpb};
 use retcd_config::logging;
 use retcd_http_server::memory_budget::Use;
-use retcd_replica::{Compaction, DatabaseEnvironment, DatabaseWriter, SnapshotSaved};
+use retcd_replica::{
+    Compaction, DatabaseEnvironment, DatabaseWriter, FLUSH_BYTES_MAX, SnapshotSaved,
+};
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::{Backend, Batch, Failure};
 use retcd_storage::backend::LmdbBackend;
@@ -290,9 +292,9 @@ impl StorageLoop {
             self.schedule_snapshot();
         }
         if self.has_compaction() && Instant::now() >= self.compaction_due {
-            let pause = self.compact()?;
+            let is_full = self.compact()? == Compaction::DiskFull;
+            let pause = if is_full { SHORTAGE_PAUSE } else { self.settings.compaction_pause };
             self.compaction_due = Instant::now() + pause;
-            self.is_hashing = true;
         } else if self.is_hashing && Instant::now() >= self.compaction_due {
             self.is_hashing = self.reader.compaction_hash_step(self.settings.compaction_records)?;
             if self.is_hashing {
@@ -352,10 +354,27 @@ impl StorageLoop {
     fn flush(&mut self) -> Result<bool, Failure> {
         self.last_flush = Instant::now();
         self.flush_after = self.settings.flush.interval;
-        let is_written = self.writer.flush(&mut self.database)?;
+        let target = self.reader.applied_index();
+        while self.reader.flushed_index() < target && self.is_compaction_urgent() {
+            if matches!(self.compact()?, Compaction::Held | Compaction::DiskFull) {
+                break;
+            }
+        }
+        let is_written = self.writer.flush_to(target, &mut self.database)?;
         self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
         self.report_free_space();
         Ok(is_written)
+    }
+
+    /// Whether a backlog of changes could take the file to its quota, unless compactions free their
+    /// pages first. A follower that catches up applies hours of writes and compactions in seconds.
+    fn is_compaction_urgent(&self) -> bool {
+        let pending_bytes = self.reader.pending_bytes();
+        let margin = self.reader.size().total_bytes / 2;
+        self.has_compaction()
+            && pending_bytes > FLUSH_BYTES_MAX
+            && !self.reader.fits_quota(2 * pending_bytes as u64 + margin)
+            && !self.database.is_abandoned()
     }
 
     /// Reports a shortage of space, so that writes are refused before the reserve is used up.
@@ -382,11 +401,13 @@ impl StorageLoop {
         }
     }
 
-    /// Drops a slice of compacted records. Returns the pause until the next one.
-    fn compact(&mut self) -> Result<Duration, Failure> {
+    /// Drops a slice of compacted records.
+    fn compact(&mut self) -> Result<Compaction, Failure> {
+        self.is_hashing = true;
         let (began, _) = *self.compacting.get_or_insert_with(|| (Instant::now(), 0));
         let started = Instant::now();
         let step = self.writer.compact(self.settings.compaction_records, &mut self.database)?;
+        self.requests.memory.set(Use::Unwritten, self.reader.pending_bytes());
         if step != Compaction::Held {
             self.slow_readers = SlowReaders::default();
         }
@@ -406,7 +427,7 @@ impl StorageLoop {
             }
             Compaction::DiskFull => {
                 self.report_free_space();
-                return Ok(SHORTAGE_PAUSE);
+                return Ok(step);
             }
             Compaction::Dropped(count) => {
                 if let Some((_, dropped)) = &mut self.compacting {
@@ -441,7 +462,7 @@ impl StorageLoop {
                 "finished scheduled compaction"
             );
         }
-        Ok(self.settings.compaction_pause)
+        Ok(step)
     }
 
     /// Replaces the database by a received one. Returns false on a failure, which the commit loop reports and which stops the member.

@@ -4,6 +4,7 @@
 //! expiry), and the signature of both. Anyone with the private key can create tokens, also outside of the cluster. A
 //! member with the public key alone only verifies them.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,11 +17,16 @@ use aws_lc_rs::signature::{
 use aws_lc_rs::{error::KeyRejected, hmac};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use parking_lot::RwLock;
 use retcd_api::error::RpcError;
 use rustls_pki_types::pem::{PemObject, SectionKind};
 use serde_json::{Value, json};
 
 use super::der::{self, EcKey};
+
+/// The most verified tokens that are remembered, and the longest. A full cache is emptied.
+const VERIFIED_TOKENS_MAX: usize = 4096;
+const VERIFIED_BYTES_MAX: usize = 2048;
 
 /// Why the keys cannot be used, or a token cannot be signed.
 #[derive(Debug, thiserror::Error)]
@@ -118,6 +124,16 @@ pub struct Signer {
     ttl: Duration,
     key: Key,
     random: SystemRandom,
+    /// Clients send one token with many calls, and a signature costs more than a get.
+    verified: RwLock<HashMap<Box<str>, Claims>>,
+}
+
+/// The content of a token. The times are seconds since 1970, and optional.
+struct Claims {
+    user: String,
+    revision: u64,
+    not_before: Option<f64>,
+    expires: Option<f64>,
 }
 
 enum Key {
@@ -158,7 +174,7 @@ impl Signer {
             None => key_pair(options)?,
         };
         let Options { method, ttl, .. } = *options;
-        Ok(Signer { method, ttl, key, random: SystemRandom::new() })
+        Ok(Signer { method, ttl, key, random: SystemRandom::new(), verified: RwLock::default() })
     }
 
     /// Creates a token for a user at an auth revision.
@@ -195,6 +211,22 @@ impl Signer {
 
     /// The user and the auth revision of a token; `None` if its signature is invalid or it has expired.
     pub fn verify(&self, token: &str, now: SystemTime) -> Option<(String, u64)> {
+        if let Some(claims) = self.verified.read().get(token) {
+            return claims.user_at(now);
+        }
+        let claims = self.signed_claims(token)?;
+        let user = claims.user_at(now)?;
+        if token.len() <= VERIFIED_BYTES_MAX {
+            let mut verified = self.verified.write();
+            if verified.len() >= VERIFIED_TOKENS_MAX {
+                verified.clear();
+            }
+            verified.insert(token.into(), claims);
+        }
+        Some(user)
+    }
+
+    fn signed_claims(&self, token: &str) -> Option<Claims> {
         let (message, signature) = token.rsplit_once('.')?;
         let (header, claims) = message.split_once('.')?;
         let parse = |part: &str| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
@@ -211,9 +243,6 @@ impl Signer {
             }
         }
         let claims = parse(claims)?;
-        if !is_valid_at(&claims, now)? {
-            return None;
-        }
         let user = claims.get("username")?.as_str()?.to_owned();
         let revision = claims.get("revision")?;
         #[expect(
@@ -223,19 +252,19 @@ impl Signer {
         )]
         let revision =
             revision.as_u64().or_else(|| revision.as_f64().map(|number| number as u64))?;
-        Some((user, revision))
+        let time = |name| claims.get(name).map_or(Some(None), |time| time.as_f64().map(Some));
+        Some(Claims { user, revision, not_before: time("nbf")?, expires: time("exp")? })
     }
 }
 
-/// Whether the claims `nbf` and `exp`, which are optional, allow this time. `None` if one of them is not a number.
-fn is_valid_at(claims: &Value, now: SystemTime) -> Option<bool> {
-    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    let time = |name| match claims.get(name) {
-        None => Some(None),
-        Some(time) => time.as_f64().map(Some),
-    };
-    let (begin, end) = (time("nbf")?, time("exp")?);
-    Some(begin.is_none_or(|begin| begin <= now) && end.is_none_or(|end| now < end))
+impl Claims {
+    /// The user and the auth revision, if the token is valid at this time.
+    fn user_at(&self, now: SystemTime) -> Option<(String, u64)> {
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let is_valid = self.not_before.is_none_or(|begin| begin <= now)
+            && self.expires.is_none_or(|end| now < end);
+        is_valid.then(|| (self.user.clone(), self.revision))
+    }
 }
 
 /// The algorithm of a method with a shared secret; `None` for methods with a key pair.

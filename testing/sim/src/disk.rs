@@ -13,7 +13,7 @@ use std::sync::Arc;
 use retcd_api::raftpb::Entry;
 use retcd_api::walpb;
 use retcd_checkers::Rng;
-use retcd_consensus::{InitialState, MissingEntries};
+use retcd_consensus::{EvictedEntries, InitialState, MissingEntries};
 use retcd_replica::start::{self, Databases, open_database};
 use retcd_simulated_disk::{Faults, SimFs};
 use retcd_state_machine::DurableState;
@@ -256,6 +256,12 @@ impl Disk {
     pub(crate) fn excerpt(&self, missing: MissingEntries) -> Option<wal::Excerpt> {
         let mut reader = wal::ExcerptReader::new(wal_dir(), self.encryption.keys.clone(), 2000);
         reader.read(&self.fs, missing.after, missing.until).ok()?
+    }
+
+    /// Reads a few of the entries that a leader has evicted from memory.
+    pub(crate) fn evicted(&self, wanted: EvictedEntries) -> Option<Vec<Entry>> {
+        let mut reader = wal::ExcerptReader::new(wal_dir(), self.encryption.keys.clone(), 600);
+        reader.read_term(&self.fs, wanted.first..=wanted.last, wanted.term).ok()?
     }
 
     /// Begins a fault, or ends the present one. Returns what it is now.

@@ -301,6 +301,8 @@ impl Process {
         let slow_from = [Duration::MAX, Duration::ZERO, BORDERLINE_SYNC][environment.rng.index(3)];
         let settings = commit_loop::Settings {
             catch_up_entries: if flags.is_arbiter() { 0 } else { CATCH_UP_ENTRIES },
+            // Some processes evict nearly all entries, and read them from the WAL.
+            catch_up_bytes: if config.seed.is_multiple_of(4) { 200 } else { usize::MAX },
             request_timeout: clock(CALL_STEPS_MAX),
             sync: SyncSettings {
                 is_unsynced: false,
@@ -460,6 +462,22 @@ impl Process {
             raft.send_missing(missing, excerpt.before, excerpt.entries);
             replica.react(raft, around);
         });
+    }
+
+    /// A leader reads entries from its WAL for the members that lag.
+    pub(crate) fn send_evicted_entries(&mut self, disk: &mut Disk, environment: &mut Environment) {
+        let all = self.replica.raft().evicted_entries();
+        for wanted in all {
+            let entries = disk.evicted(wanted);
+            self.with(disk, environment, |replica, around| {
+                let mut raft = replica.raft();
+                match entries {
+                    Some(entries) => raft.send_evicted(wanted, entries),
+                    None => raft.compact_log(wanted.first),
+                }
+                replica.react(raft, around);
+            });
+        }
     }
 
     pub(crate) fn expire_leases(&mut self, environment: &mut Environment) {

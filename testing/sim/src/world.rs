@@ -149,6 +149,7 @@ impl World {
         }
         process.renew_confirmed(environment);
         process.send_missing_entries(disk, environment);
+        process.send_evicted_entries(disk, environment);
         // The commit loop is a thread that may have to wait for the processor.
         let may_commit = !environment.rng.one_in(4);
         let committed = if may_commit { process.commit(disk, environment) } else { Ok(()) };

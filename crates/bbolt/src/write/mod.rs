@@ -138,6 +138,11 @@ impl<S: Sink> Writer<S> {
         Ok(Writer { pages, root: Tree::default(), open: None, is_broken: false })
     }
 
+    /// Whether only the lengths of values matter.
+    pub fn is_measuring(&self) -> bool {
+        !S::KEEPS_BYTES
+    }
+
     /// Starts the next bucket; it may stay empty.
     ///
     /// # Errors

@@ -25,6 +25,8 @@ use crate::format::{
 const CHILDREN_MIN: usize = 2;
 /// bbolt keeps a bucket inline up to a quarter of a page.
 const INLINE_PAGE_FRACTION: usize = 4;
+/// A leaf ends only if its padding is at most this fraction of it, so after 16 pages at the latest.
+const PADDING_FRACTION: usize = 16;
 /// Larger buffers, which large values need, are not kept.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
@@ -142,13 +144,13 @@ impl Leaf {
         HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.data_len
     }
 
-    /// Whether an entry of `entry_len` bytes goes in here. Up to the end of the last page, where a large value has
-    /// made the leaf longer than one.
+    /// Whether an entry of `entry_len` bytes goes in here. The leaf takes further pages instead of
+    /// leaving much of its last one empty.
     fn fits(&self, page_size: PageSize, entry_len: usize) -> bool {
-        let room = self.len().next_multiple_of(page_size.bytes());
-        self.elements.is_empty()
-            || (self.len() + ELEMENT_BYTES + entry_len <= room
-                && self.elements.len() < ELEMENTS_MAX)
+        let padded = self.len().next_multiple_of(page_size.bytes());
+        let padding = padded - self.len();
+        let is_open = ELEMENT_BYTES + entry_len <= padding || padding > padded / PADDING_FRACTION;
+        self.elements.is_empty() || (is_open && self.elements.len() < ELEMENTS_MAX)
     }
 
     fn push<S: Sink>(&mut self, flags: u32, key: &[u8], value: &[u8]) {

@@ -20,6 +20,11 @@ impl Weight for Record {
     fn is_live(&self) -> bool {
         !self.is_deleted
     }
+
+    /// Scrambled, with some equal times.
+    fn since(&self) -> i64 {
+        i64::from(self.stamp) * 37 % 211
+    }
 }
 
 type Edge = Bound<Vec<u8>>;
@@ -180,6 +185,19 @@ impl Pair {
             self.tree.count_range(from, to),
             live(expected.iter().map(|(_, record)| record))
         );
+
+        let mut found = Vec::new();
+        self.tree.for_each_live(from, to, |key, record| found.push((key.to_vec(), record.clone())));
+        assert!(found.iter().eq(expected.iter().filter(|(_, record)| record.is_live())));
+
+        let mut times: Vec<_> = found.iter().map(|(_, record)| record.since()).collect();
+        times.retain(|time| (20..=190).contains(time));
+        times.sort_unstable();
+        for prefers_newest in [false, true] {
+            let narrowed = self.tree.narrow((from, to), 20..=190, 3, prefers_newest);
+            assert!(times.iter().take(3).all(|time| narrowed.contains(time)));
+            times.reverse();
+        }
     }
 
     /// Walks three entries at a time, each piece from behind the last key of the one before.

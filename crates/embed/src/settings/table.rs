@@ -168,9 +168,9 @@ settings! {
     corrupt_check_time(duration) = "corrupt-check-time";
     /// `--compact-hash-check-time`: period of the leader's compaction-hash comparison (gate CompactHashCheck); must be > 0. Default: `1m0s`.
     compact_hash_check_time(duration) = "compact-hash-check-time";
-    /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 1000. Default: `0`.
+    /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 5000. Default: `0`.
     compaction_batch_limit(i64) = "compaction-batch-limit";
-    /// `--compaction-sleep-interval`: pause between batches; 0 = 10ms. Default: `0s`.
+    /// `--compaction-sleep-interval`: pause between batches; 0 = 1ms. Default: `0s`.
     compaction_sleep_interval(duration) = "compaction-sleep-interval";
     /// `--peer-skip-client-san-verification`: do not match the SAN of peer client certificates to their address. Default: `false`.
     peer_skip_client_san_verification(bool) = "peer-skip-client-san-verification";
@@ -184,7 +184,7 @@ settings! {
     max_learners(i64) = "max-learners";
     /// `--downgrade-check-time`: how often the leader checks whether a downgrade has finished, 0 = never. Default: `5s`.
     downgrade_check_time(duration) = "downgrade-check-time";
-    /// `--snapshot-catchup-entries`: entries kept in memory after a snapshot for slow followers (0 is replaced by 5000). Default: `5000`.
+    /// `--snapshot-catchup-entries`: entries that a slow follower can get instead of a snapshot; beyond 16 MiB they are read from the WAL (0 is replaced by 5000). Default: `5000`.
     snapshot_catchup_entries(u64) = "snapshot-catchup-entries";
     /// `--force-new-cluster`: restart as a one-member cluster from existing data. Default: `false`.
     force_new_cluster(bool) = "force-new-cluster";
@@ -256,6 +256,6 @@ settings! {
     experimental_value_cache_bytes(u64) = "experimental-value-cache-bytes";
     /// `--experimental-request-memory-bytes`: memory budget for requests: responses, queued and unwritten changes, watch events; 0 = an eighth of the host's RAM. Default: `0`.
     experimental_request_memory_bytes(u64) = "experimental-request-memory-bytes";
-    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores. Default: `0`.
+    /// `--experimental-client-threads`: threads that serve clients; 0 = one per core, minus one with four or more cores, at most 16. Default: `0`.
     experimental_client_threads(u64) = "experimental-client-threads";
 }

@@ -20,7 +20,7 @@ pub(super) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-messag
 
 /// The response messages of a streaming call. Polled only when the client can receive more.
 pub trait MessageStream: Send {
-    /// The next framed messages, one or more. `None` ends the call with the status OK, an error with that of the error.
+    /// The next framed messages, cut anywhere. `None` ends the call with the status OK, an error with that of the error.
     fn poll_messages(&mut self, context: &mut Context<'_>)
     -> Poll<Option<Result<Bytes, RpcError>>>;
 }

@@ -138,6 +138,31 @@ fn too_large(len: usize, max: usize) -> RpcError {
     )
 }
 
+/// Finds the lengths of the messages in a stream that is cut anywhere, without keeping them.
+#[derive(Debug, Default)]
+pub struct MessageLengths {
+    prefix: [u8; FRAME_PREFIX_BYTES],
+    prefix_len: usize,
+    /// The bytes of the current message that are still to come.
+    remaining: usize,
+}
+
+impl MessageLengths {
+    /// Calls `found` for each message whose prefix ends in these bytes.
+    pub fn read(&mut self, mut bytes: &[u8], mut found: impl FnMut(usize)) {
+        while let Some([byte, rest @ ..]) = bytes.get(self.remaining..) {
+            (self.prefix[self.prefix_len], self.remaining, bytes) = (*byte, 0, rest);
+            self.prefix_len = (self.prefix_len + 1) % FRAME_PREFIX_BYTES;
+            if self.prefix_len == 0 {
+                let [_, length @ ..] = self.prefix;
+                self.remaining = u32::from_be_bytes(length) as usize;
+                found(self.remaining);
+            }
+        }
+        self.remaining -= bytes.len();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write;
@@ -201,5 +226,16 @@ mod tests {
         assert_eq!(read(1000, true).unwrap().unwrap(), vec![b'a'; 1000]);
         assert_eq!(read(999, true).unwrap_err().code(), Code::ResourceExhausted);
         assert_eq!(read(1000, false).unwrap_err().code(), Code::Internal);
+    }
+
+    #[test]
+    fn lengths_are_found_wherever_the_stream_is_cut() {
+        let stream =
+            [3, 0, 20].map(|len| [&frame_prefix(len)[..], &vec![9; len]].concat()).concat();
+        for size in 1..=stream.len() {
+            let (mut lengths, mut found) = (MessageLengths::default(), Vec::new());
+            stream.chunks(size).for_each(|piece| lengths.read(piece, |len| found.push(len)));
+            assert_eq!(found, [3, 0, 20]);
+        }
     }
 }

@@ -10,5 +10,5 @@ mod framing;
 mod metadata;
 
 pub use body::{Body, MessageStream, add_status};
-pub use framing::{FRAME_PREFIX_BYTES, MessageReader, frame_prefix, push_message};
+pub use framing::{FRAME_PREFIX_BYTES, MessageLengths, MessageReader, frame_prefix, push_message};
 pub use metadata::{Credentials, Metadata, Origin};

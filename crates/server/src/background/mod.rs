@@ -3,6 +3,7 @@
 mod alarms;
 mod arbiter;
 pub(crate) mod backup;
+mod catch_up;
 mod clock;
 mod compactor;
 mod corruption;

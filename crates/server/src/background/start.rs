@@ -12,8 +12,8 @@ use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
 use super::{
-    alarms, arbiter, clock, corruption, divergence, history_mark, leases, member_repair, shadow,
-    space, versions,
+    alarms, arbiter, catch_up, clock, corruption, divergence, history_mark, leases, member_repair,
+    shadow, space, versions,
 };
 use crate::node::{Failures, Node};
 
@@ -92,6 +92,8 @@ pub(crate) fn start(
         tasks.until_stop(corruption::check_data(node.clone(), reader.clone(), period, limit));
     }
     if node.local.profile().holds_keys {
+        let period = 2 * config.heartbeat_interval;
+        tasks.until_stop(catch_up::send_evicted_entries(node.clone(), keys.clone(), period));
         tasks.until_stop(divergence::check(node.clone(), reader.clone(), limit));
         if node.failures.damage().is_enabled() {
             tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
@@ -73,19 +74,27 @@ pub(crate) fn no_entries() -> RpcError {
 /// A stream that requires a leader: ends with an error when there has been none for a while, or
 /// when a disk keeps this member from applying the leader's entries.
 pub(crate) struct RequireLeader {
-    /// True for a watch. A blocked member can still forward lease renewals, for example.
-    needs_entries: bool,
     stream: Box<dyn MessageStream>,
     /// Set while the stream waits for a leader at its start.
     leader: Option<NextLeader>,
-    status: Arc<Status>,
-    next_check: tokio::time::Interval,
+    end: BoxFuture<'static, RpcError>,
 }
 
 type NextLeader = Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>;
 
-/// The check reads only local state, so the interval does not depend on the round-trip time.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Waits for the error that ends a stream. `needs_entries` is true for a watch; a blocked member
+/// can still forward lease renewals, for example.
+async fn leader_error(status: Arc<Status>, needs_entries: bool) -> RpcError {
+    loop {
+        if status.has_lost_leader() {
+            return RpcError::NoLeader;
+        }
+        if needs_entries && status.is_blocked() {
+            return no_entries();
+        }
+        status.leader_problem().await;
+    }
+}
 
 impl RequireLeader {
     /// Wraps the stream if its client requires a leader.
@@ -93,21 +102,13 @@ impl RequireLeader {
         match body {
             Body::Stream(stream) if metadata.requires_leader => {
                 let status = calls.status.clone();
-                let mut next_check = tokio::time::interval(LEADER_CHECK_INTERVAL);
-                next_check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
                 let is_leaderless = status.leader().is_none();
                 let leader = is_leaderless.then(|| -> NextLeader {
                     let status = status.clone();
                     Box::pin(async move { status.next_leader().await })
                 });
-                let needs_entries = rpc == Rpc::Watch;
-                Body::Stream(Box::new(RequireLeader {
-                    needs_entries,
-                    stream,
-                    leader,
-                    status,
-                    next_check,
-                }))
+                let end = Box::pin(leader_error(status, rpc == Rpc::Watch));
+                Body::Stream(Box::new(RequireLeader { stream, leader, end }))
             }
             body => body,
         }
@@ -125,13 +126,9 @@ impl MessageStream for RequireLeader {
             }
             self.leader = None;
         }
-        while self.next_check.poll_tick(context).is_ready() {
-            if self.status.has_lost_leader() {
-                return Poll::Ready(Some(Err(RpcError::NoLeader)));
-            }
-            if self.needs_entries && self.status.is_blocked() {
-                return Poll::Ready(Some(Err(no_entries())));
-            }
+        if let Poll::Ready(error) = self.end.as_mut().poll(context) {
+            self.end = Box::pin(std::future::ready(error.clone()));
+            return Poll::Ready(Some(Err(error)));
         }
         self.stream.poll_messages(context)
     }
@@ -147,12 +144,15 @@ pub(crate) fn check_required_auth(calls: &CallContext) -> Result<(), RpcError> {
 }
 
 /// Refuses a write that exceeds the backend quota, and raises the NOSPACE alarm for this member. On a full disk it
-/// refuses, too, without an alarm.
+/// refuses, too, without an alarm. Delays a write while the database lags far behind the log.
 ///
 /// `charge`: the bytes that the request counts against the quota. It is 0 for a request without a put, which always passes.
 pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), RpcError> {
     if charge == 0 {
         return Ok(());
+    }
+    if is_database_lagging(calls) {
+        Box::pin(wait_for_database(calls)).await;
     }
     calls.database.disk_space().check()?;
     if calls.reader.fits_quota(charge) || !calls.proposer.enforces_quota() {
@@ -160,6 +160,26 @@ pub(crate) async fn check_quota(calls: &CallContext, charge: u64) -> Result<(), 
     }
     calls.proposer.raise_no_space_alarm().await;
     Err(RpcError::NoSpace)
+}
+
+/// Whether the applied changes that the database lacks take much of the memory budget.
+fn is_database_lagging(calls: &CallContext) -> bool {
+    const BYTES_MAX: usize = 128 << 20;
+    calls.reader.pending_bytes() > BYTES_MAX.min(calls.local.memory().limit() / 3)
+}
+
+/// Slows a bulk load down to the speed of the database, before its writes would be refused. A
+/// database that hangs delays nothing, since the other members can go on without it.
+async fn wait_for_database(calls: &CallContext) {
+    const POLL: Duration = Duration::from_millis(5);
+    let limit = calls.config.election_timeout;
+    let deadline = calls.local.now() + limit;
+    while is_database_lagging(calls)
+        && calls.local.now() < deadline
+        && calls.database.storage().is_committing(limit)
+    {
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 /// The user of a call. `None` while authentication is off, and for a client without credentials, whose permissions are

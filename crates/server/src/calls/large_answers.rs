@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::{Reservation, SMALL_BYTES, Use};
-use retcd_state_machine::mvcc::{self, Limits};
+use retcd_state_machine::mvcc::{self, LONG_KEYS, Limits};
 use retcd_state_machine::{ReadError, Reader};
 use tokio::sync::Semaphore;
 
@@ -23,9 +23,16 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The memory of a streamed answer: a few pieces in the connection's buffer.
 const IN_FLIGHT_BYTES: usize = 512 << 10;
 
+/// While the answers in progress take more than this, further large ones are streamed.
+const BUILT_BYTES_MAX: usize = 32 << 20;
+/// Reading and decompressing more values than this takes about a millisecond.
+const LONG_STORED_KEYS: u64 = 64;
+
 /// Threads for long reads, and the limits of all reads.
 pub(crate) struct LargeAnswers {
     permits: Arc<Semaphore>,
+    /// For reads that are long only because they need the disk, which may hang.
+    disk_permits: Arc<Semaphore>,
     local: Arc<LocalMember>,
     failures: Arc<Failures>,
     disk_reads: Arc<DiskReads>,
@@ -46,6 +53,7 @@ impl LargeAnswers {
         };
         LargeAnswers {
             permits: Arc::new(Semaphore::new(processors.max(2))),
+            disk_permits: Arc::new(Semaphore::new(processors.max(4))),
             local,
             failures,
             disk_reads,
@@ -53,23 +61,38 @@ impl LargeAnswers {
         }
     }
 
-    /// Runs `read` on this thread, or on a blocking thread if `is_long` is set.
+    /// Runs `read` on this thread, or on a blocking thread if it visits many `keys`.
     pub(crate) async fn read<F>(
         &self,
         reader: &Reader,
-        is_long: bool,
+        keys: u64,
         read: F,
     ) -> Result<Answer, RpcError>
     where
         F: Fn(&Reader, Limits) -> Result<mvcc::Answer, ReadError> + Send + 'static,
     {
-        let limits = self.limits;
-        self.account(if is_long {
-            let answer = Box::pin(self.spawn_read(reader.clone(), read)).await?;
-            answer.map_err(|error| self.failures.read_error(error))?
-        } else {
-            self.disk_reads.read(move |reader| read(reader, limits)).await?
-        })
+        let limits = self.limits();
+        if keys <= LONG_STORED_KEYS {
+            return self.account(self.disk_reads.read(move |reader| read(reader, limits)).await?);
+        }
+        let answer = match (keys <= LONG_KEYS).then(|| read(self.disk_reads.in_memory(), limits)) {
+            None => Box::pin(self.spawn_read(&self.permits, reader.clone(), read)).await?,
+            Some(Err(ReadError::NeedsDisk)) => {
+                let read = self.spawn_read(&self.disk_permits, reader.clone(), read);
+                let read = Box::pin(tokio::time::timeout(self.disk_reads.timeout(), read));
+                read.await.map_err(|_| RpcError::Timeout)??
+            }
+            Some(answer) => answer,
+        };
+        self.account(answer.map_err(|error| self.failures.read_error(error))?)
+    }
+
+    fn limits(&self) -> Limits {
+        let memory = self.local.memory();
+        if memory.held(Use::Answers) < BUILT_BYTES_MAX.min(memory.largest_request()) {
+            return self.limits;
+        }
+        Limits { whole_bytes: IN_FLIGHT_BYTES, ..self.limits }
     }
 
     /// Like [`read`](Self::read), for a small result.
@@ -80,20 +103,25 @@ impl LargeAnswers {
         read: impl FnOnce(&Reader) -> T + Send + 'static,
     ) -> Result<T, RpcError> {
         if is_long {
-            Box::pin(self.spawn_read(reader.clone(), |reader, _| read(reader))).await
+            Box::pin(self.spawn_read(&self.permits, reader.clone(), |reader, _| read(reader))).await
         } else {
             Ok(read(reader))
         }
     }
 
-    async fn spawn_read<F, T>(&self, reader: Reader, read: F) -> Result<T, RpcError>
+    async fn spawn_read<F, T>(
+        &self,
+        permits: &Arc<Semaphore>,
+        reader: Reader,
+        read: F,
+    ) -> Result<T, RpcError>
     where
         F: FnOnce(&Reader, Limits) -> T + Send + 'static,
         T: Send + 'static,
     {
         // Acquire the permit before spawning, so that a cancelled call leaves the queue.
-        let permit = self.permits.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
-        let limits = self.limits;
+        let permit = permits.clone().acquire_owned().await.map_err(|_| RpcError::Stopped)?;
+        let limits = self.limits();
         let work = tokio::task::spawn_blocking(move || {
             let answer = read(&reader, limits);
             drop(permit);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use retcd_commit_scheduler::{Policy, Scheduler};
 use retcd_peer::Network;
 use retcd_replica::Command;
+use retcd_state_machine::watch::Router;
 use retcd_telemetry::metrics::timeline;
 
 use super::local_member::LocalMember;
@@ -31,6 +32,8 @@ pub(crate) struct Channels {
     /// Expires when the next read round is due.
     pub(super) read_timer: ShortTimer,
     pub(super) mailboxes: Mailboxes,
+    /// Knows which client threads watch a key.
+    pub(crate) router: Arc<Router>,
     pub(super) request_ids: AtomicU64,
 }
 

@@ -71,8 +71,14 @@ impl Clients {
     /// The sums over all watch hubs.
     pub(crate) fn watch_counters(&self) -> watch::Counters {
         let mut sum = watch::Counters::default();
-        for counters in &self.watch_counters {
-            let counters = *counters.lock();
+        for (thread, counters) in self.watch_counters.iter().enumerate() {
+            let mut counters = *counters.lock();
+            // A hub sleeps through the revisions that it does not watch.
+            if let Some(next) = &mut counters.next_revision
+                && counters.slow_watchers == 0
+            {
+                *next = self.channels.router.position(thread).max(*next);
+            }
             sum.streams += counters.streams;
             sum.watchers += counters.watchers;
             sum.slow_watchers += counters.slow_watchers;

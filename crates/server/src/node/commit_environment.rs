@@ -53,8 +53,14 @@ impl CommitEnvironment for ServerEnvironment<Node> {
     }
 
     fn post(&mut self, has_events: bool) {
-        for (mailbox, answers) in self.node.channels.mailboxes.iter().zip(&mut self.answers) {
-            mailbox.post(answers, has_events);
+        let Node { channels, reader, .. } = &self.node;
+        if has_events {
+            for thread in channels.router.route(&reader.in_memory()) {
+                channels.mailboxes[thread].post(&mut self.answers[thread], true);
+            }
+        }
+        for (mailbox, answers) in channels.mailboxes.iter().zip(&mut self.answers) {
+            mailbox.post(answers, false);
         }
     }
 

@@ -29,6 +29,15 @@ impl DiskReads {
         DiskReads { in_memory: reader.in_memory(), reader, failures, permits, timeout }
     }
 
+    /// A reader that fails instead of waiting for the disk.
+    pub(crate) fn in_memory(&self) -> &Reader {
+        &self.in_memory
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Runs a short read at once if its values are in memory, and otherwise again as a disk job.
     ///
     /// # Errors

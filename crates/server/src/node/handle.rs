@@ -11,6 +11,7 @@ use retcd_peer::{Ids, Network};
 use retcd_replica::Replica;
 use retcd_startup::lifeline::Lifeline;
 use retcd_state_machine::Reader;
+use retcd_state_machine::watch::Router;
 use retcd_storage_thread::{StorageHandle, damage};
 use retcd_telemetry::metrics::Metrics;
 use tokio::sync::Notify;
@@ -90,6 +91,7 @@ impl Node {
             network: network.clone(),
             scheduler,
             read_timer: ShortTimer::new(),
+            router: Arc::new(Router::new(mailboxes.len(), reader.revision())),
             mailboxes,
             request_ids: AtomicU64::new(first_request_id()),
         });
@@ -121,6 +123,7 @@ impl Node {
             local: local.clone(),
             membership: membership.clone(),
             replica: replica.clone(),
+            leader_checks: channels.mailboxes.iter().map(|_| Notify::new()).collect(),
             term_began: Notify::new(),
             database_installed: Notify::new(),
         });

@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
+use retcd_api::raftpb::Entry;
 use retcd_config::logging;
-use retcd_consensus::{MissingEntries, Role};
+use retcd_consensus::{EvictedEntries, MissingEntries, Role};
 use retcd_replica::{EarlyElection, Replica};
 use retcd_storage::wal::Excerpt;
 
@@ -157,6 +158,12 @@ impl Leadership {
     pub(crate) fn send_missing(&self, missing: MissingEntries, excerpt: Excerpt) {
         let mut raft = self.replica.raft();
         raft.send_missing(missing, excerpt.before, excerpt.entries);
+        self.react(raft);
+    }
+
+    pub(crate) fn send_evicted(&self, wanted: EvictedEntries, entries: Vec<Entry>) {
+        let mut raft = self.replica.raft();
+        raft.send_evicted(wanted, entries);
         self.react(raft);
     }
 

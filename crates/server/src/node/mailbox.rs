@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, RwLock};
@@ -42,7 +42,7 @@ struct SlotKey {
 #[derive(Default)]
 pub(crate) struct Mailbox {
     state: Mutex<MailboxState>,
-    /// This thread has watchers. Without any, changes of the store do not wake it.
+    /// This thread has watch streams.
     has_watchers: AtomicBool,
     /// The read topics for which this thread's watchers expect a progress notification.
     topics: RwLock<BTreeSet<Topic>>,
@@ -67,11 +67,6 @@ pub(crate) struct Delivery {
 impl Mailbox {
     /// Adds a batch of answers, leaving `answers` empty, and wakes the thread once.
     pub(crate) fn post(&self, answers: &mut Vec<(ReplyTo, Outcome)>, has_events: bool) {
-        // Pairs with `set_has_watchers`: either this sees the watcher, or the watcher sees the new state.
-        let has_events = has_events && {
-            fence(Ordering::SeqCst);
-            self.has_watchers.load(Ordering::SeqCst)
-        };
         if answers.is_empty() && !has_events {
             return;
         }
@@ -122,10 +117,8 @@ impl Mailbox {
         self.has_watchers.load(Ordering::Relaxed)
     }
 
-    /// Sets whether new revisions wake this thread. Call this before reading the start revision of a new watcher.
     pub(crate) fn set_has_watchers(&self, has_watchers: bool) {
-        self.has_watchers.store(has_watchers, Ordering::SeqCst);
-        fence(Ordering::SeqCst);
+        self.has_watchers.store(has_watchers, Ordering::Relaxed);
     }
 
     /// Waits for a batch and hands its answers to the calls of this thread.

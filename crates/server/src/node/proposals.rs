@@ -50,7 +50,7 @@ impl Proposals {
         let bytes = proposal.data.len();
         if self.bytes + bytes >= self.check_at && proposal.waiter.is_some() {
             self.publish(memory);
-            memory.check(bytes)?;
+            memory.check(Use::Proposals, bytes)?;
             self.check_at = self.bytes + bytes + CHECK_BYTES;
         }
         self.bytes += bytes;
@@ -85,7 +85,8 @@ impl Proposals {
         let (count, bytes) = (held.count + work.proposals.len(), held.bytes + self.bytes);
         (self.backlog, self.bytes) = (Backlog { count, bytes, ..held }, 0);
         self.publish(memory);
-        self.check_at = if memory.check(CHECK_BYTES).is_ok() { CHECK_BYTES } else { 0 };
+        self.check_at =
+            if memory.check(Use::Proposals, CHECK_BYTES).is_ok() { CHECK_BYTES } else { 0 };
     }
 
     fn publish(&self, memory: &MemoryBudget) {

@@ -10,6 +10,7 @@ use retcd_replica::Replica;
 use retcd_state_machine::cluster::MemberKind;
 use tokio::sync::Notify;
 
+use super::channels::RUNTIME;
 use super::local_member::LocalMember;
 use super::mailbox::ReplyTo;
 use super::membership::Membership;
@@ -30,6 +31,8 @@ pub(crate) struct Status {
     pub(super) local: Arc<LocalMember>,
     pub(super) membership: Arc<Membership>,
     pub(super) replica: Arc<Replica<ReplyTo>>,
+    /// For each runtime: wakes its streams that require a leader, so that they need no timers.
+    pub(super) leader_checks: Box<[Notify]>,
     /// The first entry of a term was applied.
     pub(super) term_began: Notify,
     /// A database of another member has replaced the state.
@@ -149,6 +152,18 @@ impl Status {
         }
         let since = self.replica.leader_changes().lost_at;
         self.local.now().saturating_sub(since) >= 3 * self.local.settings.election_timeout
+    }
+
+    /// Wakes this thread's streams that require a leader, if they may have to end.
+    pub(crate) fn check_leader(&self) {
+        if self.has_lost_leader() || self.is_blocked() {
+            self.leader_checks[usize::from(RUNTIME.get())].notify_waiters();
+        }
+    }
+
+    /// Waits until a [check](Self::check_leader) on this thread finds a problem.
+    pub(crate) async fn leader_problem(&self) {
+        self.leader_checks[usize::from(RUNTIME.get())].notified().await;
     }
 
     /// Waits for a leader, as long as an election may be in progress.

@@ -144,7 +144,8 @@ pub(crate) async fn deliver_answers(node: Node, runtime: u16) {
             _ = sweep.tick() => {
                 let lacks_space = database.lacks_space_for_entries() && status.is_follower();
                 clients.expire_waiting(lacks_space || status.is_blocked());
-                watch::set_lacks_space(lacks_space);
+                status.check_leader();
+                watch::sweep(lacks_space);
                 if node::mailbox::waiting() > 0 || replica.disk_problem().is_some() {
                     sweep.reset_after(BUSY_SWEEP);
                 }

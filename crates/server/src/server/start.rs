@@ -163,6 +163,7 @@ impl Member {
 
         let settings = commit_loop::Settings {
             catch_up_entries: profile.catch_up_entries,
+            catch_up_bytes: 16 << 20,
             request_timeout: config.request_timeout(),
             sync: retcd_replica::SyncSettings {
                 is_unsynced: config.unsafe_no_fsync,

@@ -102,10 +102,10 @@ pub(super) async fn range(
     }
     let (caller, meters) = admit_read(&services.calls, metadata, read_action(&request)).await?;
     let started = Instant::now();
-    let is_long = services.reader.is_long_range(&request);
+    let keys = services.reader.range_cost(&request);
     let key = (!request.serializable && request.range_end.is_empty()).then(|| request.key.clone());
     let read = move |reader: &Reader, limits| reader.answer_range(&request, limits);
-    let answer = services.large_answers.read(&services.reader, is_long, read).await;
+    let answer = services.large_answers.read(&services.reader, keys, read).await;
     meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
     services.node.local.metrics().range_took(answer.is_ok(), started.elapsed());
     guard::check_auth_revision(&services.calls, caller.as_ref())?;
@@ -137,9 +137,9 @@ pub(super) async fn txn(
             services.node.reads.read_barrier().await?;
         }
         let (caller, meters) = admit_read(&services.calls, metadata, Action::Txn(&request)).await?;
-        let is_long = services.reader.is_long_txn(&request);
+        let keys = services.reader.txn_cost(&request);
         let read = move |reader: &Reader, limits| reader.answer_txn(&request, limits);
-        let answer = services.large_answers.read(&services.reader, is_long, read).await;
+        let answer = services.large_answers.read(&services.reader, keys, read).await;
         meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
         guard::check_auth_revision(&services.calls, caller.as_ref())?;
         return answer;
@@ -173,6 +173,8 @@ const RANGE_RESPONSE: u8 = 1 << 3 | 2;
 pub(super) struct RangeStream {
     services: Arc<Services>,
     state: State,
+    /// The body of the chunk whose head was sent last.
+    body: Bytes,
 }
 
 enum State {
@@ -220,25 +222,25 @@ impl RangeStream {
         check::range_stream(&request).map_err(|rejection| RpcError::from(&rejection))?;
         let authorization = authorize_stream(services.clone(), metadata.clone(), request.clone());
         let state = State::Waiting(request, Box::pin(authorization));
-        Ok(RangeStream { services: services.clone(), state })
+        Ok(RangeStream { services: services.clone(), state, body: Bytes::new() })
     }
 
-    fn frame(&self, chunk: Chunk) -> Bytes {
+    /// Returns the head of a chunk's message. Its body follows without being copied.
+    fn frame(&mut self, chunk: Chunk) -> Bytes {
         let header = if chunk.is_last {
             HeaderKind::Full { revision: chunk.response.revision }
         } else {
             HeaderKind::None
         };
         let header = self.services.encode_header(header);
-        let body = chunk.response.body;
-        let inner = header.len() + body.len();
+        self.body = chunk.response.body.into();
+        let inner = header.len() + self.body.len();
         let outer = 1 + encoded_len_varint(inner as u64) + inner;
-        let mut frame = Vec::with_capacity(FRAME_PREFIX_BYTES + outer);
+        let mut frame = Vec::with_capacity(FRAME_PREFIX_BYTES + outer - self.body.len());
         frame.extend_from_slice(&frame_prefix(outer));
         frame.push(RANGE_RESPONSE);
         encode_varint(inner as u64, &mut frame);
         frame.extend_from_slice(&header);
-        frame.extend_from_slice(&body);
         frame.into()
     }
 }
@@ -248,6 +250,9 @@ impl MessageStream for RangeStream {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
+        if !self.body.is_empty() {
+            return Poll::Ready(Some(Ok(std::mem::take(&mut self.body))));
+        }
         loop {
             match &mut self.state {
                 State::Waiting(request, authorization) => {

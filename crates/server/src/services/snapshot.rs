@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use aws_lc_rs::digest;
 use bytes::{Bytes, BytesMut};
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
@@ -15,7 +16,6 @@ use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_peer::Chunks;
 use retcd_state_machine::auth::Action;
 use retcd_storage_thread::{Destination, Export};
-use sha2::{Digest, Sha256};
 
 use super::Services;
 use crate::calls::{decode, guard};
@@ -99,7 +99,7 @@ struct Sending {
     buffer: BytesMut,
     /// The bytes of the file that are not in any message yet.
     bytes_left: u64,
-    hash: Sha256,
+    hash: digest::Context,
     header: pb::ResponseHeader,
     version: String,
     bytes: u64,
@@ -114,7 +114,7 @@ impl Sending {
             chunks,
             buffer: BytesMut::new(),
             bytes_left: bytes,
-            hash: Sha256::new(),
+            hash: digest::Context::new(&digest::SHA256),
             header,
             version: storage_version,
             bytes,
@@ -125,7 +125,8 @@ impl Sending {
     /// The next messages. The digest follows the last blob.
     fn poll_messages(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, RpcError>> {
         loop {
-            let mut frames = BytesMut::new();
+            // The other fields of a message take far less than a sixteenth.
+            let mut frames = BytesMut::with_capacity(self.buffer.len() / 16 * 17);
             while self.buffer.len() >= BLOB_BYTES || self.has_end() {
                 let len = self.buffer.len().min(BLOB_BYTES);
                 let blob = self.buffer.split_to(len).freeze();
@@ -133,8 +134,8 @@ impl Sending {
                 self.bytes_left -= len as u64;
                 self.push(blob, &mut frames);
                 if self.bytes_left == 0 {
-                    let digest = std::mem::take(&mut self.hash).finalize();
-                    self.push(Bytes::copy_from_slice(&digest), &mut frames);
+                    let digest = self.hash.clone().finish();
+                    self.push(Bytes::copy_from_slice(digest.as_ref()), &mut frames);
                     let took = self.started.elapsed();
                     tracing::info!(
                         total_bytes = self.bytes,
@@ -185,6 +186,7 @@ mod tests {
     use retcd_http_server::grpc::MessageReader;
     use retcd_peer::{ChunkSender, chunks};
     use retcd_state_machine::DurableState;
+    use sha2::{Digest, Sha256};
 
     use super::*;
 

@@ -28,6 +28,8 @@ pub(super) async fn decode(
         let body = retcd_values::decode(&request).encode_to_vec();
         Ok(mvcc::Answer { revision: reader.revision(), body, rest: None })
     };
-    Ok(meters
-        .counted(&services.calls, services.large_answers.read(&services.reader, true, work).await?))
+    Ok(meters.counted(
+        &services.calls,
+        services.large_answers.read(&services.reader, u64::MAX, work).await?,
+    ))
 }

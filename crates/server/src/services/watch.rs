@@ -1,7 +1,7 @@
 //! The watch service: streams on the client's thread, served by the watch hub of that thread.
 //!
 //! Each client thread has one [`LocalHub`]: a [`Hub`] without I/O and the wakers of its streams. It is not shared, so
-//! it needs no lock. The commit loop only notifies it of new revisions through the mailbox; the hub then reads the
+//! it needs no lock. The commit loop only notifies it of watched changes through the mailbox; the hub then reads the
 //! events from the store's history. The output of a stream is buffered in the hub until the connection can send it.
 //! When the buffer is full, the hub stops delivering to this stream, and [`run_hub`] lets it catch up later.
 
@@ -35,9 +35,7 @@ const STREAM_BUFFER_BYTES: usize = 1 << 20;
 /// Limit of the output that is taken from the hub at once.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// Records that the hub reads in one slice, between other work of the thread.
-const CATCH_UP_BUDGET: usize = 1000;
-/// How often a hub with streams checks for a new limit table, against which it must recount its watches.
-const LIMITS_POLL: Duration = Duration::from_secs(1);
+const CATCH_UP_BUDGET: usize = 2000;
 
 thread_local! {
     static HUB: RefCell<Option<Box<LocalHub>>> = const { RefCell::new(None) };
@@ -60,7 +58,7 @@ pub(crate) struct LocalHub {
     held_bytes: usize,
     /// The member is stopping: every stream ends at its next poll.
     is_stopping: bool,
-    /// See [`set_lacks_space`].
+    /// See [`sweep`].
     lacks_space: bool,
     progress_interval: Duration,
 }
@@ -91,7 +89,8 @@ impl LocalHub {
             hub_buffer_bytes: services.node.local.memory().largest_request()
                 / services.node.channels.mailboxes().len(),
         };
-        let hub = Hub::new(config, store.current_revision());
+        let hub = Hub::new(config, store.current_revision())
+            .routed_by(services.node.channels.router.clone(), runtime);
         let hub = LocalHub {
             hub,
             store,
@@ -118,9 +117,7 @@ impl LocalHub {
     fn open_stream(&mut self) -> StreamId {
         self.streams += 1;
         if self.streams == 1 {
-            // From now on the commit loop notifies this hub. Earlier revisions are read now.
             self.store.node.channels.mailboxes()[usize::from(self.runtime)].set_has_watchers(true);
-            self.advance();
         }
         // Up to 10% more, so that streams that were opened together do not all send progress at once.
         let jitter = self.progress_interval / 10 * (u32::from(random_byte()) % 101) / 100;
@@ -223,6 +220,9 @@ impl LocalHub {
         self.advance();
         let result = self.hub.notify_progress(self.store.node.local.now(), &self.store);
         self.store.or_fail(result);
+        if self.hub.is_behind() {
+            self.work.notify_one();
+        }
         self.wake_ready();
     }
 
@@ -279,11 +279,15 @@ pub(crate) fn end_streams() {
     });
 }
 
+/// Periodic work: publishes the counters, and recounts the watches for a new limit table.
+///
 /// Ends this thread's streams while this follower drops entries because its disk is full. An etcd
 /// member exits then, so all its watches move, not only those that require a leader.
-pub(crate) fn set_lacks_space(lacks_space: bool) {
+pub(crate) fn sweep(lacks_space: bool) {
     HUB.with_borrow_mut(|local| {
         let Some(local) = local else { return };
+        local.counts.update(&local.store.reader, &local.hub);
+        local.publish_counters();
         local.lacks_space = lacks_space;
         if lacks_space {
             local.wake_all();
@@ -296,9 +300,8 @@ pub(crate) async fn run_hub() {
     let work = LocalHub::with(|local| local.work.clone());
     loop {
         let next_progress = LocalHub::with(|local| {
-            local.counts.update(&local.store.reader, &local.hub);
             let due = local.hub.next_progress();
-            due.map(|due| due.saturating_sub(local.store.node.local.now()).min(LIMITS_POLL))
+            due.map(|due| due.saturating_sub(local.store.node.local.now()))
         });
         tokio::select! {
             () = work.notified() => {}
@@ -526,7 +529,7 @@ impl MessageStream for Stream {
                 let id = self.in_hub.0;
                 let author =
                     if self.services.reader.has_limits() { local.counts.author(id) } else { &[] };
-                let admitted = self.throttle.poll_take(
+                let admitted = self.throttle.poll_admit(
                     context,
                     &self.services,
                     (&local.hub, id),
@@ -535,6 +538,7 @@ impl MessageStream for Stream {
                 );
                 let bytes = if let Poll::Ready(bytes) = admitted { bytes } else { 0 };
                 if let Some(output) = local.take_output(id, bytes) {
+                    self.throttle.count_sent(output.as_ref().map_or(0, Bytes::len));
                     return Poll::Ready(Some(output));
                 }
                 // Taking output has freed the buffer: read requests that were held back while it was full.

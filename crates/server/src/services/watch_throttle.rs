@@ -29,8 +29,8 @@ struct Outline {
 }
 
 impl WatchThrottle {
-    /// How many bytes of the output the caller has to send now, at most `bytes_max`. Pending while all of it has to wait.
-    pub(super) fn poll_take(
+    /// How many bytes of the output the caller may send now, at most `bytes_max`. Pending while all of it has to wait.
+    pub(super) fn poll_admit(
         &mut self,
         context: &mut Context<'_>,
         services: &Services,
@@ -38,16 +38,20 @@ impl WatchThrottle {
         author: &[u8],
         bytes_max: usize,
     ) -> Poll<usize> {
-        let output = hub.output(stream);
+        let len = hub.output_len(stream);
+        let peek = |start, bytes| hub.peek_output(stream, start..start + bytes);
         if !(services.reader.has_limits() && services.reader.limits().has_throughput()) {
-            self.admitted_bytes = output.len();
+            self.admitted_bytes = len;
         }
-        while self.admitted_bytes < bytes_max
-            && let Some(([_, length @ ..], rest)) =
-                output[self.admitted_bytes..].split_first_chunk::<FRAME_PREFIX_BYTES>()
+        while self.admitted_bytes < bytes_max.min(len)
+            && let Some([_, length @ ..]) =
+                peek(self.admitted_bytes, FRAME_PREFIX_BYTES).first_chunk::<FRAME_PREFIX_BYTES>()
         {
-            let message = &rest[..u32::from_be_bytes(*length) as usize];
-            if let Some(key) = metered_key(hub, stream, message)
+            let message = peek(
+                self.admitted_bytes + FRAME_PREFIX_BYTES,
+                u32::from_be_bytes(*length) as usize,
+            );
+            if let Some(key) = metered_key(hub, stream, &message)
                 && self
                     .throttle
                     .poll_send(context, &services.calls, (author, &key), message.len())
@@ -58,8 +62,11 @@ impl WatchThrottle {
             self.admitted_bytes += FRAME_PREFIX_BYTES + message.len();
         }
         let bytes = self.admitted_bytes.min(bytes_max);
+        if bytes == 0 && len > 0 { Poll::Pending } else { Poll::Ready(bytes) }
+    }
+
+    pub(super) fn count_sent(&mut self, bytes: usize) {
         self.admitted_bytes -= bytes;
-        if bytes == 0 && !output.is_empty() { Poll::Pending } else { Poll::Ready(bytes) }
     }
 }
 

@@ -44,6 +44,26 @@ pub enum Action<'a> {
 }
 
 impl Action<'_> {
+    /// Whether the check may depend on the keys of a lease.
+    pub(crate) fn concerns_leases(&self) -> bool {
+        match self {
+            Action::Put(put) => put.lease != 0,
+            Action::Txn(txn) => {
+                txn.success.iter().chain(&txn.failure).any(|op| match &op.request {
+                    Some(Request::RequestPut(put)) => put.lease != 0,
+                    Some(Request::RequestTxn(nested)) => Action::Txn(nested).concerns_leases(),
+                    Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => false,
+                })
+            }
+            Action::ChangeLease(_) | Action::ReadLease(_) | Action::ReadAllLeases => true,
+            Action::Read { .. }
+            | Action::DeleteRange(_)
+            | Action::ReadUser(_)
+            | Action::ReadRole(_)
+            | Action::Administer => false,
+        }
+    }
+
     /// Whether a write names a range whose end is not after its key.
     pub fn has_empty_range(&self) -> bool {
         let is_empty = |key: &[u8], end: &[u8]| KeyRange::new(key, end).is_empty();
@@ -97,11 +117,12 @@ impl<'a> From<Option<&'a pb::RequestHeader>> for Caller<'a> {
 
 impl Auth {
     /// Checks whether `caller` may do an action. Every caller may while authentication is off.
+    /// `lessor` is required if the action [concerns leases](Action::concerns_leases).
     pub(crate) fn check(
         &self,
         caller: Caller<'_>,
         action: Action<'_>,
-        lessor: &Lessor,
+        lessor: Option<&Lessor>,
         empty_ranges: EmptyRanges,
     ) -> Result<(), Rejection> {
         if !self.is_enabled() {
@@ -134,7 +155,7 @@ impl Auth {
 struct Check<'a> {
     auth: &'a Auth,
     caller: Caller<'a>,
-    lessor: &'a Lessor,
+    lessor: Option<&'a Lessor>,
     empty_ranges: EmptyRanges,
 }
 
@@ -148,7 +169,7 @@ impl Check<'_> {
         if given < current {
             return Err(Rejection::OldAuthRevision { given, current });
         }
-        self.auth.users.get(self.caller.user).ok_or(Rejection::PermissionDenied)
+        self.auth.users.get(self.caller.user).map(AsRef::as_ref).ok_or(Rejection::PermissionDenied)
     }
 
     fn keys(&self, access: Access, range: KeyRange<'_>) -> Result<(), Rejection> {
@@ -197,18 +218,27 @@ impl Check<'_> {
 
     /// Checks the permission for all keys of a lease. A lease without keys, or that does not exist, is permitted.
     fn lease(&self, access: Access, id: i64) -> Result<(), Rejection> {
-        let Some(mut keys) = self.lessor.keys(id) else { return Ok(()) };
-        if self.admin().is_ok() {
+        if id == 0 || self.admin().is_ok() {
             return Ok(());
         }
-        keys.try_for_each(|key| self.keys(access, KeyRange::new(key, b"")))
+        // One check covers all keys up to the end of the permitted range.
+        let mut from = Some(&[][..]);
+        while let Some(key) = from.and_then(|from| self.lessor().next_key(id, from)) {
+            let range = self.user()?.permissions.range_of(access, key);
+            from = range.ok_or(Rejection::PermissionDenied)?.end.as_deref();
+        }
+        Ok(())
+    }
+
+    fn lessor(&self) -> &Lessor {
+        self.lessor.expect("the caller locks the lessor for an action that concerns leases")
     }
 
     fn all_leases(&self) -> Result<(), Rejection> {
         if self.admin().is_ok() {
             return Ok(());
         }
-        self.lessor.leases().into_iter().try_for_each(|id| self.lease(Access::Read, id))
+        self.lessor().leases().into_iter().try_for_each(|id| self.lease(Access::Read, id))
     }
 
     fn holds(&self, role: &str) -> bool {

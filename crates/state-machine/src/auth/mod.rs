@@ -59,8 +59,9 @@ pub(crate) struct Auth {
     revision: u64,
     /// Whether the revision is in the backend, or queued for it.
     is_revision_stored: bool,
-    users: BTreeMap<String, User>,
-    roles: BTreeMap<String, authpb::Role>,
+    /// Each change copies these maps for the readers, but not the users and roles in them.
+    users: BTreeMap<Arc<str>, Arc<User>>,
+    roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
 }
 
 #[derive(Debug, Clone)]
@@ -103,7 +104,8 @@ impl Auth {
         use prost::Message;
 
         let name = || {
-            String::from_utf8(key.to_vec())
+            str::from_utf8(key)
+                .map(Arc::from)
                 .map_err(|error| Failure::because("the name of a stored user or role", error))
         };
         match bucket {
@@ -118,12 +120,13 @@ impl Auth {
             Bucket::AuthUsers => {
                 let stored = authpb::User::decode(value)
                     .map_err(|error| Failure::because("a stored user", error))?;
-                self.users.insert(name()?, User { stored, permissions: Permissions::default() });
+                self.users
+                    .insert(name()?, User { stored, permissions: Permissions::default() }.into());
             }
             Bucket::AuthRoles => {
                 let role = authpb::Role::decode(value)
                     .map_err(|error| Failure::because("a stored role", error))?;
-                self.roles.insert(name()?, role);
+                self.roles.insert(name()?, role.into());
             }
             _ => {}
         }
@@ -183,9 +186,9 @@ impl Auth {
     /// Recomputes the merged permissions of the affected users.
     fn merge_permissions(&mut self, is_affected: impl Fn(&User) -> bool) {
         let Auth { users, roles, .. } = self;
-        for user in users.values_mut().filter(|user| is_affected(user)) {
+        for user in users.values_mut().filter(|user| is_affected(user)).map(Arc::make_mut) {
             // A role that does not exist permits nothing; the role root needs no permissions.
-            let roles = user.stored.roles.iter().filter_map(|role| roles.get(role));
+            let roles = user.stored.roles.iter().filter_map(|role| roles.get(role.as_str()));
             user.permissions = Permissions::merge(roles.flat_map(|role| &role.key_permission));
         }
     }

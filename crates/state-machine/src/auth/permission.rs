@@ -57,6 +57,14 @@ impl Permissions {
         }
     }
 
+    /// The permitted range that contains a key.
+    pub(super) fn range_of(&self, access: Access, key: &[u8]) -> Option<&Range> {
+        match access {
+            Access::Read => self.read.find(key),
+            Access::Write => self.write.find(key),
+        }
+    }
+
     /// Whether every key of the range is covered. An empty range is checked as its first key.
     pub(crate) fn cover(&self, access: Access, range: KeyRange<'_>) -> bool {
         match access {
@@ -113,12 +121,13 @@ impl Ranges {
         Ranges(merged)
     }
 
+    fn find(&self, key: &[u8]) -> Option<&Range> {
+        let after = self.0.partition_point(|range| &*range.start <= key);
+        self.0[..after].last().filter(|range| range.contains(key))
+    }
+
     fn cover(&self, wanted: KeyRange<'_>) -> bool {
-        let after = self.0.partition_point(|range| &*range.start <= wanted.start);
-        let Some(range) = after.checked_sub(1).map(|before| &self.0[before]) else { return false };
-        if !range.contains(wanted.start) {
-            return false;
-        }
+        let Some(range) = self.find(wanted.start) else { return false };
         match (wanted.end, range.end.as_deref()) {
             (_, None) | (End::Single, _) => true,
             (End::Open, Some(_)) => false,

@@ -104,7 +104,7 @@ impl Applier<'_, '_> {
     /// under the same lock, so that no reader sees one without the other.
     fn revoke_tokens(&self, changes: Changes, is_revoked: impl Fn(&str) -> bool) -> Changes {
         if changes.is_ok() {
-            let mut tokens = self.shared.tokens.lock();
+            let mut tokens = self.shared.tokens.write();
             tokens.retain(|user| !is_revoked(user));
             self.shared.publish(self.store);
         }
@@ -129,7 +129,7 @@ impl Applier<'_, '_> {
         if !login.simple_token.is_empty() {
             // As etcd does, since a token must be the same on members of both kinds.
             token = format!("{}.{}", login.simple_token, index - 1);
-            self.shared.tokens.lock().assign(&login.name, token.clone(), self.now);
+            self.shared.tokens.write().assign(&login.name, token.clone(), self.now);
         }
         Ok(self.answer(&pb::AuthenticateResponse { header: None, token }))
     }

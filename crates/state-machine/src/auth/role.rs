@@ -1,5 +1,7 @@
 //! Roles: a name, and permissions on ranges of keys.
 
+use std::sync::Arc;
+
 use prost::Message;
 use retcd_api::authpb::{self, permission::Type};
 use retcd_api::etcdserverpb as pb;
@@ -12,7 +14,10 @@ use crate::schema::{Bucket, KEY_BYTES_MAX};
 
 impl Auth {
     pub(super) fn role(&self, name: &str) -> Result<&authpb::Role, Rejection> {
-        self.roles.get(name).ok_or_else(|| Rejection::RoleNotFound(name.to_owned()))
+        self.roles
+            .get(name)
+            .map(Arc::as_ref)
+            .ok_or_else(|| Rejection::RoleNotFound(name.to_owned()))
     }
 
     /// The permissions of a role, sorted by key. The role root has one for all keys, whatever was granted to it.
@@ -44,7 +49,7 @@ impl Auth {
         }
         let role = authpb::Role { name: name.to_owned().into(), key_permission: Vec::new() };
         let change = stored_role(name, Some(&role));
-        self.roles.insert(name.to_owned(), role);
+        self.roles.insert(name.into(), role.into());
         Ok(self.with_revision([change]))
     }
 
@@ -73,7 +78,11 @@ impl Auth {
             return Err(Rejection::InvalidAuthManagement);
         }
         self.role(&request.name)?;
-        let role = self.roles.get_mut(&request.name).expect("it was found above");
+        let role = self
+            .roles
+            .get_mut(request.name.as_str())
+            .map(Arc::make_mut)
+            .expect("it was found above");
         let permissions = &mut role.key_permission;
         if rules_level >= 1 {
             permissions
@@ -98,7 +107,11 @@ impl Auth {
         request: &pb::AuthRoleRevokePermissionRequest,
     ) -> Changes {
         self.role(&request.role)?;
-        let role = self.roles.get_mut(&request.role).expect("it was found above");
+        let role = self
+            .roles
+            .get_mut(request.role.as_str())
+            .map(Arc::make_mut)
+            .expect("it was found above");
         let before = role.key_permission.len();
         role.key_permission
             .retain(|held| held.key != request.key || held.range_end != request.range_end);
@@ -110,12 +123,12 @@ impl Auth {
 
     fn permissions_changed(&mut self, role: &str) -> Vec<Change> {
         self.merge_permissions(|user| user.has_role(role));
-        let change = stored_role(role, self.roles.get(role));
+        let change = stored_role(role, self.role(role).ok());
         self.with_revision([change])
     }
 
     pub(super) fn role_names(&self) -> Vec<String> {
-        self.roles.keys().cloned().collect()
+        self.roles.keys().map(ToString::to_string).collect()
     }
 }
 

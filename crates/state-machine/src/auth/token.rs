@@ -5,6 +5,7 @@
 //! use of a token starts it again there. Tokens are not stored on disk.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Minimum time between two searches for expired tokens.
@@ -20,7 +21,8 @@ pub(crate) struct Tokens {
 #[derive(Debug)]
 struct Token {
     user: String,
-    expires_at: Duration,
+    /// Atomic, so that calls can use a token at the same time.
+    expires_at_ms: AtomicU64,
 }
 
 impl Tokens {
@@ -32,20 +34,19 @@ impl Tokens {
     pub(crate) fn assign(&mut self, user: &str, token: String, now: Duration) {
         if now >= self.sweep_due {
             self.sweep_due = now + SWEEP_INTERVAL;
-            self.by_token.retain(|_, token| token.expires_at > now);
+            self.by_token.retain(|_, token| *token.expires_at_ms.get_mut() > millis(now));
         }
-        let expires_at = now.saturating_add(self.ttl);
-        self.by_token.insert(token, Token { user: user.to_owned(), expires_at });
+        let expires_at_ms = millis(now.saturating_add(self.ttl)).into();
+        self.by_token.insert(token, Token { user: user.to_owned(), expires_at_ms });
     }
 
     /// The user of a token, whose lifetime starts again.
-    pub(crate) fn user(&mut self, token: &str, now: Duration) -> Option<String> {
-        let found = self.by_token.get_mut(token)?;
-        if found.expires_at <= now {
-            self.by_token.remove(token);
+    pub(crate) fn user(&self, token: &str, now: Duration) -> Option<String> {
+        let found = self.by_token.get(token)?;
+        if found.expires_at_ms.load(Ordering::Relaxed) <= millis(now) {
             return None;
         }
-        found.expires_at = now.saturating_add(self.ttl);
+        found.expires_at_ms.fetch_max(millis(now.saturating_add(self.ttl)), Ordering::Relaxed);
         Some(found.user.clone())
     }
 
@@ -53,6 +54,10 @@ impl Tokens {
     pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         self.by_token.retain(|_, token| keep(&token.user));
     }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

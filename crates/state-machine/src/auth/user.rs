@@ -1,5 +1,7 @@
 //! Users: a name, the hash of a password, and roles.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -17,7 +19,10 @@ use crate::schema::{Bucket, KEY_BYTES_MAX};
 
 impl Auth {
     pub(super) fn user(&self, name: &str) -> Result<&User, Rejection> {
-        self.users.get(name).ok_or_else(|| Rejection::UserNotFound(name.to_owned()))
+        self.users
+            .get(name)
+            .map(Arc::as_ref)
+            .ok_or_else(|| Rejection::UserNotFound(name.to_owned()))
     }
 
     /// The hash that a password is compared with.
@@ -51,7 +56,7 @@ impl Auth {
         if request.name.len() > KEY_BYTES_MAX {
             return Err(Rejection::NameTooLong);
         }
-        if self.users.contains_key(&request.name) {
+        if self.users.contains_key(request.name.as_str()) {
             return Err(Rejection::UserExists(request.name.clone()));
         }
         let options = request.options.unwrap_or_default();
@@ -63,8 +68,10 @@ impl Auth {
         let name = request.name.clone().into();
         let stored = authpb::User { name, password, roles: Vec::new(), options: Some(options) };
         let change = stored_user(&request.name, Some(&stored));
-        self.users
-            .insert(request.name.clone(), User { stored, permissions: Permissions::default() });
+        self.users.insert(
+            request.name.as_str().into(),
+            User { stored, permissions: Permissions::default() }.into(),
+        );
         Ok(self.with_revision([change]))
     }
 
@@ -82,7 +89,7 @@ impl Auth {
         &mut self,
         request: &pb::AuthUserChangePasswordRequest,
     ) -> Changes {
-        let user = self.users.get_mut(&request.name);
+        let user = self.users.get_mut(request.name.as_str()).map(Arc::make_mut);
         let user = user.ok_or_else(|| Rejection::UserNotFound(request.name.clone()))?;
         user.stored.password = if has_no_password(&user.stored) {
             Bytes::new()
@@ -99,7 +106,7 @@ impl Auth {
         if role != ROOT {
             self.role(role)?;
         }
-        let user = self.users.get_mut(name).expect("it was found above");
+        let user = self.users.get_mut(name).map(Arc::make_mut).expect("it was found above");
         if user.has_role(role) {
             return Ok(Vec::new());
         }
@@ -118,7 +125,7 @@ impl Auth {
         if !self.user(name)?.has_role(role) {
             return Err(Rejection::RoleNotGranted);
         }
-        let user = self.users.get_mut(name).expect("it was found above");
+        let user = self.users.get_mut(name).map(Arc::make_mut).expect("it was found above");
         user.stored.roles.retain(|held| held != role);
         Ok(self.roles_changed(name))
     }
@@ -134,14 +141,14 @@ impl Auth {
         let mut changes = Vec::new();
         let holders = self.users.iter_mut().filter(|(_, user)| user.has_role(role));
         for (name, user) in holders {
-            user.stored.roles.retain(|held| held != role);
+            Arc::make_mut(user).stored.roles.retain(|held| held != role);
             changes.push(stored_user(name, Some(&user.stored)));
         }
         changes
     }
 
     pub(super) fn user_names(&self) -> Vec<String> {
-        self.users.keys().cloned().collect()
+        self.users.keys().map(ToString::to_string).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Lessor: grants, renews and revokes leases, and finds those that have expired.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 use retcd_api::{etcdserverpb::LeaseCheckpoint, leasepb};
@@ -227,6 +228,12 @@ impl Lessor {
     /// The number of attached keys; 0 when there is no such lease.
     pub fn key_count(&self, id: i64) -> usize {
         self.leases.get(&id).map_or(0, |entry| entry.keys.len())
+    }
+
+    /// The first attached key that is not below `from`.
+    pub(crate) fn next_key(&self, id: i64, from: &[u8]) -> Option<&[u8]> {
+        let keys = &self.leases.get(&id)?.keys;
+        keys.range::<[u8], _>((Bound::Included(from), Bound::Unbounded)).next().map(|key| &**key)
     }
 
     /// The attached keys, ascending. `None` when there is no such lease.

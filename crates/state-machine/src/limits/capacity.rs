@@ -152,11 +152,11 @@ fn freed(store: &Store, prefix: &[u8], deletes: &[&DeleteRangeRequest]) -> BTree
     let mut freed = BTreeMap::new();
     let ranges = deletes.iter().map(|delete| KeyRange::new(&delete.key, &delete.range_end));
     for (from, to) in ranges.filter(|range| !range.is_empty()).map(bounds) {
-        let _ = store.index.for_each_range(from, to, |key, entry| {
-            if entry.is_live() && key.starts_with(prefix) {
-                freed.insert(key.to_vec(), entry.newest.put_bytes().cast_signed());
+        store.index.for_each_live(from, to, |key, entry| {
+            let key = key.to_vec();
+            if key.starts_with(prefix) {
+                freed.insert(key, entry.newest.put_bytes().cast_signed());
             }
-            ControlFlow::Continue(())
         });
     }
     freed

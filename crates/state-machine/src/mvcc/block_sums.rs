@@ -17,6 +17,7 @@
 //!   them, mostly with [runs](super::runs) whose sums follow later.
 
 use super::Revision;
+use super::crc::Sum;
 use super::hash::StoredRecord;
 
 /// The largest block. A smaller one takes more memory, a larger one more time when one of its records is dropped.
@@ -204,63 +205,12 @@ impl RunningSum {
     }
 
     pub(crate) fn sum(&self) -> Sum {
-        Sum { crc: self.crc, shift: shift(self.bytes) }
+        Sum::new(self.crc, self.bytes)
     }
-}
-
-/// The CRC-32C of some bytes, and what appending them does to the CRC of the bytes before.
-///
-/// Appending `n` bytes multiplies a CRC by x^8n, modulo the polynomial. The factor is kept, since `crc32c_combine` computes it
-/// in each call, and every compaction joins the sums of all blocks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sum {
-    crc: u32,
-    shift: u32,
-}
-
-impl Sum {
-    /// The CRC of bytes with the CRC `before`, followed by these.
-    pub(crate) fn append_to(self, before: u32) -> u32 {
-        multiply(before, self.shift) ^ self.crc
-    }
-
-    fn then(self, next: Sum) -> Sum {
-        Sum { crc: next.append_to(self.crc), shift: multiply(self.shift, next.shift) }
-    }
-}
-
-/// The polynomial of CRC-32C. As in every number here, the highest bit belongs to x^0.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
-
-/// The factor that stands for so many bytes behind a CRC: x^8n.
-fn shift(mut bytes: u64) -> u32 {
-    let mut product = 1 << 31;
-    let mut factor = 1 << (31 - 8);
-    while bytes > 0 {
-        if bytes & 1 == 1 {
-            product = multiply(product, factor);
-        }
-        factor = multiply(factor, factor);
-        bytes >>= 1;
-    }
-    product
-}
-
-/// Multiplies two polynomials modulo the CRC's.
-fn multiply(a: u32, mut b: u32) -> u32 {
-    let mut product = 0;
-    for bit in (0..32).rev() {
-        // Masks instead of branches, which would be mispredicted half of the time.
-        product ^= b & ((a >> bit) & 1).wrapping_neg();
-        b = (b >> 1) ^ (POLYNOMIAL & (b & 1).wrapping_neg());
-    }
-    product
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
     use crate::mvcc::index::Version;
     use crate::mvcc::runs::Runs;
@@ -272,22 +222,6 @@ mod tests {
 
     fn crc(records: &[StoredRecord]) -> u32 {
         records.iter().fold(7, |crc, record| record.append_to(crc))
-    }
-
-    proptest! {
-        #[test]
-        fn sums_join_as_their_bytes(
-            parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..5),
-        ) {
-            let mut joined = Sum { crc: 0, shift: shift(0) };
-            for part in &parts {
-                joined = joined.then(Sum { crc: crc32c::crc32c(part), shift: shift(part.len() as u64) });
-            }
-            let bytes = parts.concat();
-            prop_assert_eq!(joined, Sum { crc: crc32c::crc32c(&bytes), shift: shift(bytes.len() as u64) });
-            let before = crc32c::crc32c(b"key");
-            prop_assert_eq!(joined.append_to(before), crc32c::crc32c_append(before, &bytes));
-        }
     }
 
     #[test]

@@ -8,7 +8,9 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use super::crc::Sum;
 use super::index::{Index, Version};
+use super::record_crcs::{RecordCrcs, SummedRecord};
 use super::scan::{Projection, Scan};
 use super::{KeyRange, Record, RecordKey, Revision, encoded_key};
 use crate::backend::{Backend, Failure};
@@ -34,6 +36,7 @@ pub struct HashKv {
 #[derive(Debug, Default)]
 pub(crate) struct Hashes {
     stored: VecDeque<HashKv>,
+    crcs: RecordCrcs,
 }
 
 impl Hashes {
@@ -68,7 +71,7 @@ impl StoredRecord {
     }
 
     pub(crate) fn record_key(&self) -> RecordKey {
-        RecordKey::new(self.version.revision(), self.version.is_tombstone())
+        self.version.record_key()
     }
 
     /// The CRC of bytes with the CRC `before`, followed by this record.
@@ -157,7 +160,7 @@ impl Hasher {
     }
 
     /// Adds the next record. The index must hold every version that a read at or above the compaction finds.
-    fn add(&mut self, record: &StoredRecord, index: &Index) {
+    fn add(&mut self, record: &SummedRecord, index: &Index) {
         let version = record.version;
         if version.main == self.compacted && version.is_tombstone() {
             return;
@@ -165,7 +168,8 @@ impl Hasher {
         if version.main <= self.compacted && !is_found(index, record, self.found_at) {
             return;
         }
-        self.crc = record.append_to(self.crc);
+        let crc = crc32c::crc32c_append(self.crc, version.record_key().as_bytes());
+        self.crc = Sum::new(record.crc, record.len as u64).append_to(crc);
     }
 
     fn finish(self, current_revision: i64, has_keys: bool) -> HashKv {
@@ -180,9 +184,9 @@ impl Hasher {
 }
 
 /// Whether a read at main revision `at` finds this record. A tombstone is never found.
-fn is_found(index: &Index, record: &StoredRecord, at: i64) -> bool {
+fn is_found(index: &Index, record: &SummedRecord, at: i64) -> bool {
     !record.version.is_tombstone()
-        && index.get(record.key()).is_some_and(|entry| entry.at(at) == Some(record.version))
+        && index.get(&record.key).is_some_and(|entry| entry.at(at) == Some(record.version))
 }
 
 /// Records that are hashed under one lock, while the writer may wait.
@@ -214,25 +218,19 @@ impl Shared {
         let revision = if requested == 0 { current } else { requested };
         let has_keys = self.has_key_at(revision);
         let mut hasher = Hasher::new(compacted, revision, level == 0 && !has_keys);
-        let mut next = Revision::default();
-        loop {
-            let (records, is_end) = stored_records(&*backend, next, revision.min(flushed), SLICE)?;
-            self.add(&mut hasher, &records);
-            if is_end {
-                break;
-            }
-            if let Some(last) = records.last() {
-                next = last.version.next();
-            }
-        }
+        let mut crcs = std::mem::take(&mut self.hashes.lock().crcs);
+        crcs.scan(&*backend, revision.min(flushed), |records| self.add(&mut hasher, records))?;
+        self.hashes.lock().crcs = crcs;
         self.add_unflushed(&mut hasher, flushed + 1, revision);
         Ok(hasher.finish(current, has_keys))
     }
 
-    fn add(&self, hasher: &mut Hasher, records: &[StoredRecord]) {
-        let store = self.store.read();
-        for record in records {
-            hasher.add(record, &store.index);
+    fn add(&self, hasher: &mut Hasher, records: &[SummedRecord]) {
+        for slice in records.chunks(SLICE) {
+            let store = self.store.read();
+            for record in slice {
+                hasher.add(record, &store.index);
+            }
         }
     }
 
@@ -242,11 +240,9 @@ impl Shared {
             let records: Vec<_> = {
                 let store = self.store.read();
                 let records = store.tail.since(next).take(SLICE);
-                records
-                    .filter(|record| record.revision.main <= to)
-                    .map(StoredRecord::from)
-                    .collect()
+                records.filter(|record| record.revision.main <= to).cloned().collect()
             };
+            let records: Vec<_> = records.iter().map(SummedRecord::from).collect();
             let Some(last) = records.last() else { return };
             next = last.version.next();
             self.add(hasher, &records);
@@ -262,11 +258,13 @@ impl Shared {
     }
 }
 
-impl From<&Record> for StoredRecord {
+impl From<&Record> for SummedRecord {
     fn from(record: &Record) -> Self {
-        StoredRecord {
+        SummedRecord {
             version: Version::new(record.revision, record.is_tombstone, record.kv.len()),
-            kv: record.kv.to_vec(),
+            key: record.key().to_vec(),
+            crc: crc32c::crc32c(&record.kv),
+            len: record.kv.len(),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use retcd_btree::{BTree, Weight};
 use retcd_mutants::{Mutant, is_on};
 
-use super::Revision;
+use super::{RecordKey, Revision};
 use crate::backend::Encoded;
 
 /// All keys. Only live ones are counted.
@@ -43,6 +43,10 @@ impl Version {
 
     pub(crate) fn revision(self) -> Revision {
         Revision::new(self.main, i64::from(self.sub))
+    }
+
+    pub(crate) fn record_key(self) -> RecordKey {
+        RecordKey::new(self.revision(), self.is_tombstone())
     }
 
     /// The lowest revision above this one.
@@ -86,6 +90,11 @@ pub(crate) enum Dropped {
 impl Weight for Entry {
     fn is_live(&self) -> bool {
         !self.newest.is_tombstone()
+    }
+
+    /// The revision at which the key was last created or deleted. Updates do not change it.
+    fn since(&self) -> i64 {
+        if self.is_live() { self.create } else { self.newest.main }
     }
 }
 

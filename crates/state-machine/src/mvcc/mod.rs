@@ -9,11 +9,12 @@
 //! | `pieces` | large answers, encoded while the client takes them |
 //! | `write` | puts and deletes |
 //! | `compaction`, `hash` | deletion of old versions, and the checksum that members compare |
-//! | `block_sums` | how a compaction gets that checksum without reading all records |
+//! | `block_sums`, `record_crcs`, `crc` | how that checksum is computed without reading all values again |
 
 mod block_sums;
 mod compaction;
 pub(crate) mod cost;
+mod crc;
 mod hash;
 pub(crate) mod index;
 mod key_range;
@@ -21,7 +22,10 @@ pub(crate) mod kv;
 pub(crate) mod pieces;
 pub(crate) mod range;
 pub(crate) mod range_stream;
+#[cfg(test)]
+mod range_tests;
 mod record;
+mod record_crcs;
 mod revision;
 pub(crate) mod runs;
 pub(crate) mod scan;
@@ -31,6 +35,7 @@ pub(crate) mod write;
 
 pub use compaction::CompactionStep;
 pub(crate) use compaction::Compactions;
+pub use cost::LONG_KEYS;
 pub use hash::HashKv;
 pub(crate) use hash::{Hashes, all_buckets as hash_all_buckets};
 pub use key_range::{End, KeyRange};

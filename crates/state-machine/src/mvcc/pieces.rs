@@ -260,12 +260,13 @@ impl KeysFrom {
         let is_done = view.scan_slice(&mut scan)?;
         self.after = scan.position().map(<[u8]>::to_vec);
         self.left -= scan.items.len();
-        scan.fetch(view)?;
-        if query.is_whole_records() {
+        let is_large = |item: &Item| item.found().put_bytes() >= SHARED_BYTES as u64;
+        if query.is_whole_records() && scan.items.iter().any(is_large) {
+            scan.fetch(view)?;
             push_records(&scan.items, out);
-        } else {
+        } else if !scan.items.is_empty() {
             let mut encoded = Vec::new();
-            query.encode(&scan, &mut encoded)?;
+            query.encode(&mut scan, view, &mut encoded)?;
             out.push_back(encoded.into());
         }
         Ok(is_done)

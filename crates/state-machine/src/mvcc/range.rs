@@ -7,13 +7,15 @@
 //!
 //! A response above a given size is not built. It is measured, and encoded later, piece by piece ([`Rest`]).
 
+use std::ops::RangeInclusive;
+
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 
 use super::key_range::KeyRange;
 use super::kv;
 use super::pieces::{KeysFrom, Limits, Records, Rest};
-use super::scan::{Item, Projection, Scan, ScanError, View, decode};
+use super::scan::{END_BYTES, Item, Projection, Scan, ScanError, View, decode};
 use crate::backend::Failure;
 use crate::rejection::Rejection;
 
@@ -32,8 +34,8 @@ pub(crate) struct Query<'r> {
     count_only: bool,
 }
 
-/// Most that follows the records: whether there are more, and the count.
-const END_BYTES: usize = 2 + 11;
+/// Up to this limit, a range that is sorted by create revision searches for its keys, as locks do.
+const RANKED_KEYS_MAX: usize = 64;
 
 /// Inclusive bounds, 0 for none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +46,12 @@ struct Bounds {
 
 impl Bounds {
     fn contains(self, value: i64) -> bool {
-        (self.min == 0 || value >= self.min) && (self.max == 0 || value <= self.max)
+        self.range().contains(&value)
+    }
+
+    fn range(self) -> RangeInclusive<i64> {
+        let or = |bound, none| if bound == 0 { none } else { bound };
+        or(self.min, i64::MIN)..=or(self.max, i64::MAX)
     }
 
     fn is_any(self) -> bool {
@@ -96,14 +103,12 @@ impl<'r> Query<'r> {
         }
     }
 
-    /// How many keys of the range the response visits at most; `newest` is the newest revision. Some end at the limit, and
-    /// know the number of keys from the index.
-    pub(crate) fn visited_keys_max(&self, newest: i64) -> u64 {
-        let is_newest = self.request.revision <= 0 || self.request.revision >= newest;
-        match (is_newest, self.count_only, self.limits_in_key_order()) {
-            (true, true, _) => 1,
-            (true, false, true) => self.limit as u64,
-            (true, false, false) | (false, _, _) => u64::MAX,
+    /// The most keys that the scan collects.
+    pub(crate) fn collected_keys_max(&self) -> u64 {
+        match (self.count_only, self.limits_in_key_order()) {
+            (true, _) => 0,
+            (false, true) => self.limit as u64,
+            (false, false) => u64::MAX,
         }
     }
 
@@ -119,11 +124,19 @@ impl<'r> Query<'r> {
     fn scan(&self, at: i64) -> Scan<'r> {
         let limit =
             if self.limits_in_key_order() { self.limit.saturating_add(1) } else { usize::MAX };
-        Scan::new(self.range, at, self.projection()).limit(limit).counting()
+        let scan = Scan::new(self.range, at, self.projection()).limit(limit).counting();
+        let scan = scan.created_in(self.create_revisions.range());
+        if self.target == SortTarget::Create
+            && self.limit <= RANKED_KEYS_MAX
+            && self.mod_revisions.is_any()
+        {
+            return scan.ranked(self.limit + 1, self.order == SortOrder::Descend);
+        }
+        scan
     }
 
     /// Reads at main revision `at` and appends the response to `out`: `RangeResponse` without its header. Above the
-    /// sizes of `limits`, only a first part is appended, and the rest returned.
+    /// sizes of `limits`, nothing is appended, and all is returned as the rest.
     pub(crate) fn answer(
         &self,
         view: &impl View,
@@ -147,11 +160,10 @@ impl<'r> Query<'r> {
         Ok(rest.map(|(records, bytes)| Rest { records, bytes, piece_bytes, end: after_rest }))
     }
 
-    /// Encodes an unsorted response slice by slice, while the bytes are still in the processor's cache. Returns whether
-    /// there are more keys than the limit.
+    /// Encodes an unsorted response. Returns whether there are more keys than the limit.
     ///
-    /// Once the response is too large to be built, the scan goes on to measure it, and all but the first part is
-    /// dropped again.
+    /// Whole records are measured by the index, and read only if all of them fit. Keys are encoded
+    /// slice by slice. A response that is too large to be built is only measured.
     fn answer_in_slices(
         &self,
         scan: &mut Scan<'_>,
@@ -162,41 +174,38 @@ impl<'r> Query<'r> {
         let start = out.len();
         let mut left = self.limit;
         let mut is_more = false;
-        // What the rest begins with, should there be one, and where its first part ends.
-        let mut next = KeysFrom { request: self.request.clone(), at: scan.at(), after: None, left };
-        let mut first_end = start;
-        let mut unbuilt = 0;
-        loop {
-            let is_done = view.scan_slice(scan)?;
-            is_more |= scan.items.len() > left;
-            scan.items.truncate(left);
-            left -= scan.items.len();
-            let bytes = self.measure(scan, view)?;
-            if unbuilt > 0 || (out.len() - start) as u64 + bytes > limits.whole_bytes as u64 {
-                unbuilt += bytes;
+        let (mut bytes, mut is_done) = (0, false);
+        while !is_done {
+            let first = scan.items.len();
+            is_done = view.scan_slice(scan)?;
+            is_more |= scan.items.len() - first > left;
+            scan.items.truncate(first.saturating_add(left));
+            left -= scan.items.len() - first;
+            if self.is_whole_records() {
+                bytes += scan.field_bytes(first);
             } else {
-                scan.fetch(view)?;
-                self.encode(scan, out)?;
-                if first_end - start < limits.piece_bytes
-                    && let Some(position) = scan.position()
-                {
-                    next.after = Some(position.to_vec());
-                    next.left = left;
-                    first_end = out.len();
-                }
+                let before = out.len();
+                self.encode(scan, view, out)?;
+                bytes += (out.len() - before) as u64;
+                scan.clear();
             }
-            scan.clear();
-            if is_done {
-                break;
+            if bytes > limits.whole_bytes as u64 {
+                scan.clear();
+                out.truncate(start);
             }
         }
-        if unbuilt == 0 {
+        if bytes <= limits.whole_bytes as u64 {
+            self.encode(scan, view, out)?;
             return Ok((is_more, None));
         }
-        let bytes = (out.len() - first_end) as u64 + unbuilt;
-        out.truncate(first_end);
         out.shrink_to_fit();
-        Ok((is_more, Some((Records::Keys(next), bytes))))
+        let all = KeysFrom {
+            request: self.request.clone(),
+            at: scan.at(),
+            after: None,
+            left: self.limit,
+        };
+        Ok((is_more, Some((Records::Keys(all), bytes))))
     }
 
     /// Encodes a sorted response. Records that are too large together are read again one by one, by their revisions.
@@ -208,27 +217,14 @@ impl<'r> Query<'r> {
         out: &mut Vec<u8>,
     ) -> Result<Option<(Records, u64)>, ScanError> {
         if self.is_whole_records() {
-            let bytes = self.measure(scan, view)?;
+            let bytes = scan.field_bytes(0);
             if bytes > limits.whole_bytes as u64 {
                 let versions: Vec<_> = scan.items.iter().map(Item::found).collect();
                 return Ok(Some((Records::Sorted(versions.into_iter()), bytes)));
             }
         }
-        scan.fetch(view)?;
-        self.encode(scan, out)?;
+        self.encode(scan, view, out)?;
         Ok(None)
-    }
-
-    /// Bytes that [`encode`](Self::encode) appends for the items.
-    fn measure(&self, scan: &mut Scan<'_>, view: &impl View) -> Result<u64, ScanError> {
-        if self.is_whole_records() {
-            let records = scan.items.iter().map(|item| item.found().put_bytes());
-            return Ok(records.map(kv::field_len).sum());
-        }
-        scan.fetch(view)?;
-        let mut encoded = Vec::new();
-        self.encode(scan, &mut encoded)?;
-        Ok(encoded.len() as u64)
     }
 
     /// Filters, sorts and applies the limit. Returns whether there are more keys than the limit.
@@ -278,8 +274,17 @@ impl<'r> Query<'r> {
         Ok(())
     }
 
-    /// Appends field 2 for every item.
-    pub(crate) fn encode(&self, scan: &Scan<'_>, out: &mut Vec<u8>) -> Result<(), ScanError> {
+    /// Appends field 2 for every item, and reads what that needs from the disk.
+    pub(crate) fn encode(
+        &self,
+        scan: &mut Scan<'_>,
+        view: &impl View,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ScanError> {
+        if self.is_whole_records() {
+            return scan.append_records(view, out);
+        }
+        scan.fetch(view)?;
         let bytes =
             scan.items.iter().map(|item| kv::message_len(scan.bytes(item).len())).sum::<usize>();
         out.reserve(bytes + END_BYTES);

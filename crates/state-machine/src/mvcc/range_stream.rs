@@ -106,16 +106,15 @@ impl RangeStream {
         }
         let is_more = !is_done || scan.items.len() > keys;
         scan.items.truncate(keys);
-        scan.fetch(&self.view)?;
         let mut next = None;
-        if is_more && let Some(last) = scan.items.last() {
-            let mut key = decode(scan.bytes(last))?.key.to_vec();
+        if is_more && let Some(last) = scan.fetch_last(&self.view)? {
+            let mut key = decode(last)?.key.to_vec();
             key.push(0);
             next = Some(key);
         }
         query.sort(&mut scan, &self.view)?;
         let mut body = Vec::new();
-        query.encode(&scan, &mut body)?;
+        query.encode(&mut scan, &self.view, &mut body)?;
         Ok(Piece { body, keys: scan.items.len(), next })
     }
 

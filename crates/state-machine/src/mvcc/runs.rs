@@ -11,7 +11,8 @@
 use std::collections::VecDeque;
 
 use super::Revision;
-use super::block_sums::{BLOCK_BYTES, BLOCK_RECORDS, Part, RunningSum, Sum};
+use super::block_sums::{BLOCK_BYTES, BLOCK_RECORDS, Part, RunningSum};
+use super::crc::Sum;
 use super::hash::{SLICE_BYTES, StoredRecord, empty_hash, stored_records_before};
 use super::index::Version;
 use crate::backend::{Backend, Failure};

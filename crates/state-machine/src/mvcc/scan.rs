@@ -1,12 +1,17 @@
 //! [`Scan`]: visits the keys of a range in the index, a slice at a time, and finds their records at one revision.
+//!
+//! A subtree of the index is *settled* if none of its keys was created or deleted after that
+//! revision. Its summary then holds for the scan, which skips the subtree unless it needs a key.
 
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, RangeInclusive};
 use std::sync::Arc;
 
+use retcd_btree::{Key, Summary, Visitor};
+
+use super::Revision;
 use super::index::{Entry, Version};
 use super::key_range::{End, KeyRange};
-use super::kv::KeyValue;
-use super::{RecordKey, Revision};
+use super::kv::{self, KeyValue};
 use crate::backend::{Backend, Encoded, Failure};
 use crate::rejection::Rejection;
 use crate::store::Store;
@@ -53,7 +58,7 @@ pub(crate) trait View {
     fn backend(&self) -> Result<Arc<dyn Backend>, ScanError>;
 
     /// Offers a record that was read from disk to the value cache.
-    fn offer(&self, _: Version, _: &Encoded) {}
+    fn offer(&self, _: Version, _: &[u8]) {}
 }
 
 impl View for Store {
@@ -104,6 +109,9 @@ enum Source {
 
 const STORED: Source = Source::Stored { is_recent: false };
 
+/// The most that follows the records of a response: whether there are more, and the count.
+pub(super) const END_BYTES: usize = 2 + 11;
+
 /// Of a longer range only so many keys count as read for the value cache.
 const MARKED_KEYS: usize = 10_000;
 
@@ -117,11 +125,17 @@ pub(crate) struct Scan<'r> {
     limit: usize,
     /// Whether keys after the limit are counted.
     counts_all: bool,
+    /// Keys with other create revisions need not be collected.
+    created: RangeInclusive<i64>,
+    /// How many of the oldest keys are needed, or of the newest ones if the flag is set.
+    ranked: Option<(usize, bool)>,
     pub(crate) items: Vec<Item>,
     /// Items collected so far, including those that were encoded and removed.
     collected: usize,
     pub(crate) count: u64,
     buffer: Vec<u8>,
+    /// The current key in one piece.
+    key: Vec<u8>,
     /// A step ends when the records that it has found have this many bytes.
     step_bytes_max: u64,
     progress: Progress,
@@ -143,10 +157,13 @@ impl<'r> Scan<'r> {
             projection,
             limit: usize::MAX,
             counts_all: false,
+            created: i64::MIN..=i64::MAX,
+            ranked: None,
             items: Vec::new(),
             collected: 0,
             count: 0,
             buffer: Vec::new(),
+            key: Vec::new(),
             step_bytes_max: u64::MAX,
             progress: Progress::Start,
         }
@@ -184,6 +201,18 @@ impl<'r> Scan<'r> {
         Scan { counts_all: true, ..self }
     }
 
+    /// May leave out the keys with other create revisions. They are still counted.
+    #[must_use]
+    pub(crate) fn created_in(self, created: RangeInclusive<i64>) -> Self {
+        Scan { created, ..self }
+    }
+
+    /// May leave out all but the `count` keys with the lowest, or highest, create revisions.
+    #[must_use]
+    pub(crate) fn ranked(self, count: usize, prefers_newest: bool) -> Self {
+        Scan { ranked: Some((count, prefers_newest)), ..self }
+    }
+
     pub(crate) fn at(&self) -> i64 {
         self.at
     }
@@ -196,6 +225,12 @@ impl<'r> Scan<'r> {
             Progress::Start => {
                 if self.skip_scan(store) {
                     return true;
+                }
+                if let Some((count, prefers_newest)) = self.ranked {
+                    // These live keys also existed at the scan's revision.
+                    let created = *self.created.start()..=self.at.min(*self.created.end());
+                    self.created =
+                        store.index.narrow(bounds(self.range), created, count, prefers_newest);
                 }
                 Bound::Included(self.range.start)
             }
@@ -210,7 +245,7 @@ impl<'r> Scan<'r> {
     fn skip_scan(&mut self, store: &Store) -> bool {
         if self.range.is_single() {
             if let Some(entry) = store.index.get(self.range.start) {
-                self.collect(store, self.range.start, entry);
+                self.collect(store, self.range.start.into(), entry);
             }
             return true;
         }
@@ -227,38 +262,27 @@ impl<'r> Scan<'r> {
         false
     }
 
-    fn walk(&mut self, store: &Store, from: Bound<&[u8]>, mut budget: usize) -> Progress {
+    fn walk(&mut self, store: &Store, from: Bound<&[u8]>, budget: usize) -> Progress {
         let to = bounds(self.range).1;
-        let mut paused = None;
-        let mut bytes = 0;
-        let _ = store.index.for_each_range(from, to, |key, entry| {
-            bytes += self.collect(store, key, entry);
-            budget -= 1;
-            if !self.wants_more() {
-                return ControlFlow::Break(());
-            }
-            if budget == 0 || bytes >= self.step_bytes_max {
-                paused = Some(key.to_vec());
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        });
-        paused.map_or(Progress::Done, Progress::After)
+        let mut step = Step { scan: self, store, budget, bytes: 0, paused: None };
+        let _ = store.index.walk(from, to, &mut step);
+        step.paused.map_or(Progress::Done, Progress::After)
     }
 
-    fn wants_more(&self) -> bool {
-        self.counts_all || (self.projection != Projection::Count && self.collected < self.limit)
+    fn wants_items(&self) -> bool {
+        self.projection != Projection::Count && self.collected < self.limit
     }
 
     /// Returns the bytes of the record, if it was collected.
-    fn collect(&mut self, store: &Store, key: &[u8], entry: &Entry) -> u64 {
+    fn collect(&mut self, store: &Store, key: Key<'_>, entry: &Entry) -> u64 {
         let Some(version) = entry.at(self.at).filter(|version| !version.is_tombstone()) else {
             return 0;
         };
         if self.counts_all || self.range.is_single() {
             self.count += 1;
         }
-        if self.projection == Projection::Count || self.collected >= self.limit {
+        let is_settled = entry.is_live() && entry.create <= self.at;
+        if !self.wants_items() || (is_settled && !self.created.contains(&entry.create)) {
             return 0;
         }
         let is_newest = version == entry.newest;
@@ -287,10 +311,12 @@ impl<'r> Scan<'r> {
         version.put_bytes()
     }
 
-    fn buffer_key(&mut self, key: &[u8], entry: &Entry) -> Source {
+    fn buffer_key(&mut self, key: Key<'_>, entry: &Entry) -> Source {
         let start = self.buffer.len();
+        self.key.clear();
+        key.append_to(&mut self.key);
         let kv = KeyValue {
-            key,
+            key: &self.key,
             create_revision: entry.create,
             mod_revision: entry.newest.main,
             version: entry.version,
@@ -303,7 +329,23 @@ impl<'r> Scan<'r> {
 
     /// Reads the values that are not in memory from disk.
     pub(crate) fn fetch(&mut self, view: &impl View) -> Result<(), ScanError> {
-        let is_stored = |item: &Item| matches!(item.source, Source::Stored { .. });
+        self.fetch_if(view, |_| true)
+    }
+
+    /// Returns the encoded record of the last item.
+    pub(crate) fn fetch_last(&mut self, view: &impl View) -> Result<Option<&[u8]>, ScanError> {
+        let last = self.items.last().map(Item::found);
+        self.fetch_if(view, |item| Some(item.version) == last)?;
+        Ok(self.items.last().map(|item| self.bytes(item)))
+    }
+
+    fn fetch_if(
+        &mut self,
+        view: &impl View,
+        is_wanted: impl Fn(&Item) -> bool,
+    ) -> Result<(), ScanError> {
+        let is_stored =
+            |item: &Item| matches!(item.source, Source::Stored { .. }) && is_wanted(item);
         self.read_stored(view, is_stored, |item, bytes| {
             let record = Encoded::from(bytes);
             if matches!(item.source, Source::Stored { is_recent: true }) {
@@ -311,6 +353,46 @@ impl<'r> Scan<'r> {
             }
             item.source = Source::Encoded(record);
         })
+    }
+
+    /// Appends the records of all items as field 2. Those on disk go there without another copy.
+    pub(crate) fn append_records(
+        &self,
+        view: &impl View,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ScanError> {
+        let stored = self.items.iter().filter(|item| item.record().is_none());
+        let keys: Vec<_> = stored.map(|item| item.version.record_key()).collect();
+        let backend = (!keys.is_empty()).then(|| view.backend()).transpose()?;
+        out.reserve(usize::try_from(self.field_bytes(0)).unwrap_or(0) + END_BYTES);
+        let mut items = self.items.iter();
+        // Appends the records in memory up to the next stored item, and returns that.
+        let mut next_stored = |out: &mut Vec<u8>| loop {
+            let item = items.next()?;
+            let Some(record) = item.record() else { return Some(item) };
+            kv::put_message(2, record, out);
+        };
+        let mut result = Ok(());
+        if let Some(backend) = backend {
+            backend.get_records(&keys, &mut |_, record| {
+                let item = next_stored(out).expect("each key belongs to an item");
+                let Some(record) = record else {
+                    result = Err(ScanError::Missing(item.version.revision()));
+                    return;
+                };
+                if matches!(item.source, Source::Stored { is_recent: true }) {
+                    view.offer(item.version, record);
+                }
+                kv::put_message(2, record, out);
+            })?;
+        }
+        next_stored(out);
+        result
+    }
+
+    /// The bytes that the records of the items from position `first` on take in a response.
+    pub(crate) fn field_bytes(&self, first: usize) -> u64 {
+        self.items[first..].iter().map(|item| kv::field_len(item.version.put_bytes())).sum()
     }
 
     /// Reads create revision and version of the items whose index entry does not have them. The values are not kept.
@@ -329,8 +411,7 @@ impl<'r> Scan<'r> {
         if stored.is_empty() {
             return Ok(());
         }
-        let keys: Vec<_> =
-            stored.iter().map(|item| RecordKey::new(item.version.revision(), false)).collect();
+        let keys: Vec<_> = stored.iter().map(|item| item.version.record_key()).collect();
         let mut result = Ok(());
         view.backend()?.get_records(&keys, &mut |position, value| {
             let item = &mut *stored[position];
@@ -382,6 +463,41 @@ impl<'r> Scan<'r> {
             Source::Buffer { .. } | Source::Stored { .. } => None,
         };
         self.items.into_iter().filter_map(encoded).collect()
+    }
+}
+
+/// One slice of a scan.
+struct Step<'a, 'r> {
+    scan: &'a mut Scan<'r>,
+    store: &'a Store,
+    budget: usize,
+    bytes: u64,
+    paused: Option<Vec<u8>>,
+}
+
+impl Visitor<Entry> for Step<'_, '_> {
+    fn enters(&mut self, summary: &Summary, is_inside: bool) -> bool {
+        let scan = &mut *self.scan;
+        if summary.changed > scan.at || (scan.wants_items() && summary.overlaps(&scan.created)) {
+            return true;
+        }
+        if scan.counts_all && is_inside {
+            scan.count += summary.live;
+        }
+        scan.counts_all && !is_inside
+    }
+
+    fn visit(&mut self, key: Key<'_>, entry: &Entry) -> ControlFlow<()> {
+        self.bytes += self.scan.collect(self.store, key, entry);
+        self.budget -= 1;
+        if !(self.scan.counts_all || self.scan.wants_items()) {
+            return ControlFlow::Break(());
+        }
+        if self.budget == 0 || self.bytes >= self.scan.step_bytes_max {
+            self.paused = Some(key.to_vec());
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
     }
 }
 

@@ -3,7 +3,6 @@
 //! Readers may run beside a request, and some never lock the store. They see all of the request or
 //! nothing: the revision, the keys of leases and the usage of limits change when it ends.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use retcd_btree::Slot;
@@ -236,13 +235,8 @@ impl<'a, 'l> Writer<'a, 'l> {
         let mut keys = Vec::new();
         let (from, to) = bounds(range);
         if !range.is_empty() {
-            let _ = self.read(|store| {
-                store.index.for_each_range(from, to, |key, entry| {
-                    if entry.is_live() {
-                        keys.push(key.to_vec());
-                    }
-                    ControlFlow::Continue(())
-                })
+            self.read(|store| {
+                store.index.for_each_live(from, to, |key, _| keys.push(key.to_vec()));
             });
         }
         for key in &keys {

@@ -69,8 +69,8 @@ impl Reader {
     /// Whether [`Reader::children`] may visit so much that it should not run on a thread that others wait for.
     pub fn is_long_children(&self, request: &ChildrenRequest) -> bool {
         // Each name takes two lookups, and deleted keys are passed one by one.
-        2 * limit(request.limit, 1000) as u64 > super::LONG_KEYS
-            || old_versions(&self.shared.store.read()) > super::LONG_KEYS
+        2 * limit(request.limit, 1000) as u64 > crate::mvcc::LONG_KEYS
+            || old_versions(&self.shared.store.read()) > crate::mvcc::LONG_KEYS
     }
 
     /// What the keys below a prefix take, by their names. Visits every version of every key.
@@ -101,7 +101,7 @@ impl Reader {
         let to = end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(&end[..]));
         let store = self.shared.store.read();
         let keys = store.index.count_range(Bound::Included(&request.prefix), to);
-        keys + old_versions(&store) > super::LONG_KEYS
+        keys + old_versions(&store) > crate::mvcc::LONG_KEYS
     }
 
     /// The last revision above `after` that has deleted a key. Also a compacted one, until its trace is removed.

@@ -1,9 +1,8 @@
 //! Catching up: history for watchers that start in the past or read slowly.
 //!
-//! Watchers behind the hub take turns: in each round every one of them gets one slice of history, from its own next
-//! revision on. A slice that is read for one watcher goes to all whose next revision is inside it: ten thousand
-//! watchers that reconnect at one revision read it once, and one that asks for everything since the beginning does not
-//! delay one that missed a second.
+//! The history is read in slices, in the order that [`turns`](super::turns) chooses. A slice stays
+//! in memory until it has reached all watchers whose next revision is inside it, so ten thousand
+//! watchers that reconnect at one revision read it once.
 
 use retcd_api::etcdserverpb::WatchResponse;
 use retcd_mutants::{Mutant, is_on};
@@ -15,14 +14,10 @@ use super::{History, HistoryError};
 use crate::backend::Failure;
 use crate::mvcc::Record;
 
-/// Records of a slice. An answer holds at most one slice, hence never more than 1000 revisions.
-const SLICE_RECORDS_MAX: usize = 1000;
-const SLICE_RECORDS_MIN: usize = 16;
-pub(super) const SLICE_RECORDS_FIRST: usize = 128;
-/// A slice with more bytes makes the next one smaller, one with less than a quarter larger.
-const SLICE_BYTES: usize = 2 << 20;
-/// Watchers that share a slice.
-const BATCH_WATCHERS: usize = 512;
+/// The watchers for which the keys of a slice are looked up at once.
+const BATCH_WATCHERS: usize = 2048;
+/// Writing this many events takes about as long as reading one record.
+const EVENTS_PER_RECORD: usize = 8;
 /// Capacity that each interest keeps for its matches: small, since there may be as many interests as watchers.
 const MATCHES_CAPACITY: usize = 8;
 /// An answer ends after the revision in which it reaches this size.
@@ -37,7 +32,7 @@ struct Slice<'a> {
 }
 
 impl Hub {
-    /// Delivers history to watchers that are behind: about `budget` records read and events written.
+    /// Delivers history to watchers that are behind: the work of reading about `budget` records.
     /// Returns whether there is more to do right now. After [`HistoryError::NeedsDisk`] there is
     /// not: call this again once the history has those records.
     ///
@@ -48,6 +43,7 @@ impl Hub {
             let Some(cost) = self.catch_up_slice(history, left)? else { return Ok(false) };
             left = left.saturating_sub(cost);
         }
+        self.turns.release_unneeded(&self.behind);
         Ok(self.is_behind())
     }
 
@@ -56,91 +52,76 @@ impl Hub {
         !self.behind.is_empty()
     }
 
-    /// Reads one slice and delivers it. Returns its cost in records and events, at least 1, or
+    /// Delivers the current slice, which is read first if needed. Returns the cost in records and events, at least 1, or
     /// `None` if the slice is not available yet.
     fn catch_up_slice(
         &mut self,
         history: &impl History,
         budget: usize,
     ) -> Result<Option<usize>, Failure> {
-        let Some((round, from, first)) = self.behind.first().copied() else { return Ok(None) };
+        let Some((from, first)) = self.turns.next_watcher(&self.behind) else { return Ok(None) };
         assert!(
             from < self.next_revision,
             "a watcher that is behind has a next revision below the hub's"
         );
-        self.round = round;
         if self.streams[self.watchers[first].stream].is_full(self.buffer_bytes()) {
             self.set_state(first, State::Parked { next: from });
             return Ok(Some(1));
         }
         let compacted = history.compacted_revision();
         if from < compacted && is_on(Mutant::WatchSkipsCompaction) {
-            self.start_catching_up(first, compacted);
+            self.set_state(first, State::Behind { next: compacted });
             return Ok(Some(1));
         }
         if from < compacted {
             self.cancel_compacted(first, compacted, history);
             return Ok(Some(1));
         }
-        let mut records = std::mem::take(&mut self.scratch.records);
-        let cost = match history.records(from, self.slice_records, &mut records) {
-            Ok(next) => {
-                assert!(next > from, "history must say where to go on");
-                self.adapt_slice(&records);
-                // Revisions that the hub has not reached yet are for `advance`.
-                let end = next.min(self.next_revision);
-                records.truncate(records.partition_point(|record| record.revision.main < end));
-                let header = self.header(history.current_revision(), history);
-                let slice = Slice { records: &records, end, header: &header };
-                Some(self.deliver_slice(&slice, round, from, history, budget)?)
-            }
-            Err(HistoryError::Compacted(compacted)) => {
-                self.cancel_compacted(first, compacted, history);
-                Some(1)
-            }
-            Err(HistoryError::NeedsDisk) => None,
-            Err(HistoryError::Failure(failure)) => return Err(failure),
-        };
-        records.clear();
-        self.scratch.records = records;
-        Ok(cost)
-    }
-
-    /// Keeps the memory of a slice near [`SLICE_BYTES`], whatever the size of the values.
-    fn adapt_slice(&mut self, records: &[Record]) {
-        let bytes: usize = records.iter().map(|record| record.kv.len()).sum();
-        if bytes > SLICE_BYTES {
-            self.slice_records = (self.slice_records / 2).max(SLICE_RECORDS_MIN);
-        } else if bytes < SLICE_BYTES / 4 && records.len() >= self.slice_records {
-            self.slice_records = (self.slice_records * 2).min(SLICE_RECORDS_MAX);
+        let is_read = self.turns.records.is_some();
+        let mut records = self.turns.records.take().unwrap_or_default();
+        if !is_read {
+            let next = match history.records(from, self.turns.slice_records, &mut records) {
+                Ok(next) => next,
+                Err(HistoryError::Compacted(compacted)) => {
+                    self.cancel_compacted(first, compacted, history);
+                    return Ok(Some(1));
+                }
+                Err(HistoryError::NeedsDisk) => return Ok(None),
+                Err(HistoryError::Failure(failure)) => return Err(failure),
+            };
+            assert!(next > from, "history must say where to go on");
+            self.turns.adapt(&records);
+            // Revisions that the hub has not reached yet are for `advance`.
+            let end = next.min(self.next_revision);
+            records.truncate(records.partition_point(|record| record.revision.main < end));
+            self.turns.revisions = from..end;
         }
+        let header = self.header(history.current_revision(), history);
+        let slice = Slice { records: &records, end: self.turns.revisions.end, header: &header };
+        let cost = records.len() + self.deliver_slice(&slice, history, budget)?;
+        self.turns.records = Some(records);
+        Ok(Some(cost))
     }
 
-    /// Delivers a slice to the watchers of this round whose next revision is inside it, until the budget is used up.
+    /// Delivers a slice to its watchers until the budget is used up. Returns the cost.
     fn deliver_slice(
         &mut self,
         slice: &Slice<'_>,
-        round: u64,
-        from: i64,
         history: &impl History,
         budget: usize,
     ) -> Result<usize, Failure> {
-        let inside = (round, from, 0)..(round, slice.end, 0);
-        let batch: Vec<u32> = self
-            .behind
-            .range(inside)
-            .take(BATCH_WATCHERS)
-            .map(|(_, _, watcher)| *watcher)
-            .collect();
+        let served = self.turns.served(&self.behind).take(BATCH_WATCHERS.min(budget));
+        let batch: Vec<u32> = served.map(|(_, watcher)| watcher).collect();
         self.match_slice(slice, &batch);
         self.scratch.events.reset(slice.records.len());
-        let mut cost = slice.records.len();
+        let mut cost = 0;
         for watcher in batch {
-            cost += 1 + self.deliver_slice_to(watcher, slice, history)?;
+            cost += 1 + self.deliver_slice_to(watcher, slice, history)? / EVENTS_PER_RECORD;
             if cost >= budget {
                 break;
             }
         }
+        self.scratch.events.reset(0);
         self.clear_matches();
         Ok(cost)
     }
@@ -181,7 +162,7 @@ impl Hub {
     ) -> Result<usize, Failure> {
         let buffer_bytes = self.buffer_bytes();
         let Watcher { stream, interest, position, state, .. } = self.watchers[watcher];
-        let State::Behind { next, .. } = state else { return Ok(0) };
+        let State::Behind { next } = state else { return Ok(0) };
         let interest = self.interests.interest(interest);
         let missed = interest.matched.partition_point(|at| slice.revision(*at) < next);
         let mut wanted = &interest.matched[missed..];
@@ -212,7 +193,7 @@ impl Hub {
         match stopped_at {
             Some(next) => self.set_state(watcher, State::Parked { next }),
             None if end == self.next_revision => self.set_state(watcher, State::Synced),
-            None => self.start_catching_up(watcher, end),
+            None => self.set_state(watcher, State::Behind { next: end }),
         }
     }
 
@@ -259,6 +240,7 @@ impl Slice<'_> {
                 break;
             }
         }
+        events.share(spans);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Delivery of new revisions to the synced watchers.
 //!
 //! Shared work is done once: the keys are looked up and the header is encoded once per revision, an event once per
-//! record. Each watcher then costs a few bytes of its own and a copy into its stream's buffer.
+//! record. Each watcher then costs a few bytes of its own and a copy of the events or a reference.
 
 use super::encode::{EventResponse, Header, MESSAGE_BYTES_MAX};
 use super::hub::{Hub, Scratch, StreamId};
@@ -20,6 +20,10 @@ impl Hub {
     ///
     /// One answer per watcher and revision; its header has that revision.
     pub fn advance(&mut self, history: &impl History) -> Result<(), Failure> {
+        if let Some(route) = &self.interests.route {
+            let position = route.take_position(self.prompts.is_waiting());
+            self.next_revision = self.next_revision.max(position);
+        }
         let current = history.current_revision();
         while self.next_revision <= current {
             if self.synced_watchers == 0 {
@@ -51,6 +55,7 @@ impl Hub {
         for revision in records.chunk_by(|one, other| one.revision.main == other.revision.main) {
             self.deliver_revision(revision, history)?;
         }
+        self.scratch.events.reset(0);
         self.next_revision = next;
         Ok(())
     }
@@ -110,6 +115,7 @@ impl Hub {
                 for position in interest.matched.iter().map(|position| *position as usize) {
                     spans.push(events.span(&records[position], position, prev_kv, history)?);
                 }
+                events.share(spans);
             }
             let before = stream.pending_bytes();
             subscriber.put(
@@ -138,7 +144,7 @@ impl Hub {
         for watcher in self.watchers.indexes() {
             let next = self.subscriber(watcher).from.max(position);
             if self.watchers[watcher].state == State::Synced && next <= current {
-                self.start_catching_up(watcher, next);
+                self.set_state(watcher, State::Behind { next });
             }
         }
     }

@@ -9,16 +9,22 @@
 //! ```
 //!
 //! So header and events are encoded once, and copied for each watcher around its own few bytes. The `KeyValue` inside
-//! an event is never decoded: it is copied as the store has it.
+//! an event is never decoded: it is copied as the store has it. Large values and large responses
+//! are not copied, but shared by the streams.
 
-use bytes::{BufMut, BytesMut};
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 
 use super::History;
-use crate::backend::Failure;
+use super::output::{Output, SharedBytes, SharedMemory};
+use crate::backend::{Encoded, Failure};
 use crate::mvcc::Record;
 
+/// Values and responses of this size and above are shared.
+const SHARED_BYTES_MIN: usize = 16 << 10;
 /// Byte 0 and four bytes of length in front of every gRPC message.
 const FRAME_BYTES: usize = 5;
 /// Messages of this size and above are fragmented even if the watcher did not ask for it: no client reads longer ones,
@@ -75,7 +81,12 @@ pub(super) type Span = std::ops::Range<usize>;
 /// The events of a run of records, each encoded when it is first needed.
 #[derive(Debug, Default)]
 pub(super) struct Events {
+    /// The first part of the buffer, in adjacent pieces.
+    shared: Vec<(Span, Arc<SharedBytes>)>,
+    pub(super) memory: SharedMemory,
+    /// The rest, from the position `base` on.
     bytes: Vec<u8>,
+    base: usize,
     /// By record: the span without and the one with the previous value.
     spans: Vec<[Option<Span>; 2]>,
 }
@@ -85,6 +96,8 @@ impl Events {
     const KEPT_BYTES: usize = 1 << 20;
 
     pub(super) fn reset(&mut self, records: usize) {
+        self.shared.clear();
+        self.base = 0;
         self.bytes.clear();
         self.bytes.shrink_to(Events::KEPT_BYTES);
         self.spans.clear();
@@ -103,19 +116,80 @@ impl Events {
             return Ok(span.clone());
         }
         let previous = if prev_kv { previous_value(record, history)? } else { None };
-        let start = self.bytes.len();
-        put_event(&mut self.bytes, record, previous.as_deref());
-        let span = start..self.bytes.len();
+        let start = self.base + self.bytes.len();
+        self.put_event(record, previous.as_ref());
+        let span = start..self.base + self.bytes.len();
         self.spans[position][usize::from(prev_kv)] = Some(span.clone());
         Ok(span)
+    }
+
+    /// Lets the streams share these events, if they are large together.
+    pub(super) fn share(&mut self, spans: &[Span]) {
+        if spans.iter().map(Span::len).sum::<usize>() >= SHARED_BYTES_MIN {
+            self.share_rest();
+        }
+    }
+
+    fn share_rest(&mut self) {
+        if !self.bytes.is_empty() {
+            self.push_shared(Bytes::copy_from_slice(&self.bytes));
+            self.bytes.clear();
+        }
+    }
+
+    fn push_shared(&mut self, bytes: Bytes) {
+        let span = self.base..self.base + bytes.len();
+        self.base = span.end;
+        self.shared.push((span, self.memory.share(bytes)));
+    }
+
+    fn put_event(&mut self, record: &Record, previous: Option<&Encoded>) {
+        let previous_len = previous.map_or(0, |previous| field_len(previous.len()));
+        let out = &mut self.bytes;
+        if record.is_tombstone {
+            let kv_len = deleted_kv_len(record);
+            put_prefix(out, EVENT_TAG, DELETE_FIELD.len() + field_len(kv_len) + previous_len);
+            out.put_slice(&DELETE_FIELD);
+            put_prefix(out, EVENT_KV_TAG, kv_len);
+            put_deleted_kv(out, record);
+        } else {
+            put_prefix(out, EVENT_TAG, field_len(record.kv.len()) + previous_len);
+            self.put_kv(EVENT_KV_TAG, &record.kv);
+        }
+        if let Some(previous) = previous {
+            self.put_kv(EVENT_PREV_KV_TAG, previous);
+        }
+    }
+
+    /// A large value stays in the store's buffer, which all hubs share.
+    fn put_kv(&mut self, tag: u8, kv: &Encoded) {
+        put_prefix(&mut self.bytes, tag, kv.len());
+        if kv.len() < SHARED_BYTES_MIN {
+            return self.bytes.put_slice(kv);
+        }
+        self.share_rest();
+        self.push_shared(Bytes::from_owner(Arc::clone(kv)));
+    }
+
+    #[inline]
+    fn write(&self, Span { start, end }: Span, out: &mut Output) {
+        if start < self.base {
+            let first = self.shared.partition_point(|(span, _)| span.end <= start);
+            for (span, source) in self.shared[first..].iter().take_while(|it| it.0.start < end) {
+                out.push_shared(
+                    source,
+                    start.saturating_sub(span.start)..end.min(span.end) - span.start,
+                );
+            }
+        }
+        if end > self.base {
+            out.tail.put_slice(&self.bytes[start.saturating_sub(self.base)..end - self.base]);
+        }
     }
 }
 
 /// The value before the revision of the record: as it was before the whole request, not before this operation in it.
-fn previous_value(
-    record: &Record,
-    history: &impl History,
-) -> Result<Option<crate::backend::Encoded>, Failure> {
+fn previous_value(record: &Record, history: &impl History) -> Result<Option<Encoded>, Failure> {
     let main = record.revision.main;
     if !record.is_tombstone && create_revision(&record.kv) == main.cast_unsigned() {
         return Ok(None);
@@ -131,31 +205,6 @@ fn create_revision(kv: &[u8]) -> u64 {
             prost::encoding::decode_varint(&mut &*number).unwrap_or(0)
         }
         _ => 0,
-    }
-}
-
-fn put_event(out: &mut Vec<u8>, record: &Record, previous: Option<&[u8]>) {
-    let kv_len = if record.is_tombstone { deleted_kv_len(record) } else { record.kv.len() };
-    let mut len = field_len(kv_len);
-    if record.is_tombstone {
-        len += DELETE_FIELD.len();
-    }
-    if let Some(previous) = previous {
-        len += field_len(previous.len());
-    }
-    out.reserve(field_len(len));
-    put_prefix(out, EVENT_TAG, len);
-    if record.is_tombstone {
-        out.put_slice(&DELETE_FIELD);
-        put_prefix(out, EVENT_KV_TAG, kv_len);
-        put_deleted_kv(out, record);
-    } else {
-        put_prefix(out, EVENT_KV_TAG, kv_len);
-        out.put_slice(&record.kv);
-    }
-    if let Some(previous) = previous {
-        put_prefix(out, EVENT_PREV_KV_TAG, previous.len());
-        out.put_slice(previous);
     }
 }
 
@@ -183,7 +232,7 @@ impl EventResponse<'_> {
     /// Appends the response as one message, or in fragments when it is not smaller than `fragment_bytes`. Every
     /// fragment has at least one event, so an event that is larger than a fragment should be is sent alone.
     #[inline]
-    pub(super) fn put(self, out: &mut BytesMut, watch_id: i64, fragment_bytes: usize) {
+    pub(super) fn put(self, out: &mut Output, watch_id: i64, fragment_bytes: usize) {
         let len = self.message_len(watch_id, false);
         if len < fragment_bytes {
             return self.put_message(out, watch_id, false, len);
@@ -192,7 +241,7 @@ impl EventResponse<'_> {
     }
 
     #[cold]
-    fn put_fragments(self, out: &mut BytesMut, watch_id: i64, fragment_bytes: usize) {
+    fn put_fragments(self, out: &mut Output, watch_id: i64, fragment_bytes: usize) {
         let mut rest = self.spans;
         while !rest.is_empty() {
             let (spans, later) =
@@ -221,7 +270,8 @@ impl EventResponse<'_> {
     }
 
     #[inline]
-    fn put_message(self, out: &mut BytesMut, watch_id: i64, more: bool, len: usize) {
+    fn put_message(self, output: &mut Output, watch_id: i64, more: bool, len: usize) {
+        let out = &mut output.tail;
         put_frame(out, len);
         out.put_slice(self.header.as_bytes());
         if watch_id != 0 {
@@ -231,8 +281,8 @@ impl EventResponse<'_> {
         if more {
             out.put_slice(&FRAGMENT_FIELD);
         }
-        for span in self.spans {
-            out.put_slice(&self.events.bytes[span.clone()]);
+        for adjacent in self.spans.chunk_by(|one, next| one.end == next.start) {
+            self.events.write(adjacent[0].start..adjacent[adjacent.len() - 1].end, output);
         }
     }
 }
@@ -244,7 +294,9 @@ pub(super) fn put_control(out: &mut BytesMut, response: &WatchResponse) {
 }
 
 fn put_frame(out: &mut BytesMut, message_len: usize) {
-    out.reserve(FRAME_BYTES + message_len);
+    if message_len < SHARED_BYTES_MIN {
+        out.reserve(FRAME_BYTES + message_len);
+    }
     out.put_u8(0);
     out.put_u32(u32::try_from(message_len).expect("a message is smaller than 4 GiB"));
 }

@@ -1,6 +1,8 @@
 //! Hub: owns the watch streams and watchers of one runtime thread, and changes their states.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +12,10 @@ use super::History;
 use super::encode::{Events, Header, Span};
 use super::interests::{Interests, Subscriber};
 use super::prompts::Prompts;
+use super::router::{Route, Router};
 use super::slab::Slab;
 use super::stream::Stream;
+use super::turns::Turns;
 use super::watcher::{State, Watcher};
 use crate::mvcc::Record;
 
@@ -50,13 +54,13 @@ pub struct Counters {
     pub events_sent: u64,
     /// Events in buffers of streams that were not read completely yet.
     pub pending_events: usize,
-    /// Bytes in buffers of streams.
+    /// Bytes in buffers of streams. Those that streams share count once.
     pub pending_bytes: usize,
     /// All events below this revision were written to the streams; `None` without watchers.
     pub next_revision: Option<i64>,
 }
 
-/// Owns the watch streams of one thread. Pure: no clock, no lock, no task.
+/// Owns the watch streams of one thread. Pure: no clock, no task.
 ///
 /// The server calls [`Hub::advance`] when the store has moved on, [`Hub::catch_up`] while [`Hub::is_behind`], and
 /// [`Hub::notify_progress`] at [`Hub::next_progress`]. After any of them, and after requests, it wakes the bodies of
@@ -71,14 +75,11 @@ pub struct Hub {
     pub(super) streams: Slab<Stream>,
     pub(super) watchers: Slab<Watcher>,
     pub(super) interests: Interests,
-    /// Watchers that catch up: round, next revision, watcher. Each gets one slice of history per round, so that one
-    /// with much to catch up on does not delay the others.
-    pub(super) behind: BTreeSet<(u64, i64, u32)>,
-    /// The next revision of every slow watcher, behind or parked.
-    lagging: BTreeSet<(i64, u32)>,
-    pub(super) round: u64,
-    /// Records that the next slice of history asks for.
-    pub(super) slice_records: usize,
+    /// The watchers that catch up, each after its next revision.
+    pub(super) behind: BTreeSet<(i64, u32)>,
+    /// The same for the parked watchers.
+    parked: BTreeSet<(i64, u32)>,
+    pub(super) turns: Turns,
     /// When a stream's periodic progress is due.
     pub(super) progress_due: BTreeSet<(Duration, u32)>,
     pub(super) prompts: Prompts,
@@ -114,9 +115,8 @@ impl Hub {
             watchers: Slab::new(),
             interests: Interests::new(),
             behind: BTreeSet::new(),
-            lagging: BTreeSet::new(),
-            round: 0,
-            slice_records: super::catch_up::SLICE_RECORDS_FIRST,
+            parked: BTreeSet::new(),
+            turns: Turns::default(),
             progress_due: BTreeSet::new(),
             prompts: Prompts::default(),
             ready: Vec::new(),
@@ -127,6 +127,14 @@ impl Hub {
             pending_bytes: 0,
             scratch: Scratch::default(),
         }
+    }
+
+    /// Registers this new hub's key ranges with a router, under its `number`. The hub then has to
+    /// advance only when the router names it.
+    #[must_use]
+    pub fn routed_by(mut self, router: Arc<Router>, number: u16) -> Self {
+        self.interests.route = Some(Route { router, hub: number.into() });
+        self
     }
 
     /// Opens a stream. `progress_interval` is the time between its periodic progress notifications, jitter included; it
@@ -162,27 +170,37 @@ impl Hub {
     /// What each stream may hold at present.
     pub(super) fn buffer_bytes(&self) -> usize {
         let most = self.config.stream_buffer_bytes;
-        if self.pending_bytes < self.config.hub_buffer_bytes {
+        if self.held_bytes() < self.config.hub_buffer_bytes {
             most
         } else {
             most.min(LEAST_BUFFER_BYTES)
         }
     }
 
-    /// The output of a stream that is not taken yet. It ends with a whole message.
-    pub fn output(&self, stream: StreamId) -> &[u8] {
-        self.find(stream).map_or(&[], |index| self.streams[index].output())
+    fn held_bytes(&self) -> usize {
+        self.pending_bytes + self.scratch.events.memory.bytes()
+    }
+
+    /// The length of a stream's output that is not taken yet. It ends with a whole message.
+    pub fn output_len(&self, stream: StreamId) -> usize {
+        self.find(stream).map_or(0, |index| self.streams[index].output().len())
+    }
+
+    /// Copies a part of that output, as far as it exists.
+    pub fn peek_output(&self, stream: StreamId, part: Range<usize>) -> Vec<u8> {
+        self.find(stream).map_or_else(Vec::new, |index| self.streams[index].output().peek(part))
     }
 
     /// Takes at most `max_bytes` of a stream's output: gRPC-framed `WatchResponse` messages, cut anywhere.
+    /// More may be left even if it returns fewer bytes.
     /// `None` when there is none. Parked watchers of the stream may go on afterwards: see [`Hub::is_behind`].
     pub fn take_output(&mut self, stream: StreamId, max_bytes: usize) -> Option<Bytes> {
         let index = self.find(stream)?;
         let stream = &mut self.streams[index];
-        let pending = stream.pending_events();
+        let (events, bytes) = (stream.pending_events(), stream.pending_bytes());
         let output = stream.take_output(max_bytes);
-        self.pending_events -= pending - stream.pending_events();
-        self.pending_bytes -= output.as_ref().map_or(0, Bytes::len);
+        self.pending_events -= events - stream.pending_events();
+        self.pending_bytes -= bytes - stream.pending_bytes();
         let buffer_bytes = self.buffer_bytes();
         let stream = &self.streams[index];
         if stream.is_half_free(buffer_bytes) && !stream.parked.is_empty() {
@@ -209,10 +227,10 @@ impl Hub {
             slow_watchers: watchers - self.synced_watchers - self.compacted_watchers,
             events_sent: self.events_sent,
             pending_events: self.pending_events,
-            pending_bytes: self.pending_bytes,
+            pending_bytes: self.held_bytes(),
             next_revision: (watchers > 0).then(|| {
-                let slowest = self.lagging.first().map_or(i64::MAX, |(next, _)| *next);
-                slowest.min(self.next_revision)
+                let slowest = self.behind.first().into_iter().chain(self.parked.first());
+                slowest.map(|(next, _)| *next).fold(self.next_revision, i64::min)
             }),
         }
     }
@@ -225,14 +243,9 @@ impl Hub {
     fn unpark(&mut self, stream: u32) {
         for watcher in std::mem::take(&mut self.streams[stream].parked) {
             if let State::Parked { next } = self.watchers[watcher].state {
-                self.start_catching_up(watcher, next);
+                self.set_state(watcher, State::Behind { next });
             }
         }
-    }
-
-    /// Queues a watcher for the next round of catching up.
-    pub(super) fn start_catching_up(&mut self, watcher: u32, next: i64) {
-        self.set_state(watcher, State::Behind { round: self.round + 1, next });
     }
 
     /// The only place where a watcher changes its state: keeps the queues, its subscriber and the counts consistent.
@@ -245,13 +258,12 @@ impl Hub {
             if is_synced { self.next_revision } else { i64::MAX };
         match state {
             State::Synced => self.synced_watchers += 1,
-            State::Behind { round, next } => {
-                self.behind.insert((round, next, watcher));
-                self.lagging.insert((next, watcher));
+            State::Behind { next } => {
+                self.behind.insert((next, watcher));
             }
             State::Parked { next } => {
                 self.streams[stream].parked.insert(watcher);
-                self.lagging.insert((next, watcher));
+                self.parked.insert((next, watcher));
             }
             State::Compacted => self.compacted_watchers += 1,
         }
@@ -262,13 +274,12 @@ impl Hub {
         let Watcher { stream, state, .. } = self.watchers[watcher];
         match state {
             State::Synced => self.synced_watchers -= 1,
-            State::Behind { round, next } => {
-                self.behind.remove(&(round, next, watcher));
-                self.lagging.remove(&(next, watcher));
+            State::Behind { next } => {
+                self.behind.remove(&(next, watcher));
             }
             State::Parked { next } => {
                 self.streams[stream].parked.remove(&watcher);
-                self.lagging.remove(&(next, watcher));
+                self.parked.remove(&(next, watcher));
             }
             State::Compacted => self.compacted_watchers -= 1,
         }
@@ -297,6 +308,7 @@ impl Hub {
     /// Removes a watcher that its stream does not list any more.
     pub(super) fn remove_watcher(&mut self, watcher: u32) {
         self.leave_state(watcher);
+        self.turns.release_unneeded(&self.behind);
         self.prompts.remove(watcher);
         let Watcher { interest, position, .. } = self.watchers.remove(watcher);
         if let Some(moved) = self.interests.remove(interest, position) {

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::interval_tree::IntervalTree;
+use super::router::Route;
 use super::slab::Slab;
 use super::watcher::{End, KeyRange, Options};
 
@@ -20,6 +21,8 @@ pub(super) struct Interests {
     singles: BTreeMap<Box<[u8]>, Vec<u32>>,
     ranges: IntervalTree,
     by_id: Slab<Interest>,
+    /// The router, which has the range of each interest too.
+    pub(super) route: Option<Route>,
 }
 
 /// All watchers on the same keys with the same options.
@@ -49,7 +52,12 @@ pub(super) struct Subscriber {
 
 impl Interests {
     pub(super) fn new() -> Self {
-        Interests { singles: BTreeMap::new(), ranges: IntervalTree::new(), by_id: Slab::new() }
+        Interests {
+            singles: BTreeMap::new(),
+            ranges: IntervalTree::new(),
+            by_id: Slab::new(),
+            route: None,
+        }
     }
 
     /// Returns the interest, and the subscriber's position in it.
@@ -59,7 +67,7 @@ impl Interests {
         options: Options,
         subscriber: Subscriber,
     ) -> (u32, usize) {
-        let Interests { singles, ranges, by_id } = self;
+        let Interests { singles, ranges, by_id, route } = self;
         let variants = match &range.end {
             End::Single => singles.entry(range.start.clone()).or_default(),
             End::Before(end) => ranges.values_mut(&range.start, Some(end)),
@@ -69,6 +77,9 @@ impl Interests {
         let id = known.unwrap_or_else(|| {
             let id = by_id.insert(Interest::new(range.clone(), options));
             variants.push(id);
+            if let Some(route) = route {
+                route.add(range);
+            }
             id
         });
         let subscribers = &mut by_id[id].subscribers;
@@ -88,7 +99,11 @@ impl Interests {
     }
 
     fn remove_interest(&mut self, interest: u32) {
-        let KeyRange { start, end } = self.by_id.remove(interest).range;
+        let range = self.by_id.remove(interest).range;
+        if let Some(route) = &self.route {
+            route.remove(&range);
+        }
+        let KeyRange { start, end } = range;
         if end == End::Single {
             let variants =
                 self.singles.get_mut(&start).expect("an interest is listed under its key");
@@ -113,7 +128,7 @@ impl Interests {
 
     /// Visits the interests that cover a key.
     pub(super) fn visit(&mut self, key: &[u8], mut visit: impl FnMut(u32, &mut Interest)) {
-        let Interests { singles, ranges, by_id } = self;
+        let Interests { singles, ranges, by_id, .. } = self;
         let mut visit_all = |ids: &[u32]| ids.iter().for_each(|id| visit(*id, &mut by_id[*id]));
         if let Some(ids) = singles.get(key) {
             visit_all(ids);

@@ -11,9 +11,10 @@
 //!   (started at 4)  (was parked)    (all synced watchers)
 //! ```
 //!
-//! There is one hub on each runtime thread, with the streams of that thread. It is pure and without locks: the thread
+//! There is one hub on each runtime thread, with the streams of that thread. It is pure: the thread
 //! calls it, and passes the store ([`History`]) and the time. The bytes for the client collect in one buffer per
-//! stream; the response body of the stream takes them from there.
+//! stream; the response body of the stream takes them from there. A [`Router`] tells the commit loop
+//! which hubs to wake.
 //!
 //! A watcher is in one of four states:
 //!
@@ -41,13 +42,17 @@ mod history;
 mod hub;
 mod interests;
 mod interval_tree;
+mod output;
 mod progress;
 mod prompts;
 mod requests;
+mod router;
 mod slab;
 mod stream;
+mod turns;
 mod watcher;
 
 pub use history::{History, HistoryError};
 pub use hub::{Config, Counters, Hub, StreamId};
 pub use prompts::Topic;
+pub use router::Router;

@@ -65,6 +65,10 @@ impl Prompts {
         }
     }
 
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
     /// The watchers that wait and do not know `revision`, each with the time from which on it may be notified.
     fn due(&self, revision: i64) -> impl Iterator<Item = (u32, Duration)> {
         let awaited = self.awaited.keys().map(|watcher| (*watcher, &self.by_watcher[watcher]));
@@ -80,7 +84,8 @@ impl Hub {
         std::mem::take(&mut self.prompts.has_changed).then(|| topics.collect())
     }
 
-    /// Takes a linearizable read that has returned `revision`, at any member. [`Hub::notify_progress`] has work then.
+    /// Takes a linearizable read that has returned `revision`, at any member. Call [`Hub::advance`]
+    /// next; [`Hub::notify_progress`] has work then.
     pub fn note_read(&mut self, topic: Topic, revision: i64) {
         let Prompts { by_watcher, by_topic, awaited, .. } = &mut self.prompts;
         for (_, watcher) in by_topic.range((topic, 0)..=(topic, u32::MAX)) {

@@ -35,6 +35,8 @@ impl Hub {
                 if let Err(reason) = self.create(index, &create, history) {
                     self.refuse(stream, reason, history);
                 }
+                // The router wakes the hub for a new range only from now on.
+                self.advance(history)?;
             }
             Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })) => {
                 self.cancel(index, watch_id, history);
@@ -98,7 +100,7 @@ impl Hub {
         };
         let index = self.add_watcher(&range, options(request), from, watcher);
         if from < self.next_revision {
-            self.start_catching_up(index, from);
+            self.set_state(index, State::Behind { next: from });
         }
         let response = WatchResponse { watch_id, created: true, ..Default::default() };
         self.put_control(stream, current, history, response);

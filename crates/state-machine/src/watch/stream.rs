@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use retcd_api::etcdserverpb::WatchResponse;
 
 use super::encode::{EventResponse, put_control};
+use super::output::Output;
 
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -17,7 +18,7 @@ pub(super) struct Stream {
     pub(super) is_ready: bool,
     pub(super) progress_interval: Duration,
     pub(super) progress_due: Duration,
-    output: BytesMut,
+    output: Output,
     /// Events in `output`. Falls to 0 when it is taken completely, not before.
     pending_events: usize,
     next_watch_id: i64,
@@ -31,7 +32,7 @@ impl Stream {
             is_ready: false,
             progress_interval,
             progress_due,
-            output: BytesMut::new(),
+            output: Output::default(),
             pending_events: 0,
             next_watch_id: 0,
         }
@@ -46,9 +47,9 @@ impl Stream {
         self.next_watch_id - 1
     }
 
-    /// Bytes that the client has not read.
+    /// Bytes that the client has not read, without those that streams share.
     pub(super) fn pending_bytes(&self) -> usize {
-        self.output.len()
+        self.output.own_bytes()
     }
 
     /// `buffer_bytes`: what the stream may hold at present, as in the other methods.
@@ -74,27 +75,25 @@ impl Stream {
     }
 
     pub(super) fn put_control(&mut self, response: &WatchResponse) {
-        put_control(&mut self.output, response);
+        put_control(&mut self.output.tail, response);
     }
 
     pub(super) fn pending_events(&self) -> usize {
         self.pending_events
     }
 
-    /// Takes at most `max_bytes`. When all is taken, the buffer's memory goes with it: an idle stream costs no memory
-    /// for earlier bursts.
     pub(super) fn take_output(&mut self, max_bytes: usize) -> Option<Bytes> {
-        if self.output.is_empty() || max_bytes == 0 {
+        if self.output.len() == 0 || max_bytes == 0 {
             return None;
         }
-        if self.output.len() > max_bytes {
-            return Some(self.output.split_to(max_bytes).freeze());
+        let taken = self.output.take(max_bytes);
+        if self.output.len() == 0 {
+            self.pending_events = 0;
         }
-        self.pending_events = 0;
-        Some(std::mem::take(&mut self.output).freeze())
+        Some(taken)
     }
 
-    pub(super) fn output(&self) -> &[u8] {
+    pub(super) fn output(&self) -> &Output {
         &self.output
     }
 }

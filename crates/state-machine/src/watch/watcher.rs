@@ -68,8 +68,8 @@ pub(super) struct Watcher {
 pub(super) enum State {
     /// From the hub, as they come. It has everything below the hub's next revision.
     Synced,
-    /// From history, when its turn comes in that round.
-    Behind { round: u64, next: i64 },
+    /// From history, when its turn comes.
+    Behind { next: i64 },
     /// From history, after its stream was read.
     Parked { next: i64 },
     /// Not at all: its next revision was compacted, and the client has not cancelled it yet.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::thread;
 
 use super::compressed::{Compressed, Compressor, Dictionary};
 use super::dictionaries::{DICTIONARIES_MAX, Samples};
@@ -19,6 +20,9 @@ const VALUES_BYTES_MIN: usize = 256 << 10;
 /// Training takes about a tenth of a second. A copy may train this many times, and once more for each [`BYTES_PER_ATTEMPT`].
 const FIRST_ATTEMPTS: usize = 24;
 const BYTES_PER_ATTEMPT: usize = 64 << 20;
+/// A group is compressed by up to this many threads, if each gets a part of the size below.
+const THREADS_MAX: usize = 4;
+const PART_BYTES_MIN: usize = 512 << 10;
 /// The most values of a group that are sampled to rate a dictionary.
 const TESTS: usize = 16;
 
@@ -36,6 +40,7 @@ pub(super) struct CopyCompression {
     expected_size: usize,
     attempts: usize,
     values_bytes: usize,
+    threads: usize,
     record: Vec<u8>,
 }
 
@@ -51,6 +56,7 @@ impl CopyCompression {
             expected_size: 0,
             attempts: 0,
             values_bytes: 0,
+            threads: thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
             record: Vec::new(),
         }
     }
@@ -125,16 +131,32 @@ impl CopyCompression {
         }
     }
 
-    /// Compresses a record with the chosen dictionary. Returns it unchanged if there is none, or the gain is too small.
-    pub(super) fn compress<'a>(&'a mut self, record: &'a [u8]) -> Content<'a> {
-        self.record.clear();
-        if let Some((position, compressor)) = &mut self.chosen
-            && compressor.compress(record, &mut self.record)
-        {
-            self.used.insert(*position);
-            return Content::Compressed(&self.record);
-        }
-        Content::Plain(record)
+    /// Compresses records with the chosen dictionary. The result is `None` for each record whose gain
+    /// is too small, and empty if there is no dictionary.
+    pub(super) fn compress(&mut self, records: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
+        let Some((position, compressor)) = &mut self.chosen else { return Vec::new() };
+        let dictionary = &self.all[*position];
+        let bytes: usize = records.iter().map(|record| record.len()).sum();
+        let threads = (bytes / PART_BYTES_MIN).clamp(1, self.threads);
+        let mut parts = records.chunks(records.len().div_ceil(threads).max(1));
+        let first = parts.next().unwrap_or_default();
+        let compressed = thread::scope(|scope| {
+            let spawn = |part| {
+                let work = move || compress_all(&mut Compressor::new(dictionary), part);
+                thread::Builder::new().spawn_scoped(scope, work).map_err(|_| part)
+            };
+            let others: Vec<_> = parts.map(spawn).collect();
+            let mut compressed = compress_all(compressor, first);
+            for other in others {
+                compressed.extend(match other {
+                    Ok(thread) => thread.join().unwrap_or_else(|it| std::panic::resume_unwind(it)),
+                    Err(part) => compress_all(compressor, part),
+                });
+            }
+            compressed
+        });
+        self.used.extend(compressed.iter().any(Option::is_some).then_some(*position));
+        compressed
     }
 
     /// The dictionaries of the copy. The last one compresses new records.
@@ -157,6 +179,15 @@ impl CopyCompression {
             self.all.len() - 1
         })
     }
+}
+
+fn compress_all(compressor: &mut Compressor, records: &[&[u8]]) -> Vec<Option<Vec<u8>>> {
+    let mut buffer = Vec::new();
+    let compress = |record: &&[u8]| {
+        buffer.clear();
+        compressor.compress(record, &mut buffer).then(|| buffer.clone())
+    };
+    records.iter().map(compress).collect()
 }
 
 /// The compressed size of a sample of `values`, in thousandths of its original size.

@@ -25,6 +25,7 @@ use super::format::{
     MAY_COMPRESS_KEY, PLAIN_PERMIT_KEY,
 };
 use super::lock_table::{self, READERS_MAX};
+use super::read_ahead::{ReadAhead, RunningScan};
 use super::reserve::Reserve;
 use super::sums::{self, Checked, Content, KeySum, Start};
 use super::{Error, Options, files, key};
@@ -33,6 +34,10 @@ use crate::sys;
 
 /// How long a read waits before it looks for a free slot again.
 const READER_PAUSE: Duration = Duration::from_micros(100);
+/// For smaller values, the system call of a prefetch costs too much when they are in memory.
+const PREFETCH_BYTES_MIN: usize = 16 << 10;
+/// The kernel may ignore the rest of a larger request.
+const PREFETCH_BYTES_MAX: usize = 128 << 10;
 /// The least address space to map.
 const MAP_BYTES_MIN: usize = 1 << 20;
 /// The buckets and [`FILE_DATABASE`], with some reserve.
@@ -66,6 +71,7 @@ pub(super) struct Env {
     pub(super) compresses: bool,
     /// Addresses of the memory map; `None` where `/proc/self/maps` does not show it.
     map: Option<Range<usize>>,
+    read_ahead: ReadAhead,
     pub(super) reserve: Reserve,
 }
 
@@ -165,6 +171,7 @@ impl Env {
             dictionaries: Dictionaries::new(Vec::new()),
             compresses: options.compresses && may_compress,
             map: find_map(path),
+            read_ahead: ReadAhead::default(),
             reserve: Reserve::new(inner_file, env.info().map_size as u64),
             inner: env,
         };
@@ -384,18 +391,45 @@ impl Env {
 
     /// Releases the resident memory of the pages read so far. They stay in the page cache.
     pub(super) fn trim(&self) -> std::io::Result<()> {
-        self.advise(libc::MADV_DONTNEED)
+        self.advise(0..self.used_bytes(), libc::MADV_DONTNEED)
     }
 
-    /// Switches the kernel's read-ahead for the memory map on or off.
-    pub(super) fn set_read_ahead(&self, is_on: bool) -> std::io::Result<()> {
-        self.advise(if is_on { libc::MADV_NORMAL } else { libc::MADV_RANDOM })
+    /// Announces reads of adjacent records, for which the kernel should read ahead or not.
+    pub(super) fn begin_scan(&self, reads_ahead: bool) -> RunningScan<'_> {
+        self.read_ahead.begin_scan(reads_ahead, |is_on| self.set_read_ahead(is_on))
     }
 
-    fn advise(&self, advice: libc::c_int) -> std::io::Result<()> {
-        let Some(map) = &self.map else { return Ok(()) };
-        let len = self.used_bytes().min(map.len());
-        let start = std::ptr::with_exposed_provenance_mut(map.start);
+    /// Announces reads of scattered records.
+    pub(super) fn begin_lookup(&self) {
+        self.read_ahead.begin_lookup(|is_on| self.set_read_ahead(is_on));
+    }
+
+    /// Has the kernel read a large value in a few requests, instead of one for each page.
+    pub(super) fn prefetch(&self, stored: &[u8]) {
+        let Some(map) = self.map.as_ref().filter(|_| stored.len() >= PREFETCH_BYTES_MIN) else {
+            return;
+        };
+        let offset = stored.as_ptr().addr().saturating_sub(map.start);
+        let (first, end) = (offset - offset % rustix::param::page_size(), offset + stored.len());
+        for start in (first..end).step_by(PREFETCH_BYTES_MAX) {
+            // A failure only costs time.
+            let _ = self.advise(start..end.min(start + PREFETCH_BYTES_MAX), libc::MADV_WILLNEED);
+        }
+    }
+
+    fn set_read_ahead(&self, is_on: bool) {
+        // A failure only costs time.
+        let _ =
+            self.advise(0..usize::MAX, if is_on { libc::MADV_NORMAL } else { libc::MADV_RANDOM });
+    }
+
+    /// `part` has offsets in the file, and begins at a page.
+    fn advise(&self, part: Range<usize>, advice: libc::c_int) -> std::io::Result<()> {
+        let Some(map) = self.map.as_ref().filter(|map| part.start < map.len()) else {
+            return Ok(());
+        };
+        let len = part.end.min(map.len()) - part.start;
+        let start = std::ptr::with_exposed_provenance_mut(map.start + part.start);
         // SAFETY: the range is within the map of this environment's file, which lives as long as `self.inner`; it was
         // looked up as a shared mapping of that very file. For a shared mapping these advices drop page table entries
         // or change how pages are read, no more: concurrent readers find the same bytes.

@@ -469,12 +469,8 @@ impl LmdbBackend {
         // Encrypted records must be read in full.
         let is_plain = env.key_ids() == [KeyId::NONE];
         let is_sparse = is_plain && records > 0 && in_use_bytes / records > LARGE_RECORD_BYTES;
-        // A failure only costs time.
-        let set_read_ahead = |is_on| is_sparse.then(|| env.set_read_ahead(is_on));
-        let _ = set_read_ahead(false);
-        let result = run();
-        let _ = set_read_ahead(true);
-        result
+        let _scan = env.begin_scan(!is_sparse);
+        run()
     }
 
     fn check(&self) -> Result<(), Error> {

@@ -168,17 +168,23 @@ impl Loader {
         let mut last = writer.last_record_key().map_err(failed)?;
         for group in pending.chunk_by(|a, b| a.key.start / GROUP_BYTES == b.key.start / GROUP_BYTES)
         {
+            let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
+            let plain: Vec<_> = plain.map(value).collect();
             if *is_large {
-                let plain = group.iter().filter(|it| it.bucket == Bucket::Key && !it.is_compressed);
-                compression.prepare_for(plain.filter_map(|entry| compressible_value(value(entry))));
+                compression.prepare_for(plain.iter().copied().filter_map(compressible_value));
             }
+            let compressed = compression.compress(&plain);
+            let mut compressed = compressed.iter().map(Option::as_deref);
             for entry in group {
                 let (key, value) = (&bytes[entry.key.clone()], value(entry));
                 if entry.bucket == Bucket::Key {
                     let content = if entry.is_compressed {
                         Content::Compressed(value)
                     } else {
-                        compression.compress(value)
+                        compressed
+                            .next()
+                            .flatten()
+                            .map_or(Content::Plain(value), Content::Compressed)
                     };
                     writer.put_record(&mut last, key, content).map_err(failed)?;
                 } else {

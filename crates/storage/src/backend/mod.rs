@@ -41,6 +41,7 @@ mod lock_table;
 mod pinned;
 mod pinned_file;
 mod read;
+mod read_ahead;
 mod rekey;
 mod reserve;
 mod size_estimator;

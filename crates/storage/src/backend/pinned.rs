@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use heed::{RoTxn, WithoutTls};
-use retcd_state_machine::backend::{Failure, Visit, VisitItem};
+use retcd_state_machine::backend::{Failure, Visit, VisitHead, VisitItem};
 use retcd_state_machine::schema::Bucket;
 
 use super::Error;
@@ -44,6 +44,14 @@ impl Pinned {
     /// An I/O error, or damaged data.
     pub fn scan(&self, bucket: Bucket, from: &[u8], visit: Visit<'_>) -> Result<(), Failure> {
         Ok(self.view().scan(bucket, from, visit)?)
+    }
+
+    /// Visits all records without decompressing their values.
+    ///
+    /// # Errors
+    /// An I/O error, or damaged data.
+    pub fn scan_heads(&self, visit: VisitHead<'_>) -> Result<(), Failure> {
+        Ok(self.view().scan_heads(&[], visit)?)
     }
 
     /// Visits the record stream.

@@ -157,7 +157,11 @@ impl View<'_> {
         let start = if start.is_empty() { Bound::Unbounded } else { Bound::Included(start) };
         let entries = self.env.bucket(bucket).range(self.txn, &(start, Bound::Unbounded));
         let entries = entries.map_err(|source| self.error(source))?;
-        Ok(entries.map(|entry| entry.map_err(|source| self.error(source))))
+        let scan = (bucket == Bucket::Key).then(|| self.env.begin_scan(true));
+        Ok(entries.map(move |entry| {
+            let _running = &scan;
+            entry.map_err(|source| self.error(source))
+        }))
     }
 
     /// Looks up many records at once.
@@ -167,10 +171,13 @@ impl View<'_> {
         visit: &mut dyn FnMut(usize, Option<&[u8]>),
     ) -> Result<(), Error> {
         let records = self.env.bucket(Bucket::Key);
+        let _scan = are_adjacent(keys).then(|| self.env.begin_scan(true));
+        self.env.begin_lookup();
         let mut buffer = Buffers::default();
         for (position, key) in keys.iter().enumerate() {
             let key = key.as_bytes();
             let stored = records.get(self.txn, key).map_err(|source| self.error(source))?;
+            self.env.prefetch(stored.unwrap_or_default());
             let value = stored.map(|stored| self.value(Bucket::Key, key, stored, &mut buffer));
             visit(position, value.transpose()?);
         }
@@ -194,6 +201,13 @@ impl View<'_> {
     fn long_key(&self) -> Error {
         Error::LongKey { path: self.path.to_path_buf() }
     }
+}
+
+/// Whether several records were written at about the same time, and so lie together in the file.
+fn are_adjacent(keys: &[RecordKey]) -> bool {
+    let revisions = keys.iter().filter_map(|key| Some(RecordKey::decode(key.as_bytes())?.0.main));
+    let span = revisions.clone().max().unwrap_or(0) - revisions.min().unwrap_or(0);
+    keys.len() >= 4 && span.unsigned_abs() <= 2 * keys.len() as u64
 }
 
 /// Bounds the resident memory of a long scan by releasing the mapped pages every `bytes_max` bytes.

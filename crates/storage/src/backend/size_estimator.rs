@@ -85,8 +85,13 @@ impl SizeEstimator {
                 let values = group.iter().filter_map(|(_, _, record)| compressible_value(record));
                 self.compression.prepare_for(values);
             }
+            let records: Vec<_> = group.iter().map(|(_, _, record)| &record[..]).collect();
+            let mut compressed = self.compression.compress(&records).into_iter();
             for (_, key_bytes, record) in group {
-                self.pages.add(*key_bytes, self.compression.compress(record).bytes().len());
+                self.pages.add(
+                    *key_bytes,
+                    compressed.next().flatten().map_or(record.len(), |it| it.len()),
+                );
             }
         }
         self.pending.clear();

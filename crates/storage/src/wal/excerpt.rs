@@ -4,6 +4,7 @@
 //! log and collects the terms of the final gap-free run of entries, which must include an entry that the caller knows is valid. Index and
 //! term identify an entry, so each excerpt can then be read without scanning the rest of the log.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use retcd_api::raftpb::Entry;
@@ -69,6 +70,31 @@ impl ExcerptReader {
         let excerpt = self.read_along(fs, &scan.chain, after, until)?;
         self.scan = excerpt.is_some().then_some(scan);
         Ok(excerpt)
+    }
+
+    /// Reads the first of the entries with these indexes, which must be durable and have this term.
+    /// That needs no first pass. Returns `None` if the log no longer has them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub fn read_term(
+        &mut self,
+        fs: &dyn Fs,
+        indexes: RangeInclusive<u64>,
+        term: u64,
+    ) -> Result<Option<Vec<Entry>>, Error> {
+        let (after, last) = (indexes.start() - 1, *indexes.end());
+        if segment::list(fs, &self.dir)?.first().is_none_or(|name| name.first_index > after + 1) {
+            return Ok(None);
+        }
+        let chain = Chain { terms: vec![(after, term)], last };
+        let continues = self.last.is_some();
+        let mut read = self.read_along(fs, &chain, after, (last, term));
+        // The reader of the last excerpt does not see all that was written since it was opened.
+        if continues && !matches!(read, Ok(Some(_))) {
+            read = self.read_along(fs, &chain, after, (last, term));
+        }
+        Ok(read?.map(|excerpt| excerpt.entries))
     }
 
     fn scan_from(&self, fs: &dyn Fs, after: u64) -> Result<Chain, Error> {
@@ -260,6 +286,26 @@ mod tests {
         assert_eq!(log.read(0, (40, 2), 600).unwrap(), [(0, 0), (1, 1), (2, 1)]);
         assert_eq!(log.read(25, (40, 2), 1).unwrap(), [(25, 2), (26, 2)]);
         assert_eq!(log.read(2, (5, 1), 9999), None);
+    }
+
+    #[test]
+    fn the_entries_of_a_term_are_read_while_the_log_grows_and_until_they_are_purged() {
+        let mut log = Log::new();
+        log.write(1..=30, 1);
+        let mut reader = log.reader(9999);
+        let mut read = |indexes| {
+            let entries = reader.read_term(&RealFs, indexes, 2).unwrap()?;
+            Some(entries.iter().map(|entry| (entry.index, entry.term)).collect::<Vec<_>>())
+        };
+        for first in (4..60).step_by(2) {
+            log.write(first..=first + 1, 2);
+            assert_eq!(read(first..=first + 1).unwrap(), [(first, 2), (first + 1, 2)]);
+        }
+        let names = segment::list(&RealFs, log.dir.path()).unwrap();
+        for name in &names[..names.len() - 2] {
+            std::fs::remove_file(log.dir.path().join(name.to_string())).unwrap();
+        }
+        assert_eq!(read(10..=59), None);
     }
 
     #[test]

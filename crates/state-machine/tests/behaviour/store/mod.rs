@@ -16,5 +16,6 @@ mod odd_entries;
 mod permissions;
 mod scripts;
 mod stamps;
+mod stored_reads;
 mod txn_text;
 mod value_cache;

@@ -3,5 +3,6 @@
 mod client;
 mod model;
 mod scripts;
+mod shared_work;
 mod slow_clients;
 mod store;

@@ -156,7 +156,9 @@ impl Runner {
     fn read(&mut self, name: &str, max_bytes: usize) -> Result<String, Box<dyn Error>> {
         let (stream, reader) = self.streams.get_mut(name).ok_or("no such stream")?;
         let mut output = String::new();
-        if let Some(bytes) = self.hub.take_output(*stream, max_bytes) {
+        let mut left = max_bytes;
+        while let Some(bytes) = self.hub.take_output(*stream, left) {
+            left -= bytes.len();
             for response in reader.read(&bytes) {
                 writeln!(output, "{name}: {}", show(&response))?;
             }

@@ -53,7 +53,8 @@ fn memory_mlock_locks_only_used_pages() {
     for line in smaps.lines() {
         let size = |label| if line.starts_with(label) { number(line, label, 10) } else { 0 };
         locked += size("Locked:");
-        resident += size("Rss:");
+        // Like `Locked`, this divides shared pages among their processes.
+        resident += size("Pss:");
         largest = largest.max(size("Size:"));
     }
     assert!(locked > resident / 2, "{locked} kB of {resident} kB are locked");

@@ -1,8 +1,8 @@
 //! A member that needs entries older than the leader's log receives a database snapshot, also between etcd and our
 //! server.
 
-use retcd_api::etcdserverpb::PutRequest;
 use retcd_api::etcdserverpb::kv_client::KvClient;
+use retcd_api::etcdserverpb::{CompactionRequest, PutRequest};
 use retcd_testkit::fixture::etcdctl_of;
 use retcd_testkit::wait::Deadline;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Tool, real_etcd};
@@ -31,6 +31,49 @@ async fn a_lagging_member_receives_a_snapshot() {
     // The snapshot is durable.
     cluster.restart(lagging).await;
     expect_equal(&mut cluster).await;
+}
+
+/// The leader keeps 16 MiB of entries in memory.
+#[tokio::test]
+async fn a_member_that_missed_many_megabytes_gets_the_entries_from_the_leaders_wal() {
+    let third = real_etcd().map_or_else(MemberPlan::new, |dir| MemberPlan::of(&dir.join("etcd")));
+    let plan = Plan::of(vec![MemberPlan::new(), MemberPlan::new(), third]);
+    let mut cluster = Cluster::start(plan).await;
+    for lagging in [1, 2] {
+        make_leader(&mut cluster, 0).await;
+        cluster.kill(lagging);
+        let mut client = KvClient::new(cluster.channel(0));
+        for key in 0..120_u8 {
+            let (key, value) = (vec![1, key].into(), vec![key; 200_000].into());
+            client.put(PutRequest { key, value, ..Default::default() }).await.unwrap();
+        }
+        cluster.start_again(lagging);
+        cluster.leader().await;
+        expect_equal(&mut cluster).await;
+        assert!(!cluster.process(lagging).lines_after(0).concat().contains("applying snapshot"));
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_catches_up_on_more_than_its_quota_compacts_in_time() {
+    let mut cluster =
+        Cluster::start(Plan::new(3).with_args(&["--quota-backend-bytes=67108864"])).await;
+    let leader = cluster.leader().await;
+    let lagging = cluster.others(&[leader])[0];
+    cluster.kill(lagging);
+    let mut client = KvClient::new(cluster.channel(leader));
+    let put =
+        PutRequest { key: "key".into(), value: vec![1; 500_000].into(), ..Default::default() };
+    for _ in 0..240 {
+        let revision = client.put(put.clone()).await.unwrap().into_inner().header.unwrap().revision;
+        if revision % 16 == 0 {
+            client.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+        }
+    }
+    cluster.start_again(lagging);
+    cluster.leader().await;
+    expect_equal(&mut cluster).await;
+    assert_eq!(etcdctl_of(&cluster, lagging).expect(&["put", "key", "value"]), "OK\n");
 }
 
 /// The member is killed soon after it has logged one of these messages.
