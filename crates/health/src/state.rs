@@ -69,6 +69,20 @@ impl Facts {
         member.seen.endpoint.is_empty() && member.member.client_ur_ls.iter().any(is_foreign)
     }
 
+    /// Whether the hosts run two clusters, and the operator has not yet chosen one. The examined
+    /// cluster may itself be the part that has left, and then it does not list the others.
+    pub(crate) fn is_split(&self) -> bool {
+        self.foreign_endpoints.iter().any(|(endpoint, cluster_id)| {
+            let is_at = |it: &&MemberFacts| {
+                it.member.client_ur_ls.iter().any(|url| crate::is_same(url, endpoint))
+            };
+            match self.members.iter().find(is_at) {
+                Some(member) => self.has_left(member) && !self.is_lost(member),
+                None => self.cluster_id == Some(*cluster_id),
+            }
+        })
+    }
+
     pub(crate) fn is_lost(&self, member: &MemberFacts) -> bool {
         let mut lost = self.request.lost.iter().filter_map(|id| self.member(*id));
         lost.any(|it| it.id() == member.id() || it.shares_host_with(member))

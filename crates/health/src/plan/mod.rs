@@ -80,12 +80,12 @@ pub(crate) fn make(facts: &Facts, verdict: &Verdict, checks: &mut [Check]) -> Ve
     let mut plan = Vec::from_iter(facts.request.shell.secret_flag.map(login));
     let first = plan.len();
     // Once reconnected, a member that has run with --force-new-cluster stops all others.
-    let has_stray = facts.members.iter().any(|it| facts.has_left(it) && !facts.is_lost(it));
+    let is_split = facts.is_split();
     for finding in findings {
         let steps = match &finding.remedy {
             Remedy::Key(id) => facts.member(*id).map_or_else(Vec::new, |it| restore_key(facts, it)),
             Remedy::OneCluster => data::choose_cluster(facts),
-            Remedy::Now(step) if has_stray && step.action == Action::Repair => Vec::new(),
+            Remedy::Now(step) if is_split && step.action == Action::Repair => Vec::new(),
             Remedy::Now(step) => vec![step.clone()],
             Remedy::Start(id) => {
                 facts.member(*id).map_or_else(Vec::new, |it| start::steps(facts, it))

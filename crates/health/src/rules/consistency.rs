@@ -12,7 +12,12 @@ pub(super) fn member_lists(facts: &Facts, check: &mut Check) {
     let own = facts.cluster_id.unwrap_or(0);
     for (endpoint, cluster) in &facts.foreign_endpoints {
         let (id, message) = if *cluster == own {
-            ("member-list-mismatch", format!("The member at {endpoint} has left this cluster."))
+            let message = format!(
+                "{endpoint} and {} have one cluster ID but separate memberships. A member was \
+                 removed, or one side ran with --force-new-cluster.",
+                facts.best_endpoint()
+            );
+            ("member-list-mismatch", message)
         } else {
             (
                 "cluster-id-mismatch",

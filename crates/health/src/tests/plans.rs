@@ -83,6 +83,18 @@ fn a_learners_link_is_repaired_before_a_rebuild_waits_for_it() {
 }
 
 #[test]
+fn no_network_is_repaired_while_the_examined_member_may_have_forced_a_new_cluster() {
+    for (cluster_id, repairs) in [(1, false), (2, true)] {
+        let mut facts = World::new("r").facts(&[]);
+        facts.foreign_endpoints.push(("m2:2379".into(), cluster_id));
+        facts.silent_endpoints.push(("m3:2379".into(), "no answer".into()));
+        let plan = examine(&facts).plan;
+        assert_eq!(plan[0].action, Action::Decide);
+        assert_eq!(plan.iter().any(|it| it.action == Action::Repair), repairs);
+    }
+}
+
+#[test]
 fn healthy_members_that_are_declared_lost_are_reported_and_saved() {
     let mut world = World::new("eee").with(1, Corrupt(1));
     world.request.lost = vec![2, 3];
