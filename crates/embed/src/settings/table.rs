@@ -168,9 +168,9 @@ settings! {
     corrupt_check_time(duration) = "corrupt-check-time";
     /// `--compact-hash-check-time`: period of the leader's compaction-hash comparison (gate CompactHashCheck); must be > 0. Default: `1m0s`.
     compact_hash_check_time(duration) = "compact-hash-check-time";
-    /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 5000. Default: `0`.
+    /// `--compaction-batch-limit`: revisions scanned per compaction batch; 0 = 1000. Default: `0`.
     compaction_batch_limit(i64) = "compaction-batch-limit";
-    /// `--compaction-sleep-interval`: pause between batches; 0 = 1ms. Default: `0s`.
+    /// `--compaction-sleep-interval`: pause between batches; 0 = 500us. Default: `0s`.
     compaction_sleep_interval(duration) = "compaction-sleep-interval";
     /// `--peer-skip-client-san-verification`: do not match the SAN of peer client certificates to their address. Default: `false`.
     peer_skip_client_san_verification(bool) = "peer-skip-client-san-verification";
