@@ -10,7 +10,7 @@ member=$!
 trap 'kill $member' TERM INT
 while wait $member; code=$?; kill -0 $member 2>/dev/null; do :; done
 if [ -f "$dir/member/snap/db-lock" ]; then
-  "$bin/etcdutl" export --data-dir "$dir" --output-dir "$dir.exported" >/dev/null 2>&1 &&
+  "$bin/etcdutl" export --data-dir "$dir" --output-dir "$dir.exported" --target-version 3.7 --quota-backend-bytes=-1 >/dev/null 2>&1 &&
     rm -rf "$dir/member" && mv "$dir.exported/member" "$dir/" && rm -rf "$dir.exported"
 fi
 exit "$code"

@@ -9,6 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import control_plane
 import packages
 from hosts import ADDRESSES, wait_until
 from lab import MEMBERS, Lab
@@ -22,6 +23,7 @@ PAGES = [
     PRODUCTION := Page("docs/deploy/production.md"),
     STANDBY := Page("docs/deploy/standby.md"),
     CHECKLIST := Page("docs/migrate/checklist.md"),
+    STATIC_PODS := Page("docs/migrate/static-pods.md"),
     SHADOW := Page("docs/migrate/shadow.md"),
     BACKUP := Page("docs/operate/backup.md"),
     RECOVERY := Page("docs/operate/recovery.md"),
@@ -169,6 +171,10 @@ def deploy_etcd(lab: Lab) -> None:
             dpkg -r retcd
             dpkg -i --force-confold etcd-server_*.deb
             systemctl enable --now --no-block etcd""")
+    enable_auth(lab)
+
+
+def enable_auth(lab: Lab) -> None:
     wait_until("etcd accepts writes", lambda: lab.try_put(*MEMBERS))
     shutil.copy(lab["m1"].file("/etc/etcd/users.json"), lab.workstation.file("users.json"))
     lab.ask("m1", "auth apply users.json")
@@ -217,8 +223,24 @@ def migration(lab: Lab) -> None:
     rebuild(lab, "From a snapshot", snapshot_revision)
 
 
+def static_pods(lab: Lab) -> None:
+    lab.follow(PRODUCTION.under("1."))
+    configure(lab, *MEMBERS)
+    for name in MEMBERS:
+        control_plane.start(lab[name])
+    enable_auth(lab)
+    for steps, retcd_members in (["1.", "2."], 3), (["Roll back"], 0), (["2.", "3."], 3):
+        with lab.writing():
+            lab.follow(STATIC_PODS.under(*steps), IMAGE="retcd")
+        assert count_retcd_members(lab) == retcd_members
+        lab.check()
+    wait_until("the feature level rises", lambda: "RulesLevel" in lab.ask("m1", "endpoint status -w fields"))
+    expected = control_plane.manifest("m1").replace("image: etcd", "image: retcd").replace("/health", "/livez").replace(": 24", ": 180")
+    assert lab["m1"].file(control_plane.MANIFEST).read_text() == expected
+
+
 def main(names: list[str]) -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (readme, production, recovery, migration)}
+    scenarios = {scenario.__name__: scenario for scenario in (readme, production, recovery, migration, static_pods)}
     if not set(names) <= set(scenarios):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")
     network = Network()
@@ -233,7 +255,7 @@ def main(names: list[str]) -> None:
                 scenarios[name](lab)
             except AssertionError:
                 for host in lab.hosts.values():
-                    print(f"== log of {host.name}\n{host.run('journalctl -u etcd -o cat -n 30').stdout}", flush=True)
+                    print(f"== log of {host.name}\n{host.run('journalctl -u etcd -u kubelet -o cat -n 30').stdout}", flush=True)
                 raise
             finally:
                 lab.destroy(*lab.hosts)

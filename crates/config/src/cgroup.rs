@@ -1,16 +1,18 @@
-//! The memory limit of this process's control group, v1 or v2. The standard library finds the CPU limit in the same way.
+//! The memory limit of a process's control group, v1 or v2. The standard library finds the CPU limit in the same way.
 
 use std::path::{Path, PathBuf};
 
 const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
-/// The lowest limit of the group and its parents, in bytes.
-pub(super) fn memory_limit() -> Option<u64> {
-    limit_in(&|path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned()))
+/// The lowest limit of the group and its parents, in bytes. `process` is a directory in `/proc`.
+pub(super) fn memory_limit(process: &Path) -> Option<u64> {
+    limit_in(process, &|path| {
+        Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned())
+    })
 }
 
-fn limit_in(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
+fn limit_in(process: &Path, read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let groups = read(&process.join("cgroup"))?;
     let mounts = read(Path::new("/proc/self/mountinfo"))?;
     let dirs = mounts.lines().filter_map(|mount| directories(mount, &groups)).flatten();
     let files = dirs.flat_map(|dir| LIMIT_FILES.map(|name| dir.join(name)));
@@ -43,7 +45,7 @@ mod tests {
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
         let all =
             [files, &[("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts)]].concat();
-        limit_in(&|path| {
+        limit_in("/proc/self".as_ref(), &|path| {
             Some(format!("{}\n", all.iter().find(|(name, _)| path == Path::new(name))?.1))
         })
     }

@@ -121,6 +121,7 @@ pub(super) fn check(
         access_log: protection::access_log(&settings)?,
         encryption: protection::encryption(&settings)?,
         joining: joining::read(&settings, &initial_cluster)?,
+        allows_legacy_access: settings.bool("allow-legacy-access"),
         holds_cluster_version: settings.bool("hold-cluster-version"),
         is_arbiter: settings.bool("arbiter"),
         arbiter_log_bytes: arbiter_log_bytes(&settings)?,

@@ -180,6 +180,7 @@ pub static FLAGS: &[Flag] = &[
     flag("shadow-user", "", Text, Own, "shadow-user", "user[:password] with which a shadow watches the voters; it needs read permission for all keys").secret(),
     flag("shadow-password", "", Text, Own, "shadow-password", "password of shadow-user").secret(),
     flag("hold-cluster-version", "false", Bool, Own, "hold-cluster-version", "while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back"),
+    flag("allow-legacy-access", "false", Bool, Own, "allow-legacy-access", "serve the member list, the status and lease renewals without a login, as etcd 3.5.1 does"),
     flag("arbiter", "false", Bool, Own, "arbiter", "run as an arbiter (witness), which votes, keeps the recent log and stores no keys"),
     flag("arbiter-log-bytes", "600000000", Uint, Own, "arbiter-log-bytes", "bytes of recent log that an arbiter keeps on disk, at least 4000000; a member that lags further must catch up from a full member"),
     flag("replace-after", "0s", Duration, Own, "replace-after", "while this member is the leader, a joining member replaces one that has been down for this long; 0 = never"),

@@ -1,6 +1,7 @@
 //! The host that the member runs on: its address, memory and cores.
 
 use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 
 /// The address that the default route would send from; none without a route. Nothing is sent.
 pub(super) fn default_host() -> Option<IpAddr> {
@@ -12,12 +13,22 @@ pub(super) fn default_host() -> Option<IpAddr> {
 
 /// RAM that this process may use: the machine's, or less when its control group has a limit.
 pub fn memory_bytes() -> u64 {
-    let machine = std::fs::read_to_string("/proc/meminfo")
+    memory_bytes_of(Path::new("/proc/self"))
+}
+
+/// As [`memory_bytes`], for the process with this directory in `/proc`.
+pub fn memory_bytes_of(process: &Path) -> u64 {
+    let machine = machine_memory_bytes();
+    crate::cgroup::memory_limit(process).map_or(machine, |limit| machine.min(limit))
+}
+
+/// The machine's RAM, regardless of control groups.
+pub fn machine_memory_bytes() -> u64 {
+    std::fs::read_to_string("/proc/meminfo")
         .ok()
         .and_then(|text| mem_total(&text))
         // Without /proc assume a small machine.
-        .unwrap_or(1 << 30);
-    crate::cgroup::memory_limit().map_or(machine, |limit| machine.min(limit))
+        .unwrap_or(1 << 30)
 }
 
 fn mem_total(meminfo: &str) -> Option<u64> {

@@ -56,6 +56,7 @@ pub use secrets::{shown_arguments, without_secrets};
 pub use security::{Security, UrlKind};
 pub use value::{Value, ValueType};
 pub use warnings::Warning;
+pub use yaml::yaml_to_json;
 
 #[cfg(test)]
 mod tests;

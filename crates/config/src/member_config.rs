@@ -58,6 +58,8 @@ pub struct Config {
     pub exclusive_dir: Option<PathBuf>,
     /// The member keeps the cluster version and the feature level from rising.
     pub holds_cluster_version: bool,
+    /// The member list and the status need no login.
+    pub allows_legacy_access: bool,
     /// It votes and holds no keys.
     pub is_arbiter: bool,
     /// How much of the newest log an arbiter keeps.
@@ -314,8 +316,13 @@ impl Config {
     /// How much RAM current values may take. By default 128 MiB, or a quarter of a small machine: the system's page
     /// cache has the others.
     pub fn value_cache_bytes(&self) -> u64 {
+        self.value_cache_bytes_within(host::memory_bytes())
+    }
+
+    /// As [`value_cache_bytes`](Self::value_cache_bytes), for a process that may use so much RAM.
+    pub fn value_cache_bytes_within(&self, memory_bytes: u64) -> u64 {
         match self.value_cache_bytes {
-            0 => (host::memory_bytes() / 4).min(128 << 20),
+            0 => (memory_bytes / 4).min(128 << 20),
             bytes => bytes,
         }
     }

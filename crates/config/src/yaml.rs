@@ -73,6 +73,27 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
     }
 }
 
+/// Reads the first document for other users than the configuration. All scalars become strings,
+/// and keys with a null value are left out.
+///
+/// # Errors
+/// The encoding or the syntax is invalid.
+pub fn yaml_to_json(bytes: &[u8]) -> Result<serde_json::Value, String> {
+    Ok(read(bytes)?.map(to_json).unwrap_or_default())
+}
+
+fn to_json(node: Node) -> serde_json::Value {
+    match node {
+        Node::Scalar(Scalar { meaning: Meaning::Null, .. }) => serde_json::Value::Null,
+        Node::Scalar(scalar) => scalar.text.into(),
+        Node::List(nodes) => nodes.into_iter().map(to_json).collect(),
+        Node::Map(Map(pairs)) => {
+            let pairs = pairs.into_iter().map(|(key, node)| (key, to_json(node)));
+            pairs.filter(|(_, value)| !value.is_null()).collect()
+        }
+    }
+}
+
 /// UTF-8, or UTF-16 with a byte-order mark; line ends become line feeds.
 fn decode(bytes: &[u8]) -> Result<String, String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {

@@ -115,6 +115,13 @@ fn keep(path: &Path) -> Result<PathBuf, Error> {
     }
 }
 
+/// etcd's file of the last conversion, unless the operator has deleted it.
+pub(crate) fn newest_kept(layout: &Layout) -> Option<PathBuf> {
+    let files = layout.snap_dir().read_dir().ok()?.flatten();
+    let kept = files.filter(|file| file.file_name().to_string_lossy().starts_with("db.bbolt"));
+    kept.max_by_key(|file| file.metadata().and_then(|it| it.modified()).ok()).map(|it| it.path())
+}
+
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), Error> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
 }

@@ -58,12 +58,6 @@ pub enum Error {
     PlainPassword { index: u64 },
 
     #[error(
-        "the cluster limits keys or bytes, and etcd would apply the writes that such a limit refuses: start this member, remove these \
-         limits with `etcdctl limit remove`, stop it with SIGTERM, and export again"
-    )]
-    Limits,
-
-    #[error(
         "the directories contradict each other: they are from before and after a restore, or of two clusters with the same names and \
          URLs. Name those of one cluster only"
     )]
@@ -93,11 +87,14 @@ pub enum Error {
     #[error("{} is etcd's own database already", path.display())]
     NothingToExport { path: PathBuf },
 
-    #[error(
-        "member {id:x} is an {kind}, which etcd does not support: remove it with `etcdctl member remove` while this member runs, and \
-         export again. If the cluster cannot start, export the result of `etcdutl recover`"
-    )]
-    UnsupportedMember { id: u64, kind: &'static str },
+    #[error("cannot export for etcd {version}: {obstacle}")]
+    RollbackClosed { version: Version, obstacle: crate::Obstacle },
+
+    #[error("`etcdutl export --in-place` was interrupted in {}: repeat it, with the same --wal-dir", dir.display())]
+    InterruptedExport { dir: PathBuf },
+
+    #[error("the log in {} is not replaced, because {reason}: check --wal-dir, or use --output-dir", dir.display())]
+    ForeignLog { dir: PathBuf, reason: &'static str },
 
     #[error("{} changes faster than it can be read: use a copy or a snapshot", path.display())]
     Changing { path: PathBuf },
@@ -107,14 +104,6 @@ pub enum Error {
 
     #[error("{}: no entry was applied yet", path.display())]
     Empty { path: PathBuf },
-
-    #[error(
-        "etcd does not compress values, so its database needs {needed} bytes, but the quota is {quota}: raise the quota or compact the history"
-    )]
-    OverQuota { needed: u64, quota: u64 },
-
-    #[error("no space left for {}: etcd does not compress values, so its database needs {needed} bytes, but {free} are free", dir.display())]
-    NoSpace { dir: PathBuf, needed: u64, free: u64 },
 
     #[error(
         "the log in {} begins after entry {applied}, which is the last one in the database: start and stop the member once",

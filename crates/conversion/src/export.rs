@@ -6,11 +6,13 @@
 
 use std::fs::File;
 use std::io::BufWriter;
+use std::ops::ControlFlow;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message;
+use retcd_api::etcdserverpb::{AlarmMember, AlarmType, Metadata};
 use retcd_api::raftpb::{self, ConfChange, Entry, EntryType, HardState};
 use retcd_api::retcdpb::StoredLimits;
 use retcd_api::walpb;
@@ -28,107 +30,164 @@ use retcd_storage::wal::{self, EntryRef, Reader, RecordType, Wal};
 
 use crate::adopt::sync_dir;
 use crate::buckets::{Kept, is_own, write_changed};
-use crate::{Error, Membership, Version, durable_state};
+use crate::rollback::limits_capacity;
+use crate::{Error, Membership, Obstacle, Origin, RollbackFacts, Version, durable_state, in_place};
 
-/// What an export has left out.
+/// The etcd that will use an export. Unset values are those of the member's [`Origin`], or else
+/// etcd 3.7 without a quota.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Target {
+    /// A higher cluster version is lowered to this one.
+    pub version: Option<Version>,
+    pub quota_bytes: Option<u64>,
+}
+
+/// The summary of an export.
 #[derive(Debug)]
 pub struct Exported {
+    /// The etcd that it was checked against.
+    pub etcd: Origin,
+    /// The obstacles that were ignored, because the export is no rollback to the member's origin.
+    pub ignored: Vec<Obstacle>,
     pub has_dropped_limits: bool,
     /// The size of etcd's database, in which no value is compressed.
     pub database_bytes: u64,
 }
 
-/// Exports the data dir `from` to `to`, whose directories are missing or empty. `target`: the version of etcd that will
-/// use it; for versions before 3.7 the cluster version is lowered to theirs. `keys`: those of `from`; etcd needs
-/// plain files. `quota_bytes`: the size that etcd's database may have.
+/// Exports the data dir `from` to `to`, whose directories are missing or empty. `keys` are those of
+/// `from`; etcd needs plain files.
 ///
 /// # Errors
-/// Nothing to export; an arbiter, an observer or a limit of keys or bytes in the cluster; too little space or quota; damage; I/O.
-/// What was written is removed then.
-pub fn export(
-    from: &DataDir,
-    to: &Layout,
-    target: Version,
-    quota_bytes: u64,
-    keys: &Keys,
-) -> Result<Exported, Error> {
-    let path = from.layout().backend_path();
-    if is_bbolt(&path)? {
-        return Err(Error::NothingToExport { path });
-    }
-    let backend = LmdbBackend::open_read_only(&path, Options::with_keys(keys))?;
-    let state = backend.pin()?;
-    let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
-    let log = Log::read(&from.layout().wal_dir(), durable.index, keys)?;
-    log.check(&from.layout().wal_dir(), target)?;
-    let membership = Membership::read(&state)?;
-    check_kinds(membership.members(), &log.entries)?;
-    let has_dropped_limits = check_limits(&state, membership.members(), &log.entries)?;
-    let database_bytes = check_size(&state, to, quota_bytes)?;
-
-    or_remove(to, || {
-        let fs: Arc<dyn Fs> = Arc::new(RealFs);
-        let snap_dir = to.snap_dir();
-        fs.create_dir_all(&snap_dir).map_err(Error::io("create", &snap_dir))?;
-        write_database(&state, &to.backend_path(), target)?;
-        sync_dir(&snap_dir)?;
-        let membership = membership.lowered_to(target);
-        write_log(fs, to, &durable, &membership, &log)
-    })?;
-    Ok(Exported { has_dropped_limits, database_bytes })
+/// Nothing to export; an [`Obstacle`]; damage; I/O. What was written is removed then.
+pub fn export(from: &DataDir, to: &Layout, target: Target, keys: &Keys) -> Result<Exported, Error> {
+    let export = Export::prepare(from.layout(), target, to.data_dir(), keys)?;
+    or_remove(to, || export.write(&to.snap_dir(), &to.wal_dir()))?;
+    Ok(export.into_summary())
 }
 
-/// Returns the size of etcd's database, if it fits the quota and the disk.
-fn check_size(state: &Pinned, to: &Layout, quota: u64) -> Result<u64, Error> {
-    let mut writer = Writer::measuring(PageSize::DEFAULT);
-    crate::write(state, &mut writer, crate::Recipient::Client)?;
-    let needed = writer.finish()?.size_bytes();
-    if needed > quota {
-        return Err(Error::OverQuota { needed, quota });
+/// An export that has passed its checks.
+pub(crate) struct Export {
+    state: Pinned,
+    durable: DurableState,
+    membership: Membership,
+    log: Log,
+    summary: Exported,
+}
+
+impl Export {
+    /// Reads a locked data dir. `destination` is where the new database needs space.
+    pub(crate) fn prepare(
+        from: &Layout,
+        target: Target,
+        destination: &Path,
+        keys: &Keys,
+    ) -> Result<Self, Error> {
+        let path = from.backend_path();
+        if in_place::is_interrupted(from) {
+            return Err(Error::InterruptedExport { dir: from.data_dir().to_owned() });
+        }
+        if is_bbolt(&path)? {
+            return Err(Error::NothingToExport { path });
+        }
+        let origin = match Origin::load(from) {
+            Err(_) if target.version.is_some() => None,
+            loaded => loaded?,
+        };
+        let etcd = Origin {
+            version: target.version.or_else(|| origin.map(|it| it.version)).unwrap_or(Version::OWN),
+            quota_backend_bytes: target.quota_bytes.or_else(|| origin?.quota_backend_bytes),
+            max_learners: origin.map_or(usize::MAX, |it| it.max_learners),
+        };
+        let state = LmdbBackend::open_read_only(&path, Options::with_keys(keys))?.pin()?;
+        let durable = durable_state(&state)?.ok_or(Error::Empty { path })?;
+        let log = Log::read(&from.wal_dir(), durable.index, keys)?;
+        let membership = Membership::read(&state)?.lowered_to(etcd.version);
+        let (facts, has_dropped_limits) =
+            facts(&state, membership.members(), &log.entries, destination)?;
+        let is_rollback = origin.is_some() && target.version.is_none();
+        let ignored: Vec<_> = facts.obstacles(&etcd).collect();
+        if let Some(obstacle) =
+            ignored.iter().find(|it| is_rollback || !it.yields_to_target_version())
+        {
+            return Err(Error::RollbackClosed {
+                version: etcd.version,
+                obstacle: obstacle.clone(),
+            });
+        }
+        log.check(&from.wal_dir(), etcd.version)?;
+        let summary =
+            Exported { etcd, ignored, has_dropped_limits, database_bytes: facts.database_bytes };
+        Ok(Export { state, durable, membership, log, summary })
     }
-    let dir = to.data_dir();
-    let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or_else(|| Path::new("."));
-    let free = RealFs.free_bytes(existing).map_err(Error::io("inspect", existing))?;
-    if needed > free {
-        Err(Error::NoSpace { dir: dir.to_owned(), needed, free })
-    } else {
-        Ok(needed)
+
+    /// Whether the log belongs to one of the database's members.
+    pub(crate) fn has_log_of_member(&self) -> bool {
+        let owner = Metadata::decode(self.log.metadata.as_slice()).unwrap_or_default().node_id;
+        self.membership.members().iter().any(|member| member.id == owner)
+    }
+
+    /// Creates etcd's files in two new directories. Returns the path of the database.
+    pub(crate) fn write(&self, snap_dir: &Path, wal_dir: &Path) -> Result<PathBuf, Error> {
+        let database = snap_dir.join("db");
+        RealFs.create_dir_all(snap_dir).map_err(Error::io("create", snap_dir))?;
+        write_database(&self.state, &database, self.summary.etcd.version)?;
+        sync_dir(snap_dir)?;
+        write_log(snap_dir, wal_dir, &self.durable, &self.membership, &self.log)?;
+        Ok(database)
+    }
+
+    pub(crate) fn into_summary(self) -> Exported {
+        self.summary
     }
 }
 
-/// Refuses a cluster with an arbiter or an observer, also if only the log has its addition: etcd would treat it as a full member.
-fn check_kinds(members: &[Member], entries: &[Entry]) -> Result<(), Error> {
-    let changes = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryConfChange);
-    let added = changes.filter_map(|entry| {
+/// Gathers the facts from a database and the entries after it. Also returns whether there are any
+/// limits.
+fn facts(
+    state: &Pinned,
+    members: &[Member],
+    entries: &[Entry],
+    destination: &Path,
+) -> Result<(RollbackFacts, bool), Error> {
+    let of_type = |wanted| entries.iter().filter(move |entry| entry.r#type() == wanted);
+    let added = of_type(EntryType::EntryConfChange).filter_map(|entry| {
         let change = ConfChange::decode(entry.data.clone()).ok()?;
-        serde_json::from_slice::<Member>(&change.context).ok()
+        serde_json::from_slice::<Member>(&change.context).ok().filter(|it| !it.kind.is_full())
     });
-    match members.iter().cloned().chain(added).find(|member| !member.kind.is_full()) {
-        Some(member) => Err(Error::UnsupportedMember { id: member.id, kind: member.kind.name() }),
-        None => Ok(()),
-    }
-}
+    let requests: Vec<_> =
+        of_type(EntryType::EntryNormal).filter_map(|it| decode_request(&it.data).ok()?).collect();
 
-/// Refuses limits of keys or bytes if etcd would apply an entry under them: one of this log, or a later one of the other members.
-/// Such a limit refuses an entry only when that is applied. Returns whether there are any limits.
-fn check_limits(state: &Pinned, members: &[Member], entries: &[Entry]) -> Result<bool, Error> {
-    let requests = entries.iter().filter(|entry| entry.r#type() == EntryType::EntryNormal);
-    let requests: Vec<_> = requests.filter_map(|it| decode_request(&it.data).ok()?).collect();
     let logged = requests.iter().filter_map(|it| Some(it.limits_set.as_ref()?.limits.to_vec()));
-    let versions = state.get(Bucket::Meta, meta::LIMITS)?.into_iter().chain(logged);
-    let versions = versions.filter_map(|bytes| StoredLimits::decode(bytes.as_slice()).ok());
-    let limits: Vec<_> = versions.flat_map(|stored| stored.limits).collect();
-    let mut allowed = limits.iter().filter_map(|limit| limit.allowed);
-    let has_capacity = allowed.any(|allowed| allowed.keys > 0 || allowed.bytes > 0);
-    let has_later_writes =
-        members.len() > 1 || requests.iter().any(|it| it.put.is_some() || it.txn.is_some());
+    let limits = state.get(Bucket::Meta, meta::LIMITS)?.into_iter().chain(logged);
+    let limits: Vec<_> = limits.filter_map(|it| StoredLimits::decode(it.as_slice()).ok()).collect();
+    let writes = requests.iter().filter(|it| it.put.is_some() || it.txn.is_some());
+    let logged_bytes = writes.map(Message::encoded_len).sum::<usize>() as u64;
     // A downgrade takes the cluster to etcd's rules.
     let downgrade = state.get(Bucket::Cluster, cluster::DOWNGRADE)?.unwrap_or_default();
     let is_downgraded = serde_json::from_slice(&downgrade).is_ok_and(|it: Downgrade| it.is_enabled);
-    if has_capacity && has_later_writes && !is_downgraded {
-        return Err(Error::Limits);
-    }
-    Ok(!limits.is_empty())
+
+    let mut alarms = Vec::new();
+    state.scan(Bucket::Alarm, &[], &mut |key, _| {
+        alarms.extend(
+            AlarmMember::decode(key).ok().and_then(|it| AlarmType::try_from(it.alarm).ok()),
+        );
+        ControlFlow::Continue(())
+    })?;
+    let mut writer = Writer::measuring(PageSize::DEFAULT);
+    crate::write(state, &mut writer, crate::Recipient::Client)?;
+    let existing = destination.ancestors().find(|it| it.exists()).unwrap_or_else(|| Path::new("."));
+    let version = state.get(Bucket::Cluster, cluster::VERSION)?;
+    let facts = RollbackFacts {
+        cluster_version: version.and_then(|it| Version::from_stored(&it)),
+        members: members.iter().cloned().chain(added).collect(),
+        is_limited: limits.iter().any(limits_capacity)
+            && (members.len() > 1 || logged_bytes > 0)
+            && !is_downgraded,
+        alarms,
+        database_bytes: writer.finish()?.size_bytes() + logged_bytes,
+        free_bytes: RealFs.free_bytes(existing).map_err(Error::io("inspect", existing))?,
+    };
+    Ok((facts, limits.iter().any(|stored| !stored.limits.is_empty())))
 }
 
 /// Fills a new data dir, or removes what was written if that fails: the disk may be full, and another try needs the
@@ -167,24 +226,24 @@ fn write_database(state: &Pinned, path: &Path, target: Version) -> Result<(), Er
 
 /// The version to be written in place of a stored one that is above `target`.
 fn lowered(stored: Option<Vec<u8>>, target: Version) -> Option<Vec<u8>> {
-    let version: Version = String::from_utf8_lossy(&stored?).parse().ok()?;
-    (version > target).then(|| target.stored().into_bytes())
+    (Version::from_stored(&stored?)? > target).then(|| target.stored().into_bytes())
 }
 
 fn write_log(
-    fs: Arc<dyn Fs>,
-    to: &Layout,
+    snap_dir: &Path,
+    wal_dir: &Path,
     durable: &DurableState,
     membership: &Membership,
     log: &Log,
 ) -> Result<(), Error> {
+    let fs: Arc<dyn Fs> = Arc::new(RealFs);
     let DurableState { index, term, conf_state } = durable.clone();
     let metadata = raftpb::SnapshotMetadata { conf_state: Some(conf_state.clone()), index, term };
-    Snapshots::new(fs.clone(), &to.snap_dir()).save(&raftpb::Snapshot {
+    Snapshots::new(fs.clone(), snap_dir).save(&raftpb::Snapshot {
         data: membership.to_store_json().into(),
         metadata: Some(metadata),
     })?;
-    let mut wal = Wal::create(fs, &to.wal_dir(), &log.metadata, wal::Options::default())?;
+    let mut wal = Wal::create(fs, wal_dir, &log.metadata, wal::Options::default())?;
     let hard_state = HardState {
         // Everything in the database is committed, even if the last hard state in the log is older.
         commit: log.hard_state.commit.max(index),
@@ -214,6 +273,10 @@ impl Log {
                 RecordType::Entry => log.add(item.entry(keys)?, dir, applied)?,
                 RecordType::Snapshot | RecordType::Crc => {}
             }
+        }
+        // The member has stopped before it installed a received database.
+        if log.hard_state.commit > applied + log.entries.len() as u64 {
+            return Err(Error::Gap { dir: dir.to_path_buf(), applied });
         }
         Ok(log)
     }

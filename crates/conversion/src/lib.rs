@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | etcd's data dir | ours, in place | [`adopt()`] |
 //! | etcd's database, even a [live one](LiveFile) | only its size and metadata | [`DryRun`] |
-//! | our data dir | a new one for etcd | [`export()`] |
+//! | our data dir | etcd's, new or in place | [`export()`], [`export_in_place`] |
 //! | a snapshot file | a new data dir of ours | [`restore()`] |
 //! | a snapshot from a member | a database of ours | [`convert()`] |
 //! | a database of ours | a snapshot for a member or a client | [`write()`] |
@@ -24,15 +24,18 @@ mod error;
 mod export;
 mod from_etcd;
 mod hash;
+mod in_place;
 mod learner_limit;
 mod live_file;
 mod membership;
 mod meta;
+mod origin;
 mod records;
 mod recover;
 mod replay;
 mod restore;
 mod rewrite;
+mod rollback;
 mod stored_file;
 #[cfg(test)]
 mod tests;
@@ -44,17 +47,20 @@ pub use buckets::{Destination, Recipient, load, write};
 pub use check::Found;
 pub use dry_run::{DryRun, RecordTotals};
 pub use error::Error;
-pub use export::{Exported, export};
+pub use export::{Exported, Target, export};
 pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
 pub use hash::hash_pinned;
+pub use in_place::{export_in_place, finish_export};
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};
 pub use live_file::LiveFile;
 pub use membership::Membership;
 pub use meta::{applied_index, applied_index_of, durable_state, member_ids_of, storage_version};
+pub use origin::{Origin, etcd_version_of};
 pub use records::{RecordReceiver, write_records};
 pub use recover::{Database, Recovered, Remains, Way, furthest, read_all, recover};
 pub use replay::Replay;
 pub use restore::{Bump, NewCluster, restore};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
+pub use rollback::{Obstacle, RollbackFacts};
 pub use stored_file::{BboltFile, open_stored};
 pub use version::Version;

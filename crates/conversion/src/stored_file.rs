@@ -89,10 +89,11 @@ impl BboltFile {
     }
 }
 
-/// Opens a database file of either kind for reading; `None` when it is neither. No process may write it meanwhile.
+/// Opens a database file of either kind for reading; `None` when it is neither. No process may write a bbolt
+/// file meanwhile.
 ///
 /// # Errors
-/// Damage; I/O.
+/// An LMDB file that is in use; damage; I/O.
 pub fn open_stored(path: &Path, keys: &Keys) -> Result<Option<Arc<dyn Backend>>, Error> {
     if is_bbolt(path)? {
         return Ok(Some(Arc::new(BboltFile::open(path)?)));

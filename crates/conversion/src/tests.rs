@@ -27,7 +27,9 @@ use tempfile::TempDir;
 
 use crate::adopt::{Step, adopt_in_steps};
 use crate::check::Checker;
+use crate::in_place::export_in_steps;
 use crate::{BboltFile, Error, NewCluster, Version, adopt, export, restore};
+use crate::{Obstacle, Origin, Target, export_in_place, finish_export};
 
 type Content = BTreeMap<Bucket, BTreeMap<Vec<u8>, Vec<u8>>>;
 
@@ -423,9 +425,13 @@ fn an_export_has_the_database_and_all_later_log_entries() {
     let (root, layout) = our_dir();
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    let refused = export(&from, &to, Version::OWN, 1000, &Keys::default());
-    assert!(matches!(refused, Err(Error::OverQuota { .. })) && !to.member_dir().exists());
-    export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap();
+    let refused =
+        export(&from, &to, Target { version: None, quota_bytes: Some(1000) }, &Keys::default());
+    assert!(
+        matches!(refused, Err(Error::RollbackClosed { obstacle: Obstacle::Quota { .. }, .. }))
+            && !to.member_dir().exists()
+    );
+    export(&from, &to, Target::default(), &Keys::default()).unwrap();
     assert_eq!(read(&BboltFile::open(&to.backend_path()).unwrap()), content());
 
     let snapshots = Snapshots::new(Arc::new(RealFs), &to.snap_dir());
@@ -456,7 +462,8 @@ fn an_export_for_an_older_etcd_has_its_cluster_version() {
     let from = DataDir::open(layout).unwrap();
     let versions_in = |from: &DataDir, to: &str, target: Version| {
         let to = Layout::new(root.path().join(to), None);
-        export(from, &to, target, u64::MAX, &Keys::default()).unwrap();
+        export(from, &to, Target { version: Some(target), quota_bytes: None }, &Keys::default())
+            .unwrap();
         let content = read(&BboltFile::open(&to.backend_path()).unwrap());
         let text = |bucket, key: &[u8]| {
             content[&bucket].get(key).map(|value| String::from_utf8_lossy(value).into_owned())
@@ -480,7 +487,7 @@ fn an_export_needs_a_database_of_ours() {
     let (root, layout) = dir_with(&bbolt_file(&content()));
     let to = Layout::new(root.path().join("etcd"), None);
     let from = DataDir::open(layout).unwrap();
-    let error = export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap_err();
+    let error = export(&from, &to, Target::default(), &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::NothingToExport { .. }), "{error}");
 }
 
@@ -493,7 +500,48 @@ fn an_export_that_fails_leaves_no_file() {
     std::fs::write(&file, b"").unwrap();
     // The log comes last, and there can be no directory for it.
     let to = Layout::new(target.path().join("etcd"), Some(file.join("wal")));
-    let error = export(&from, &to, Version::OWN, u64::MAX, &Keys::default()).unwrap_err();
+    let error = export(&from, &to, Target::default(), &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::Wal(_)), "{error}");
     assert!(!to.member_dir().exists());
+}
+
+#[test]
+fn an_export_in_place_survives_an_interruption_at_each_step() {
+    let keys = Keys::default();
+    for crash_at in 0.. {
+        let (_root, layout) = our_dir();
+        Origin::record(&layout, None, 1).unwrap();
+        let dir = DataDir::open(layout.clone()).unwrap();
+        let mut steps = 0..crash_at;
+        let crash = || Error::Empty { path: "crash".into() };
+        let mut checkpoint = || steps.next().map(drop).ok_or_else(crash);
+        let is_done = export_in_steps(&dir, Target::default(), &keys, &mut checkpoint).is_ok();
+        // If etcd can open the database, it needs no further step.
+        if BboltFile::open(&layout.backend_path()).is_err() {
+            finish_export(&dir).unwrap();
+        }
+        if crash_at == 0 {
+            assert_eq!(read_ours(&layout.backend_path()), content());
+            export_in_place(&dir, Target::default(), &keys).unwrap();
+        }
+        assert_eq!(read(&BboltFile::open(&layout.backend_path()).unwrap()), content());
+        let at = wal::valid_snapshots(&RealFs, &layout.wal_dir(), 0).unwrap().pop().unwrap();
+        let snapshot = Snapshots::new(Arc::new(RealFs), &layout.snap_dir()).newest().unwrap();
+        assert_eq!((at.index, snapshot.unwrap().metadata.unwrap().index), (INDEX, INDEX));
+        let log = wal::read(&RealFs, &layout.wal_dir(), &at, &keys).unwrap();
+        assert_eq!((log.entries.len(), log.hard_state.vote), (3, ID));
+        assert_eq!(Origin::load(&layout).unwrap(), None);
+        if is_done {
+            assert!(crash_at > 5 && !layout.wal_dir().join("export").exists());
+            break;
+        }
+    }
+}
+
+#[test]
+fn an_export_in_place_leaves_the_log_of_another_member_alone() {
+    let ((_root, own), (_other_root, other)) = (our_dir(), our_dir());
+    let dir = DataDir::open(Layout::new(own.data_dir(), Some(other.wal_dir()))).unwrap();
+    let error = export_in_place(&dir, Target::default(), &Keys::default()).unwrap_err();
+    assert!(matches!(error, Error::ForeignLog { .. }), "{error}");
 }

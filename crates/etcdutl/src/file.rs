@@ -15,7 +15,7 @@ use retcd_command_line::{Failure, Invocation};
 use retcd_conversion::open_stored;
 use retcd_go_format::os_error;
 use retcd_state_machine::backend::Backend;
-use retcd_storage::data_dir::{self, DataDir, Layout, is_bbolt};
+use retcd_storage::data_dir::{self, DataDir, Layout, is_bbolt, is_lmdb};
 use retcd_storage::encryption::Keys;
 
 /// The time between two attempts to take a lock.
@@ -49,7 +49,7 @@ pub(crate) enum Lock {
     Dir {
         _dir: DataDir,
     },
-    /// An LMDB file outside of a data directory, which no server uses.
+    /// An LMDB file outside of a data directory. Opening it locks the file itself.
     None,
 }
 
@@ -71,6 +71,20 @@ pub(crate) fn lock(path: &Path, invocation: &Invocation) -> Result<Lock, Failure
         Some(dir) => Ok(Lock::Dir { _dir: lock_dir(&Layout::new(dir, None), invocation)? }),
         None => Ok(Lock::None),
     }
+}
+
+/// Locks the data directory around an LMDB file, without waiting. Members of older releases do not
+/// lock the file itself.
+pub(crate) fn lock_if_converted(path: &Path) -> Result<Option<DataDir>, String> {
+    let dir = data_dir_of(path).filter(|_| is_lmdb(path).unwrap_or(false));
+    let locked = dir.map(|dir| DataDir::open_existing(Layout::new(dir, None))).transpose();
+    locked.map_err(|error| match error {
+        data_dir::Error::Locked { .. } => format!(
+            "{} is already converted, and in use: stop its member, or check a snapshot",
+            path.display()
+        ),
+        data_dir::Error::Io { .. } => error.to_string(),
+    })
 }
 
 /// Locks etcd's own database file as etcd does, to write it.

@@ -26,6 +26,7 @@ mod release;
 mod report;
 mod rules;
 mod settings;
+pub mod shadow_name;
 mod shell;
 mod state;
 #[cfg(test)]

@@ -8,7 +8,8 @@ use retcd_api::retcdpb::HostSettings;
 use serde::Serialize;
 
 /// Flags whose values are numbers, durations, booleans or fixed words.
-const WITH_VALUE: &str = "arbiter arbiter-log-bytes auth-token-ttl auto-compaction-mode auto-compaction-retention \
+const WITH_VALUE: &str = "allow-legacy-access \
+    arbiter arbiter-log-bytes auth-token-ttl auto-compaction-mode auto-compaction-retention \
     auto-disarm-after auto-tls backend-batch-interval backend-batch-limit backup-copy-interval backup-max-age backup-max-copies \
     bcrypt-cost cipher-suites client-cert-auth compact-hash-check-time compaction-batch-limit compaction-sleep-interval \
     compress-values corrupt-check-time election-timeout enable-grpc-gateway enable-pprof enable-v2 experimental-client-threads \

@@ -12,6 +12,7 @@ use retcd_api::raftpb::Message;
 use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
+use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::history::HistoryRecord;
 use retcd_state_machine::mvcc::HashKv;
@@ -42,6 +43,9 @@ pub trait Inbox: Send + Sync + 'static {
 
     /// All messages that arrived together have been stepped: Raft's output can be taken.
     fn stepped(&self) {}
+
+    /// A peer runs an older etcd. Called before any message of its stream or request is stepped.
+    fn met_etcd(&self, _release: EtcdRelease) {}
 
     /// Messages to member `id` were lost.
     fn report_unreachable(&self, id: u64);

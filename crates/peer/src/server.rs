@@ -25,6 +25,7 @@ use retcd_net::http_connection::WriteGuard;
 use retcd_net::listener::{Listener, Socket};
 use retcd_ports::connection_limit::{AcceptFailures, ConnectionLimit};
 use retcd_ports::listeners::TlsMode;
+use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 
 use super::shared::{Peer, Refusal, Shared};
@@ -205,7 +206,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
 }
 
 /// Returns an error response if the request has the wrong method, or comes from another cluster,
-/// another history or an incompatible version.
+/// another history or an incompatible version. Otherwise reports the release of an older etcd.
 fn check(
     shared: &Shared,
     method: &Method,
@@ -217,7 +218,14 @@ fn check(
     }
     let mismatch = headers::check(headers, shared.identity.cluster).err();
     let mismatch =
-        mismatch.or_else(|| histories::is_foreign(shared, headers).then_some(Mismatch::History))?;
+        mismatch.or_else(|| histories::is_foreign(shared, headers).then_some(Mismatch::History));
+    let Some(mismatch) = mismatch else {
+        if let Some(release) = headers::text(headers, &SERVER_VERSION).and_then(EtcdRelease::parse)
+        {
+            shared.callbacks().inbox.met_etcd(release);
+        }
+        return None;
+    };
     tracing::warn!(
         local_member_id = %format!("{:x}", shared.identity.member),
         local_member_cluster_id = %format!("{:x}", shared.identity.cluster),

@@ -159,6 +159,9 @@ impl Reader<'_> {
     /// Reads a stream to its end. Returns whether it has lasted for [`STEADY_AFTER`].
     async fn serve(&self, stream: StreamResponse) -> bool {
         let since = Instant::now();
+        if let Some(release) = stream.release {
+            self.shared.callbacks().inbox.met_etcd(release);
+        }
         self.peer.status.activate();
         self.peer.status.stream_opened();
         tracing::info!(

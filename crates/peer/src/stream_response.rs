@@ -10,11 +10,13 @@ use retcd_http_server::http1::body::Decoder;
 use retcd_net::Stream;
 use retcd_net::http_connection::host;
 use retcd_net::url::Url;
+use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::histories;
 use super::wire::chunked::InPlace;
+use super::wire::headers::SERVER_VERSION;
 
 /// The buffer space for each read from the socket.
 const READ_BYTES: usize = 32 << 10;
@@ -31,6 +33,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct StreamResponse {
     pub status: StatusCode,
     pub history: Option<HistoryRecord>,
+    pub release: Option<EtcdRelease>,
     socket: Stream,
     body: InPlace,
     /// The body is not chunked and has no `Content-Length`.
@@ -55,10 +58,11 @@ impl StreamResponse {
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Err(ended("connection closed before message completed"));
             }
-            if let Some(Head { status, body, history }) = take_head(&mut buffer)? {
+            if let Some(Head { status, body, history, release }) = take_head(&mut buffer)? {
                 let ends_at_close = body.is_none();
                 let body = InPlace::new(body.unwrap_or(Decoder::Length(u64::MAX)));
-                let mut response = Self { status, history, socket, body, ends_at_close, buffer };
+                let mut response =
+                    Self { status, history, release, socket, body, ends_at_close, buffer };
                 response.decode(0)?;
                 return Ok(response);
             }
@@ -141,6 +145,7 @@ struct Head {
     status: StatusCode,
     body: Option<Decoder>,
     history: Option<HistoryRecord>,
+    release: Option<EtcdRelease>,
 }
 
 /// Takes the head of a response off the buffer; `None` while it is incomplete.
@@ -172,8 +177,9 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
         None
     };
     let history = value(&histories::HEADER).and_then(|it| HistoryRecord::from_json(it.as_bytes()));
+    let release = value(&SERVER_VERSION).and_then(|it| EtcdRelease::parse(&it));
     buffer.advance(len);
-    Ok(Some(Head { status, body, history }))
+    Ok(Some(Head { status, body, history, release }))
 }
 
 #[cfg(test)]

@@ -29,7 +29,6 @@ pub(crate) async fn check(config: &Config, report: &mut Report) -> Option<Dialer
     let peer = settings(config, "peer", &config.peer_security, report);
     if !peer.is_empty() && config.listen_peer_urls.iter().any(Url::is_tls) {
         check_expiry(&peer.client_cert_file, 1, &peer, report);
-        // Other members may have other CAs and allowed names, so this is only a warning.
         if check_listener("peer", &peer, report).await
             && let Some(host) = config
                 .initial_advertise_peer_urls
@@ -38,7 +37,7 @@ pub(crate) async fn check(config: &Config, report: &mut Report) -> Option<Dialer
                 .and_then(Url::host)
             && let Err(error) = handshake(&peer, &peer, Some(host)).await
         {
-            report.warn(
+            report.error(
                 Topic::Tls,
                 format!(
                     "a member with the same peer TLS settings cannot connect to this one: {error}"

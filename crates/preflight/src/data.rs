@@ -137,7 +137,7 @@ pub(crate) fn check_snapshot(
     report.require(Topic::Settings, config.initial_cluster.check(&config.name, urls));
     let data_dir = Some(&config.data_dir).filter(|dir| has_member_files(dir));
     for dir in data_dir.into_iter().chain(config.wal_dir.iter().filter(|dir| dir.exists())) {
-        report.warn(
+        report.error(
             Topic::Data,
             format!("{} exists: move it away before the restore", dir.display()),
         );
@@ -155,10 +155,7 @@ pub(crate) fn check_snapshot(
     )?;
     let restored =
         report.require(Topic::Data, DryRun::of_restore(&*file, &Options::with_keys(keys)))?;
-    // A restore does not refuse it.
-    if let Err(error) = check_storage_version(path, &restored.found) {
-        report.warn(Topic::Version, error);
-    }
+    report.require(Topic::Version, check_storage_version(path, &restored.found));
     let (_, migration) = open_state(config, &*file, restored, report)?;
     Some(Migration { is_restore: true, ..migration })
 }

@@ -46,6 +46,10 @@ pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Repo
             "There is no v2 API. A retcd member exits if a client writes a v2 key through an etcd member.",
         ),
         (
+            version < Some(Version::V3_6),
+            "Errors in streams of the JSON gateway have `code` instead of `grpc_code`, `http_code` and `http_status`.",
+        ),
+        (
             is_mixed_with_35 && migration.state.auth_is_enabled(),
             "etcd 3.5.1 refuses retcd's simple tokens. Beside that release, give each client only etcd or only retcd endpoints.",
         ),
@@ -94,12 +98,11 @@ fn rollback(config: &Config, migration: &Migration, version: Option<Version>) ->
          etcd member is gone."
     };
     let wal_flag = config.wal_dir.as_ref().map(|dir| format!(" --wal-dir {}", dir.display()));
-    let dropped = if wal_flag.is_some() { "--wal-dir and " } else { "" };
     vec![
         hold.to_owned(),
         format!(
             "While the version is held, any single member can return to {release}: stop it, run `etcdutl export --data-dir {}{} \
-             --output-dir NEW`, and start etcd with --data-dir NEW, without {dropped}retcd's own flags.",
+             --in-place`, and start etcd with its old settings.",
             config.data_dir.display(),
             wal_flag.unwrap_or_default()
         ),

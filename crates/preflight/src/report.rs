@@ -39,6 +39,8 @@ pub enum Topic {
     Quota,
     Disk,
     Memory,
+    Installer,
+    Clients,
 }
 
 /// A summary of etcd's data.
@@ -64,6 +66,13 @@ pub struct Estimate {
 }
 
 impl Report {
+    /// The report of a check that could not begin.
+    pub fn of_error(topic: Topic, message: impl Display) -> Self {
+        let mut report = Report::default();
+        report.error(topic, message);
+        report
+    }
+
     pub fn is_safe(&self) -> bool {
         self.errors.is_empty()
     }

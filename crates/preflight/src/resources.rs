@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use retcd_api::etcdserverpb::AlarmType;
-use retcd_config::{Config, host};
+use retcd_config::Config;
 use retcd_go_format::size::format as size;
 use retcd_storage::data_dir::Layout;
 use retcd_storage::fs::{Fs, RealFs};
@@ -26,7 +26,8 @@ const RECORD_MEMORY_BYTES: u64 = 160;
 const BYTES_PER_SECOND: u64 = 150_000_000;
 const RECORDS_PER_SECOND: u64 = 500_000;
 
-pub(crate) fn check(config: &Config, migration: &Migration, report: &mut Report) {
+/// `limit`: the bytes of memory that the member may use.
+pub(crate) fn check(config: &Config, migration: &Migration, limit: u64, report: &mut Report) {
     let (database, records) = (migration.database.size, migration.database.records);
     let database_bytes = database.file_bytes + database.reserve_bytes;
     // A restore creates the first segment, too.
@@ -47,8 +48,7 @@ pub(crate) fn check(config: &Config, migration: &Migration, report: &mut Report)
         + records.count * RECORD_MEMORY_BYTES
         + 2 * records.key_bytes
         + migration.log_bytes;
-    let memory_bytes = start_bytes + records.bytes.min(config.value_cache_bytes());
-    let limit = host::memory_bytes();
+    let memory_bytes = start_bytes + records.bytes.min(config.value_cache_bytes_within(limit));
     let shortage = format!(
         "the member needs up to {} of memory, but this host or container has {}",
         size(memory_bytes),
@@ -71,20 +71,35 @@ pub(crate) fn check(config: &Config, migration: &Migration, report: &mut Report)
     });
 }
 
+/// Checks that this user may write the directories, and the log segment that the member continues.
+pub(crate) fn check_access(config: &Config, is_copy: bool, report: &mut Report) {
+    let layout = Layout::new(&config.data_dir, config.wal_dir.clone());
+    let files = layout.wal_dir().read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let segment = files.filter(|path| path.extension().is_some_and(|it| it == "wal")).max();
+    for path in [layout.member_dir(), layout.snap_dir(), layout.wal_dir()].iter().chain(&segment) {
+        let path = existing_ancestor(path);
+        match check_writable(path) {
+            Ok(()) => {}
+            Err(_) if is_copy => report.warn(
+                Topic::Disk,
+                "the copy is read-only; the member's write access and free space were not checked",
+            ),
+            Err(error) => report.error(
+                Topic::Disk,
+                format!(
+                    "cannot write to {}: {error}; the member needs write access",
+                    path.display()
+                ),
+            ),
+        }
+    }
+}
+
 /// Checks that `dir` can take a database and so many log segments.
 fn check_disk(dir: &Path, database_bytes: u64, segments: u64, report: &mut Report) {
     let shown = dir.display();
-    // The directory may be a copy, and the member may run as another user.
-    if let Err(error) = check_writable(dir) {
-        report.warn(
-            Topic::Disk,
-            format!(
-                "cannot write to {shown}: {error}; the member needs write access and free space"
-            ),
-        );
-        if error.kind() == ErrorKind::ReadOnlyFilesystem {
-            return;
-        }
+    if check_writable(dir).is_err_and(|error| error.kind() == ErrorKind::ReadOnlyFilesystem) {
+        return;
     }
     let free = RealFs.free_bytes(dir).map_err(|error| format!("cannot inspect {shown}: {error}"));
     let Some(free) = report.require(Topic::Disk, free) else { return };

@@ -49,6 +49,10 @@ fn check_output(output: &Output) -> Result<(), logging::Error> {
         Output::Stderr | Output::Stdout | Output::Journal => {
             return LineOutput::open(output).map(drop);
         }
+        // These name descriptors of the member, not of this process.
+        Output::File(path) if ["/dev/stdout", "/dev/stderr"].map(Path::new).contains(&&**path) => {
+            return Ok(());
+        }
         Output::File(path) | Output::Rotated(path, _) if path.is_dir() => {
             (path, Err(std::io::ErrorKind::IsADirectory.into()))
         }

@@ -46,7 +46,7 @@ use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
 use crate::replacement;
 use crate::services::peer_requests::PeerService;
-use crate::services::{Services, conditions, inspection, limits, required_auth};
+use crate::services::{Services, conditions, inspection, limits, migration, required_auth};
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -166,6 +166,7 @@ impl Member {
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
+        tasks.spawn(self.until_stop(migration::track_free_space(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::probe_reads(self.services.clone())));
         tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
         tasks.spawn(self.until_stop(key_rotation::advance_log(self.services.clone())));

@@ -7,6 +7,7 @@ use retcd_api::error::RpcError;
 use retcd_api::walpb;
 use retcd_config::Config;
 use retcd_consensus::InitialState;
+use retcd_conversion::Origin;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_state_machine::StateMachine;
 use retcd_state_machine::backend::Failure;
@@ -78,7 +79,8 @@ pub async fn load_keys(
 }
 
 /// Locks the data dir. If `waits` is set, retries while another process holds the lock: the previous one may still be exiting.
-pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
+/// Then resolves an interrupted export.
+pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, Error> {
     const PAUSE: Duration = Duration::from_millis(100);
     let mut warning = Reminder::default();
     loop {
@@ -92,7 +94,11 @@ pub fn lock(layout: &Layout, waits: bool) -> Result<DataDir, data_dir::Error> {
                 }
                 std::thread::sleep(PAUSE);
             }
-            opened => return opened,
+            opened => {
+                let data_dir = opened?;
+                retcd_conversion::finish_export(&data_dir).map_err(Failure::from)?;
+                return Ok(data_dir);
+            }
         }
     }
 }
@@ -197,6 +203,11 @@ fn try_boot(
         Ok(machine)
     };
     let boot = bootstrap::boot(config, data_dir, open, context, joined)?;
+    if let Err(error) =
+        Origin::record(data_dir.layout(), config.quota_backend_bytes, config.learners_max())
+    {
+        tracing::warn!(%error, "cannot record which etcd this member came from");
+    }
     replacement::note_start(data_dir.layout(), boot.ids.member)?;
     Ok((boot, backend.expect("the state machine was opened")))
 }

@@ -10,15 +10,17 @@ use std::time::Duration;
 use prost::Message;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
+use retcd_api::etcdserverpb::request_op::Request;
 use retcd_api::raftpb::{ConfChange, Entry, EntryType};
 use retcd_api::retcdpb::StoredLimits;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::auth::{Action, Caller, EmptyRanges, required_action};
+use crate::auth::{Action, Caller, Rules, required_action};
 use crate::backend::{Change, Failure};
 use crate::check::{charge, txn_keys};
 use crate::cluster::Cluster;
 use crate::entry::decode_parts;
+use crate::etcd_release::EtcdRelease;
 use crate::flush::meta_change;
 use crate::history::HistoryRecord;
 use crate::lease::{GrantError, Lessor};
@@ -85,6 +87,10 @@ impl<'l> Applier<'_, 'l> {
         }
         if let Some(change) = self.store.auth.take_first_revision() {
             self.store.pending.push(change);
+        }
+        let release = self.shared.etcd_release.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.store.stored_etcd_release, release) != release {
+            self.queue_changes([meta_change(meta::ETCD_RELEASE, release.to_be_bytes().to_vec())]);
         }
         if entry.index > self.store.applied_index + 1 {
             // The index in a database of etcd 3.4 may be behind its Raft snapshot.
@@ -155,7 +161,7 @@ impl<'l> Applier<'_, 'l> {
         }
         self.budget.visited_keys += cost;
         let is_awaited = applied.request_id != 0 && is_awaited(applied.request_id);
-        applied.outcome = match self.check(&request) {
+        applied.outcome = match self.check(&request, entry) {
             Ok(()) => {
                 // A member that catches up has far more unwritten changes than the proposer had.
                 let pending_bytes = if is_awaited { self.store.pending.bytes() } else { 0 };
@@ -236,10 +242,19 @@ impl<'l> Applier<'_, 'l> {
     }
 
     /// Checks alarms and permissions; the first refusal counts.
-    fn check(&self, request: &pb::InternalRaftRequest) -> Result<(), Rejection> {
+    fn check(&self, request: &pb::InternalRaftRequest, entry: &Entry) -> Result<(), Rejection> {
         self.check_corrupt_alarm(request)?;
-        self.check_no_space_alarm(request)?;
-        self.check_permission(request)
+        self.check_no_space_alarm(request, entry)?;
+        self.check_permission(request, entry)
+    }
+
+    /// The older etcd release whose checks decide an entry.
+    fn release_of(&self, request: &pb::InternalRaftRequest, entry: &Entry) -> Option<EtcdRelease> {
+        if is_stamped(request) { EtcdRelease::named_by(&entry.data) } else { self.peer_release() }
+    }
+
+    pub(crate) fn peer_release(&self) -> Option<EtcdRelease> {
+        self.shared.seen_etcd_release().filter(|it| it.may_run_in(&self.store.cluster))
     }
 
     /// Under the CORRUPT alarm keys and leases are neither read nor written.
@@ -251,16 +266,31 @@ impl<'l> Applier<'_, 'l> {
     }
 
     /// Under the NOSPACE alarm requests that would grow the database are refused.
-    fn check_no_space_alarm(&self, request: &pb::InternalRaftRequest) -> Result<(), Rejection> {
-        if quota_charge(request) > 0 && self.store.alarms.has(pb::AlarmType::Nospace) {
-            return Err(Rejection::NoSpace);
+    fn check_no_space_alarm(
+        &self,
+        request: &pb::InternalRaftRequest,
+        entry: &Entry,
+    ) -> Result<(), Rejection> {
+        if quota_charge(request) == 0 || !self.store.alarms.has(pb::AlarmType::Nospace) {
+            return Ok(());
         }
-        Ok(())
+        let is_put = |op: &pb::RequestOp| matches!(op.request, Some(Request::RequestPut(_)));
+        let is_overlooked =
+            self.release_of(request, entry).is_some_and(|it| !it.charges_nested_puts())
+                && request
+                    .txn
+                    .as_ref()
+                    .is_some_and(|it| !it.success.iter().chain(&it.failure).any(is_put));
+        if is_overlooked { Ok(()) } else { Err(Rejection::NoSpace) }
     }
 
     /// Checks the permissions of the user in the entry's header. Requests that are not listed here were checked before
     /// the proposal, or come from members themselves.
-    fn check_permission(&self, request: &pb::InternalRaftRequest) -> Result<(), Rejection> {
+    fn check_permission(
+        &self,
+        request: &pb::InternalRaftRequest,
+        entry: &Entry,
+    ) -> Result<(), Rejection> {
         if !self.store.auth.is_enabled() {
             return Ok(());
         }
@@ -280,9 +310,14 @@ impl<'l> Applier<'_, 'l> {
             return Ok(());
         };
         let caller = Caller::from(request.header.as_ref());
-        let is_as_etcd = action.has_empty_range() && self.store.cluster.rules_level() == 0;
-        let empty_ranges = if is_as_etcd { EmptyRanges::AsEtcd } else { EmptyRanges::AsFirstKey };
-        self.store.auth.check(caller, action, Some(&self.shared.lessor.lock()), empty_ranges)
+        let rules = match self.release_of(request, entry) {
+            Some(release) => Rules::OlderEtcd { release, is_proposer: !is_stamped(request) },
+            None if action.has_empty_range() && self.store.cluster.rules_level() == 0 => {
+                Rules::Etcd
+            }
+            None => Rules::Level1,
+        };
+        self.store.auth.check(caller, action, Some(&self.shared.lessor.lock()), rules)
     }
 
     fn request(
@@ -554,6 +589,11 @@ impl<'l> Applier<'_, 'l> {
     fn empty_response(&self) -> Response {
         Response { revision: self.store.revision, body: Vec::new() }
     }
+}
+
+/// Whether a request is a change of keys or leases that a retcd member has proposed.
+fn is_stamped(request: &pb::InternalRaftRequest) -> bool {
+    request.header.as_ref().is_some_and(|header| header.time_ms != 0)
 }
 
 /// Whether a request reads or writes keys, or grants or revokes a lease.

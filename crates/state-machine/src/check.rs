@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Unbounded;
 
+use retcd_api::authpb;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 use retcd_mutants::{Mutant, is_on};
 
+use crate::mvcc::KeyRange;
 use crate::rejection::Rejection;
+use crate::schema::KEY_BYTES_MAX;
 
 /// Static checks of a range request.
 pub fn range(request: &pb::RangeRequest) -> Result<(), Rejection> {
@@ -61,6 +64,19 @@ pub fn put(request: &pb::PutRequest) -> Result<(), Rejection> {
 /// Static checks of a delete request.
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), Rejection> {
     if request.key.is_empty() { Err(Rejection::EmptyKey) } else { Ok(()) }
+}
+
+/// Static checks of a permission that is granted.
+pub fn permission(granted: &authpb::Permission) -> Result<(), Rejection> {
+    if granted.key.is_empty() || KeyRange::new(&granted.key, &granted.range_end).is_empty() {
+        return Err(Rejection::InvalidAuthManagement);
+    }
+    Ok(())
+}
+
+/// Checks that the name of a new user or role fits into a database file.
+pub fn name(name: &str) -> Result<(), Rejection> {
+    if name.len() > KEY_BYTES_MAX { Err(Rejection::NameTooLong) } else { Ok(()) }
 }
 
 /// Static checks of a transaction and of all that is nested in it.

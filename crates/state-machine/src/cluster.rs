@@ -137,8 +137,10 @@ impl Member {
     }
 
     /// Whether it has run in the cluster. The first members have their names before that.
+    /// Arbiters and shadows, which are learners, publish only a name.
     pub fn is_published(&self) -> bool {
-        !self.client_urls.is_empty() || self.kind == MemberKind::Arbiter && self.is_started()
+        let may_lack_urls = self.is_learner || self.kind == MemberKind::Arbiter;
+        !self.client_urls.is_empty() || may_lack_urls && self.is_started()
     }
 
     /// Whether it is a learner that may become a voter. Only these count for the limit of learners.

@@ -28,6 +28,7 @@
 //! | `auth` | users, roles, permissions, tokens |
 //! | `lease`, `watch` | leases and their expiry; watchers and the delivery of events |
 //! | `cluster`, `rules`, `alarm` | members and the cluster version; by which rules they compute; alarms |
+//! | `etcd_release` | how etcd 3.5 and 3.6 apply entries |
 //! | `member_history`, `v2` | the members according to a log of etcd; entries of the v2 API |
 //! | `stamps`, `limits` | when and by whom revisions were written; how much users and prefixes may use |
 //! | `history`, `state_hash` | which history the state belongs to; a hash of the state |
@@ -37,6 +38,7 @@
 //!
 //! Invariants
 //! - **Nothing local decides a response.** Ids, times and tokens are chosen before the proposal and are part of it.
+//!   The exception is an entry of an [older etcd](EtcdRelease), which does not name its release.
 //! - **A read sees one revision**, however many slices it takes; if that revision is compacted meanwhile, the read
 //!   fails.
 //! - **Data that is not on disk is never dropped from memory.**
@@ -52,6 +54,7 @@ pub mod check;
 pub mod cluster;
 mod durable;
 pub mod entry;
+mod etcd_release;
 mod flush;
 pub mod history;
 pub mod lease;
@@ -73,6 +76,7 @@ pub mod v2;
 pub mod watch;
 
 pub use durable::DurableState;
+pub use etcd_release::EtcdRelease;
 pub use flush::Flush;
 pub use machine::{Applied, Config, LongEntry, Response, StateMachine};
 pub use reader::{ReadError, Reader};

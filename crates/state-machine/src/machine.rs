@@ -122,6 +122,7 @@ impl StateMachine {
         let shared = Shared {
             limits: RwLock::new(store.limits.clone()),
             metadata: RwLock::new(Metadata::of(&store)),
+            etcd_release: store.stored_etcd_release.into(),
             store: StoreLock::new(store),
             lessor: Mutex::new(lessor),
             tokens: RwLock::new(Tokens::new(config.token_ttl)),
@@ -248,6 +249,9 @@ impl StateMachine {
         state.generation = store.generation + 1;
         *self.shared.lessor.lock() = lessor;
         *self.shared.limits.write() = state.limits.clone();
+        if self.shared.seen_etcd_release().is_none() && state.stored_etcd_release != 0 {
+            self.shared.etcd_release.store(state.stored_etcd_release, Ordering::Relaxed);
+        }
         *self.shared.hashes.lock() = Hashes::default();
         let old = std::mem::replace(&mut *store, state);
         // A snapshot does not say whether a user was changed in between: tokens stay valid for users who could still

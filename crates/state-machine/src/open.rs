@@ -93,6 +93,7 @@ pub(crate) fn open(
         applied_index,
         applied_term,
         conf_state,
+        stored_etcd_release: number(&*backend, meta::ETCD_RELEASE)?,
         cluster: cluster.into(),
         alarms: alarms.into(),
         auth: stored_auth(&*backend)?.into(),

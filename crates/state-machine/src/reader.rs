@@ -19,10 +19,11 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::ConfChange;
 use retcd_mutants::{Mutant, is_on};
 
-use crate::auth::{Action, EmptyRanges, Identity};
+use crate::auth::{Action, Identity, Rules};
 use crate::backend::{Backend, Batch, Encoded, Failure, Size};
 use crate::backup::Backup;
 use crate::cluster::{Downgrade, Member};
+use crate::etcd_release::EtcdRelease;
 use crate::flush::Flush;
 use crate::history::HistoryRecord;
 use crate::lease::Lessor;
@@ -567,6 +568,32 @@ impl Reader {
         cluster.members().any(|it| it.is_published() && cluster.levels().of(it.id).is_none())
     }
 
+    /// The older etcd release whose apply rules this member follows.
+    pub fn etcd_release(&self) -> Option<EtcdRelease> {
+        self.shared.seen_etcd_release().filter(|it| it.may_run_in(&self.metadata().cluster))
+    }
+
+    /// Records the release of a peer. Call this before any entry of that peer is applied.
+    pub fn note_etcd_release(&self, release: EtcdRelease) {
+        self.shared.etcd_release.store(release.number(), Ordering::Relaxed);
+    }
+
+    /// Whether the outcome of a grant depends on how etcd has sorted the role's permissions.
+    pub fn is_ambiguous_grant(&self, request: &pb::AuthRoleGrantPermissionRequest) -> bool {
+        self.metadata().auth.is_ambiguous_grant(request)
+    }
+
+    /// The number and the uncompressed size of all stored key versions. Takes no lock.
+    pub fn record_totals(&self) -> (u64, u64) {
+        let gauges = &self.shared.gauges;
+        (gauges.records.load(Ordering::Relaxed), gauges.record_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The size of the stored users and roles, with their names.
+    pub fn auth_bytes(&self) -> u64 {
+        self.metadata().auth.stored_bytes()
+    }
+
     /// A member that has run and is not known to understand observers and arbiters.
     pub fn member_without_kinds(&self) -> Option<Member> {
         self.metadata().cluster.member_without_kinds().cloned()
@@ -643,7 +670,7 @@ impl Reader {
     /// Checks whether a caller may do that now. `None` is an unauthenticated caller.
     pub fn permit(&self, caller: Option<&Identity>, action: Action<'_>) -> Result<(), Rejection> {
         let lessor = action.concerns_leases().then(|| self.shared.lessor.lock());
-        self.metadata().auth.check(caller.into(), action, lessor.as_deref(), EmptyRanges::AsEtcd)
+        self.metadata().auth.check(caller.into(), action, lessor.as_deref(), Rules::Etcd)
     }
 
     /// The identity under which the member itself changes data.

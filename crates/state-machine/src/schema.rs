@@ -114,12 +114,16 @@ pub mod meta {
     pub const HISTORY: &[u8] = b"history";
     /// Equal to `consistent_index` while that record is up to date: 8 bytes, big endian.
     pub const HISTORY_INDEX: &[u8] = b"historyIndex";
+    /// The [etcd release](crate::EtcdRelease) that was last seen among the peers: 8 bytes, big
+    /// endian. Not in etcd's databases.
+    pub const ETCD_RELEASE: &[u8] = b"etcdRelease";
     /// Followed by the number of a block of [stamps](crate::stamps): 8 bytes, big endian. Not in etcd's databases.
     pub const STAMPS: &[u8] = b"who/";
 
     /// Whether etcd's databases do not have this key.
     pub fn is_own(key: &[u8]) -> bool {
-        [RULES_LEVELS, RULES_INDEX, BACKUP, LIMITS, HISTORY, HISTORY_INDEX].contains(&key)
+        [RULES_LEVELS, RULES_INDEX, BACKUP, LIMITS, HISTORY, HISTORY_INDEX, ETCD_RELEASE]
+            .contains(&key)
             || key.starts_with(STAMPS)
     }
 }

@@ -15,6 +15,7 @@ use crate::auth::{Auth, Tokens};
 use crate::backend::{Backend, Encoded, Size};
 use crate::cache::CacheCursors;
 use crate::cluster::Cluster;
+use crate::etcd_release::EtcdRelease;
 use crate::flush::Pending;
 use crate::history::HistoryRecord;
 use crate::lease::Lessor;
@@ -50,6 +51,8 @@ pub(crate) struct Store {
     pub(crate) applied_index: u64,
     pub(crate) applied_term: u64,
     pub(crate) conf_state: Option<ConfState>,
+    /// The value of [`Shared::etcd_release`] that is in the backend, or queued for it.
+    pub(crate) stored_etcd_release: u64,
     /// These four are shared with the [`Metadata`], and copied on write.
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) alarms: Arc<Alarms>,
@@ -148,9 +151,15 @@ pub(crate) struct Shared {
     pub(crate) limits: RwLock<Arc<LimitTable>>,
     pub(crate) metadata: RwLock<Metadata>,
     pub(crate) gauges: Gauges,
+    /// The number of the [`EtcdRelease`] that was last seen among the peers, or 0.
+    pub(crate) etcd_release: AtomicU64,
 }
 
 impl Shared {
+    pub(crate) fn seen_etcd_release(&self) -> Option<EtcdRelease> {
+        EtcdRelease::from_number(self.etcd_release.load(Ordering::Relaxed))
+    }
+
     /// Makes the state at the end of a batch visible to those who do not lock the store.
     pub(crate) fn publish(&self, store: &Store) {
         if !self.metadata.read().is_of(store) {
@@ -201,6 +210,8 @@ pub(crate) struct Gauges {
     pub(crate) auth_revision: AtomicU64,
     pub(crate) has_limits: AtomicBool,
     pub(crate) pending_bytes: AtomicUsize,
+    pub(crate) records: AtomicU64,
+    pub(crate) record_bytes: AtomicU64,
     pub(crate) total_bytes: AtomicU64,
     pub(crate) in_use_bytes: AtomicU64,
     /// Set by the server, for response headers of watches.
@@ -215,6 +226,8 @@ impl Gauges {
         self.auth_is_enabled.store(store.auth.is_enabled(), Ordering::Relaxed);
         self.auth_revision.store(store.auth.revision(), Ordering::Relaxed);
         self.has_limits.store(!store.limits.is_empty(), Ordering::Relaxed);
+        self.records.store(store.sizes.records, Ordering::Relaxed);
+        self.record_bytes.store(store.sizes.bytes, Ordering::Relaxed);
         self.revision.store(store.revision, Ordering::Release);
         // Last: a reader that has waited for this index must see the other values, too.
         self.applied_index.store(store.applied_index, Ordering::Release);

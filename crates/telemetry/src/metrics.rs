@@ -204,7 +204,7 @@ metrics! {
     observer_source: GaugeVec<1> = by(["member_id"]), "retcd_observer_source", "1 for the follower from which this observer gets the log; absent while it gets it from the leader.";
     build_info: GaugeVec<1> = by(["version"]), "retcd_build_info", "1 for the retcd release of this member. etcd does not have this metric.";
     cluster_version_held: Gauge = one(), "retcd_cluster_version_held", "1 if this member keeps the cluster version and the feature level from rising.";
-    shadow_compared_revisions_total: CounterVec<0> = by([]), "retcd_shadow_compared_revisions_total", "Revisions that matched a voter's. Only a shadow has this metric.";
+    shadow_compared_revisions_total: CounterVec<0> = by([]), "retcd_shadow_compared_revisions_total", "Revisions that were applied, not copied, and matched a voter's. Only a shadow has this metric.";
     shadow_differences_total: CounterVec<0> = by([]), "retcd_shadow_differences_total", "Voters whose keys have differed from the shadow's. A restart does not reset it.";
     shadow_first_differing_revision: GaugeVec<0> = by([]), "retcd_shadow_first_differing_revision", "Lowest revision at which the shadow is known to differ from a voter; 0 without a difference.";
     shadow_last_match_timestamp_seconds: GaugeVec<0> = by([]), "retcd_shadow_last_match_timestamp_seconds", "When the shadow's keys last matched a voter's.";

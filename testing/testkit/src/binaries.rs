@@ -128,3 +128,12 @@ pub fn etcd_34() -> Option<PathBuf> {
 pub fn previous_etcd() -> Option<PathBuf> {
     release("ETCD_PREVIOUS", &["etcd"])
 }
+
+/// The directory with the newest patch release of etcd 3.7, which `ETCD_NEWEST` names. Without it
+/// the test is skipped.
+///
+/// # Panics
+/// The directory lacks the server.
+pub fn newest_etcd() -> Option<PathBuf> {
+    release("ETCD_NEWEST", &["etcd"])
+}

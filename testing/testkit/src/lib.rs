@@ -29,6 +29,7 @@
 //! | `ETCD_SERVER` | the server to test against, instead of this workspace's `etcd` |
 //! | `ETCD_REAL` | directory with `etcd`, `etcdctl` and `etcdutl` of etcd 3.7.4, the release that ours are compared with |
 //! | `ETCD_OLDER` | directory with `etcd` and `etcdctl` of a release before 3.7, from which people move |
+//! | `ETCD_NEWEST` | directory with `etcd` of etcd 3.7.5 |
 //! | `ETCD_PREVIOUS` | directory with `etcd` of etcd 3.6 |
 //! | `ETCD_34` | a server of etcd 3.4, instead of the distribution's `/usr/bin/etcd` |
 //! | `LAST_RELEASE` | directory with the three programs of our last release |
@@ -65,7 +66,8 @@ mod workload;
 
 pub use authority::Authority;
 pub use binaries::{
-    binary, etcd_34, etcdctl_34, last_release, older_etcd, previous_etcd, real_etcd, server_binary,
+    binary, etcd_34, etcdctl_34, last_release, newest_etcd, older_etcd, previous_etcd, real_etcd,
+    server_binary,
 };
 pub use bucket_server::{BucketFaults, BucketServer};
 pub use cluster::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan};

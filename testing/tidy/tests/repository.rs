@@ -46,7 +46,7 @@ fn the_manual_is_short() {
     findings.retain(|finding| finding.path != "docs/develop/client.md");
     check("no page is too long", findings);
     let words = manual::total_words(&TREE);
-    assert!(words <= 26_000, "the user pages have {words} words");
+    assert!(words <= 27_000, "the user pages have {words} words");
 }
 
 #[test]

@@ -1159,7 +1159,8 @@ impl ::prost::Name for MigrationResponse {
 #[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackState {
-    /// Whether it can return to etcd_version.
+    /// Whether the etcd that it came from would start on an export and accept writes. For a member
+    /// that was not converted, that is etcd_version with the member's settings.
     #[prost(bool, tag = "1")]
     pub is_open: bool,
     /// The oldest etcd release that the cluster version allows, such as "3.5".
@@ -1883,6 +1884,8 @@ pub enum ConditionCode {
     BackupFailing = 18,
     /// The member has repaired itself within the last day.
     Replaced = 19,
+    /// The member holds the cluster version, but could not return to etcd.
+    RollbackClosed = 20,
 }
 impl ConditionCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1911,6 +1914,7 @@ impl ConditionCode {
             Self::KindsUnsupported => "KINDS_UNSUPPORTED",
             Self::BackupFailing => "BACKUP_FAILING",
             Self::Replaced => "REPLACED",
+            Self::RollbackClosed => "ROLLBACK_CLOSED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1936,6 +1940,7 @@ impl ConditionCode {
             "KINDS_UNSUPPORTED" => Some(Self::KindsUnsupported),
             "BACKUP_FAILING" => Some(Self::BackupFailing),
             "REPLACED" => Some(Self::Replaced),
+            "ROLLBACK_CLOSED" => Some(Self::RollbackClosed),
             _ => None,
         }
     }

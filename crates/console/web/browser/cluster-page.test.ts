@@ -166,7 +166,7 @@ test('a shadow shows its verdict and the keys, and a voter whether a rollback is
   await cluster.put('color', 'green');
   await cluster.join('trial', '--shadow');
   const page = await open(cluster, '', { member: 1 });
-  await visible(page, /No differences in 2 compared revisions/);
+  await visible(page, /No differences in [01] compared revisions, up to revision 2/);
   await visible(page.getByRole('region', { name: 'Shadow comparison' }), 'matches at revision 2');
   expect(await button(page, 'Promote').count()).toBe(0);
   await audit(page, 'cluster-shadow');

@@ -222,6 +222,8 @@ settings! {
     shadow_password(text) = "shadow-password";
     /// `--hold-cluster-version`: while any member has this flag, the cluster version and the feature level do not rise, so that each member can be rolled back. Default: `false`.
     hold_cluster_version(bool) = "hold-cluster-version";
+    /// `--allow-legacy-access`: serve the member list, the status and lease renewals without a login, as etcd 3.5.1 does. Default: `false`.
+    allow_legacy_access(bool) = "allow-legacy-access";
     /// `--arbiter`: run as an arbiter (witness), which votes, keeps the recent log and stores no keys. Default: `false`.
     arbiter(bool) = "arbiter";
     /// `--arbiter-log-bytes`: bytes of recent log that an arbiter keeps on disk, at least 4000000; a member that lags further must catch up from a full member. Default: `600000000`.

@@ -9,6 +9,7 @@ use retcd_api::retcdpb::{ConditionSeverity, ConditionsRequest};
 use retcd_client::{Client, Consistency, Error};
 use retcd_health::facts::Scope;
 use retcd_health::notes::lacks_majority;
+use retcd_health::shadow_name::decode_list;
 use tokio::task::JoinSet;
 
 use super::member_list::{Fallback, MemberList};
@@ -81,7 +82,7 @@ fn known_endpoints(session: &Session) -> Result<(Vec<String>, Option<Fallback>),
 }
 
 fn client_urls(list: MemberListResponse) -> Vec<String> {
-    list.members.into_iter().flat_map(|member| member.client_ur_ls).collect()
+    decode_list(list).members.into_iter().flat_map(|member| member.client_ur_ls).collect()
 }
 
 fn no_list(failure: Failure) -> Failure {

@@ -8,6 +8,7 @@ use retcd_api::retcdpb::{ConditionsRequest, ConditionsResponse, MemberConditions
 use retcd_client::{Client, Consistency, Error, RpcError};
 use retcd_health::facts::{Missing, Observation, Observed};
 use retcd_health::metrics::Metrics;
+use retcd_health::shadow_name::decode_list;
 use retcd_health::{Response, Settings};
 
 use crate::connector::Connector;
@@ -123,7 +124,7 @@ async fn ask_once(
         let read = match &status {
             Ok(status) if status.leader == 0 => Err(Error::Rpc(RpcError::NoLeader)),
             Err(error) if Denial::of(error).is_none() => Err(error.clone()),
-            _ => client.members(Consistency::Linearizable).await,
+            _ => client.members(Consistency::Linearizable).await.map(decode_list),
         };
         (status, read)
     };
@@ -237,7 +238,7 @@ async fn view(
     Ok((view, redundancy.unwrap_or_default().voters))
 }
 
-/// The member list as the endpoint of this client knows it.
+/// The member list as the endpoint of this client knows it, with the client URLs of shadows.
 pub(crate) async fn known_list(client: &Client) -> Option<MemberListResponse> {
     let list = match client.members(Consistency::Serializable).await {
         Err(Error::Rpc(RpcError::NotSupportedForLearner)) => {
@@ -247,7 +248,7 @@ pub(crate) async fn known_list(client: &Client) -> Option<MemberListResponse> {
         }
         list => list.ok()?,
     };
-    Some(list).filter(|list| !is_of_proxies(list))
+    Some(decode_list(list)).filter(|list| !is_of_proxies(list))
 }
 
 /// A gRPC proxy may list proxies, which have no IDs.

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
-use retcd_conversion::{Version, export};
+use retcd_conversion::{
+    Error, Obstacle, Target, Version, etcd_version_of, export, export_in_place,
+};
 use retcd_storage::data_dir::Layout;
 use retcd_storage::encryption::KeyId;
 
@@ -20,11 +22,16 @@ pub(super) const COMMAND: Command = Command {
     flags: &[
         Flag::text("data-dir", "", "data directory of a stopped member").required(),
         Flag::text("wal-dir", "", "WAL directory, if it is separate"),
-        Flag::text("output-dir", "", "data directory to create").required(),
-        Flag::text("target-version", "3.7", "etcd version that will use the export"),
+        Flag::text("output-dir", "", "data directory to create"),
+        Flag::bool("in-place", "replace the member's files instead; safe to interrupt and repeat"),
+        Flag::text(
+            "target-version",
+            "3.7",
+            "etcd version that will use the export; a migrated member defaults to the one it came from",
+        ),
         Flag::int(
             "quota-backend-bytes",
-            "backend quota of the target etcd; a larger database is refused",
+            "backend quota of the target etcd, negative for none; a migrated member defaults to the one it came with",
         ),
     ],
     ..Command::new("export", EXTRA, Action::Run(run))
@@ -32,16 +39,19 @@ pub(super) const COMMAND: Command = Command {
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let flags = &invocation.flags;
-    let target = parse_version(flags.text("target-version"))?;
-    if target > Version::OWN {
-        let message =
-            format!("target version {target:?} not supported", target = target.to_string());
-        return Err(Failure::bad_args(message));
-    }
-    let from = Layout::new(flags.text("data-dir"), Some(flags.text("wal-dir").into()));
+    let (data_dir, is_in_place) = (flags.text("data-dir"), flags.bool("in-place"));
+    let output_dir = match (flags.text("output-dir"), is_in_place) {
+        ("", true) => data_dir,
+        ("", false) => {
+            return Err(Failure::error(&"either --output-dir or --in-place is required"));
+        }
+        (_, true) => return Err(Failure::bad_args("--output-dir conflicts with --in-place")),
+        (dir, false) => dir,
+    };
+    let target = target(invocation)?;
+    let from = Layout::new(data_dir, Some(flags.text("wal-dir").into()));
     require_exists(&from.backend_path())?;
-    let output_dir = flags.text("output-dir");
-    if !is_missing_or_empty(Path::new(output_dir)) {
+    if !is_in_place && !is_missing_or_empty(Path::new(output_dir)) {
         let message = format!("output-dir {output_dir:?} not empty or could not be read");
         return Err(Failure::error(&message));
     }
@@ -49,31 +59,82 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let (from, _lock) = lock_member(&from, invocation)?;
     let to = Layout::new(output_dir, None);
     let size = from.layout().backend_path().metadata().map_or(0, |file| file.len());
-    let growth = Growth::of("export", &to.snap_dir(), size);
-    let quota = flags.int("quota-backend-bytes");
-    let quota_bytes = u64::try_from(quota).ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
-    let exported =
-        export(&from, &to, target, quota_bytes, &keys).map_err(|error| Failure::error(&error))?;
-    drop(growth);
-    let data_dir = from.layout().data_dir().display().to_string();
-    log::info("exported", &[("data-dir", &data_dir), ("output-dir", output_dir)]);
-    if quota == 0 && exported.database_bytes > DEFAULT_QUOTA_BYTES {
+    let result = if is_in_place {
+        let _growth = Growth::of("export", &to.snap_dir().join("export"), size);
+        export_in_place(&from, target, &keys)
+    } else {
+        let _growth = Growth::of("export", &to.snap_dir(), size);
+        export(&from, &to, target, &keys)
+    };
+    let exported = match result {
+        Err(Error::NothingToExport { .. }) if is_in_place => {
+            return confirm_exported(from.layout(), target);
+        }
+        result => result.map_err(|error| Failure::error(&error))?,
+    };
+    let version = exported.etcd.version.to_string();
+    let fields = [("data-dir", data_dir), ("output-dir", output_dir), ("target-version", &version)];
+    log::info("exported", &fields);
+    let warn = |message: &str| log::warn(message, &[("output-dir", output_dir)]);
+    exported.ignored.iter().for_each(|obstacle| warn(&consequence(obstacle)));
+    if exported.etcd.quota_backend_bytes.is_none() && exported.database_bytes > DEFAULT_QUOTA_BYTES
+    {
         log::warn(
             "the database exceeds etcd's default quota; start etcd with a larger --quota-backend-bytes",
             &[("database-bytes", &exported.database_bytes.to_string())],
         );
     }
+    if !is_in_place && !flags.text("wal-dir").is_empty() {
+        warn("the exported WAL is in member/wal; move it to etcd's --wal-dir, or drop that flag");
+    }
     if exported.has_dropped_limits {
-        log::warn(
-            "the limits are not exported, since etcd has none",
-            &[("output-dir", output_dir)],
-        );
+        warn("the limits are not exported, since etcd has none");
     }
     if keys.current() != KeyId::NONE {
-        log::warn(
-            "the export is not encrypted, since etcd could not read it",
-            &[("output-dir", output_dir)],
-        );
+        warn("the export is not encrypted, since etcd could not read it");
     }
     Ok(())
+}
+
+fn target(invocation: &Invocation) -> Result<Target, Failure> {
+    let flags = &invocation.flags;
+    let version = parse_version(flags.text("target-version"))?;
+    if version > Version::OWN {
+        return Err(Failure::bad_args(format!("target version \"{version}\" not supported")));
+    }
+    let quota = flags.int("quota-backend-bytes");
+    Ok(Target {
+        version: flags.is_changed("target-version").then_some(version),
+        quota_bytes: (quota != 0).then(|| u64::try_from(quota).unwrap_or(u64::MAX)),
+    })
+}
+
+/// A repeated export succeeds, unless it names an etcd that cannot open the files.
+fn confirm_exported(layout: &Layout, target: Target) -> Result<(), Failure> {
+    let version =
+        etcd_version_of(&layout.backend_path()).map_err(|error| Failure::error(&error))?;
+    let state = format!("the data directory is in the format of etcd {version}");
+    if target.version.is_some_and(|it| it < version) {
+        return Err(Failure::error(&format!(
+            "{state}; start and stop retcd on it, and export again"
+        )));
+    }
+    log::info(&state, &[("data-dir", &layout.data_dir().display().to_string())]);
+    Ok(())
+}
+
+/// What remains to be done about an obstacle that the export has ignored.
+fn consequence(obstacle: &Obstacle) -> String {
+    match obstacle {
+        Obstacle::ClusterVersion { origin, .. } => {
+            format!(
+                "the cluster version is lowered to {origin}; export all members before you start any"
+            )
+        }
+        Obstacle::Learners { learners, .. } => format!("etcd needs --max-learners={learners}"),
+        Obstacle::Alarm(alarm) => {
+            format!("etcd rejects writes until the {} alarm is disarmed", alarm.as_str_name())
+        }
+        other => other.to_string(),
+    }
 }

@@ -54,6 +54,7 @@ pub(super) fn errors(facts: &Facts, check: &mut Check) {
                 | Code::OneCopy
                 | Code::ShadowDiffers
                 | Code::ForeignCalls
+                | Code::RollbackClosed
                 | Code::BackupFailing => continue,
                 _ if condition.severity() == ConditionSeverity::Notice => continue,
                 Code::DiskFull => {

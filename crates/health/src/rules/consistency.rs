@@ -105,7 +105,7 @@ fn shadow(facts: &Facts, member: &MemberFacts, check: &mut Check) {
             .report("shadow-differs", Warning, message, Remedy::Now(Step::advice(advice, [status])))
             .about(member);
     } else if member.metric("retcd_shadow_compared_revisions_total") == Some(0) {
-        check.skip_member(member, "the shadow has not compared a revision yet");
+        check.skip_member(member, "the shadow has not applied and compared a revision yet");
     } else if member.metric("retcd_shadow_unwatched_voters") > Some(0) {
         check.skip_member(member, "the shadow cannot watch every voter; its status says why");
     }

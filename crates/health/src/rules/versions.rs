@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::condition::Code;
 use crate::facts::{Facts, MemberFacts};
 use crate::metrics::Metrics;
 use crate::plan::{Remedy, Step};
@@ -11,6 +12,7 @@ use crate::report::Severity::Warning;
 use crate::shell::read_log;
 
 pub(super) fn versions(facts: &Facts, check: &mut Check) {
+    rollback(facts, check);
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for member in facts.members.iter().filter(|it| !it.is_shadow()) {
         // Only its metrics show whether a learner is a shadow.
@@ -35,8 +37,7 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
             .collect();
         let message = format!("The members run different versions: {}.", groups.join(", "));
         let advice = "Finish the upgrade or the migration, one member at a time, each after this \
-                      has succeeded. A retcd member keeps the rollback open only with \
-                      --hold-cluster-version.";
+                      has succeeded.";
         let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "health", "--cluster"])]);
         check.report("mixed-versions", Warning, message, Remedy::WhenHealthy(step));
     } else if let Some(downgrade) = downgrades.find(|it| it.enabled) {
@@ -49,6 +50,48 @@ pub(super) fn versions(facts: &Facts, check: &mut Check) {
         check.report("downgrade-pending", Warning, message, Remedy::WhenHealthy(step));
     } else if let Some(release) = names.keys().next() {
         cluster_version(facts, release, check);
+    }
+}
+
+fn rollback(facts: &Facts, check: &mut Check) {
+    for member in &facts.members {
+        if let Some(condition) = member.condition(Code::RollbackClosed) {
+            let message =
+                format!("{} holds the cluster version, but cannot roll back.", member.name);
+            let advice = "Remove the obstacle to the rollback. If you no longer need a rollback, \
+                          restart the members without --hold-cluster-version.";
+            let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "status", "--cluster"])]);
+            check
+                .report("rollback-closed", Warning, message, Remedy::WhenHealthy(step))
+                .about(member)
+                .with_evidence(condition);
+        }
+    }
+    let Some(version @ (major, minor)) = facts.cluster_version() else { return };
+    let release = |member: &MemberFacts| major_minor(&member.status()?.version);
+    let is_downgraded = |member: &MemberFacts| {
+        member.status().and_then(|it| it.downgrade_info.as_ref()).is_some_and(|it| it.enabled)
+    };
+    // Without an older member, the operator is releasing the hold, or it is too late.
+    if !facts.members.iter().any(|it| release(it) == Some(version))
+        || facts.members.iter().any(is_downgraded)
+    {
+        return;
+    }
+    for member in facts.members.iter().filter(|it| !it.is_shadow() && release(it) > Some(version)) {
+        if member.metric("retcd_cluster_version_held") == Some(0) {
+            let message = format!(
+                "{} runs retcd without --hold-cluster-version. Without a hold, the rollback to etcd \
+                 {major}.{minor} closes when the last member migrates.",
+                member.name
+            );
+            let advice = "Before you migrate another member, restart the retcd members with \
+                          --hold-cluster-version, one at a time. Then check the hold.";
+            let step = Step::advice(advice, [facts.etcdctl(&["endpoint", "status", "--cluster"])]);
+            check
+                .report("version-not-held", Warning, message, Remedy::WhenHealthy(step))
+                .about(member);
+        }
     }
 }
 

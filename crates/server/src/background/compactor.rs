@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
@@ -125,15 +124,14 @@ impl Compactor {
                 continue;
             };
             let request = pb::CompactionRequest { revision, physical: false };
-            let outcome =
-                match proposer.propose(Request::Compaction, &request.encode_to_vec(), None) {
-                    // A stopping member delivers no answers.
-                    Ok(pending) => match stop.run_until_cancelled(pending).await {
-                        Some(outcome) => outcome.map(drop),
-                        None => return,
-                    },
-                    Err(error) => Err(error),
-                };
+            let outcome = match proposer.propose(Request::Compaction, &request, None) {
+                // A stopping member delivers no answers.
+                Ok(pending) => match stop.run_until_cancelled(pending).await {
+                    Some(outcome) => outcome.map(drop),
+                    None => return,
+                },
+                Err(error) => Err(error),
+            };
             let is_done = matches!(outcome, Ok(()) | Err(RpcError::Compacted));
             self.finished(revision, is_done);
             match outcome {

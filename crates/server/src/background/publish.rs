@@ -10,12 +10,13 @@ use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::membershippb;
 use retcd_config::{Config, logging};
+use retcd_health::shadow_name;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
-use super::versions::set_own_version;
-use crate::node::{LocalMember, Node, Proposer, Reads, Request, Status};
+use super::versions::{held_version, set_own_version};
+use crate::node::{Extended, LocalMember, Node, Proposer, Reads, Request, Status};
 
 /// Both intervals poll only local state, so they can be short.
 const LEADER_POLL: Duration = Duration::from_millis(1);
@@ -37,8 +38,8 @@ pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
         tokio::time::sleep(MEMBER_POLL).await;
     }
     super::member_repair::adopt_advertised_urls(&node.proposer, &node.reads, reader, config).await;
-    let client_urls = node.local.profile().client_urls.clone();
-    let attributes = format!("{{Name:{} ClientURLs:[{}]}}", config.name, client_urls.join(" "));
+    let membershippb::Attributes { name, client_urls } = own_attributes(&node.local, config);
+    let attributes = format!("{{Name:{name} ClientURLs:[{}]}}", client_urls.join(" "));
     propose_attributes(
         node,
         reader,
@@ -61,10 +62,26 @@ pub(crate) async fn publish(node: &Node, reader: &Reader, config: &Config) {
             feature_level = own_level(reader, config),
             "holding the cluster version and the feature level; to release them, restart every member without --hold-cluster-version"
         );
+    } else if let Some(version) = held_version(reader).filter(|_| node.local.shadow().is_none()) {
+        tracing::warn!(
+            cluster_version = version.short_text(),
+            "--hold-cluster-version is not set; the rollback of single members closes once no member \
+             runs the older etcd or has that flag"
+        );
     }
     if node.status.is_sole_voter() && reader.cluster_version().is_none() {
         set_own_version(&node.proposer).await;
     }
+}
+
+/// A shadow publishes no client URL, so that applications never find it in the member list.
+fn own_attributes(local: &LocalMember, config: &Config) -> membershippb::Attributes {
+    let urls = &local.profile().client_urls;
+    let (name, client_urls) = match local.shadow() {
+        Some(_) => (shadow_name::encode(&config.name, urls), Vec::new()),
+        None => (config.name.clone(), urls.clone()),
+    };
+    membershippb::Attributes { name, client_urls }
 }
 
 /// Warns if `--observer` disagrees with this member's kind. Adding or removing the flag does not change an existing member.
@@ -152,10 +169,7 @@ async fn propose_attributes(
     for rules_level in rules_levels {
         let publish = membershippb::ClusterMemberAttrSetRequest {
             member_id: local.member_id(),
-            member_attributes: Some(membershippb::Attributes {
-                name: config.name.clone(),
-                client_urls: local.profile().client_urls.clone(),
-            }),
+            member_attributes: Some(own_attributes(local, config)),
             rules_level: *rules_level,
             backup: backup.clone(),
             is_arbiter: !local.profile().holds_keys,
@@ -174,7 +188,7 @@ async fn propose_until_done(
 ) {
     loop {
         let installed = status.database_installed();
-        let outcome = match proposer.propose(request, message, None) {
+        let outcome = match proposer.propose(request, &Extended(message), None) {
             Ok(pending) => tokio::select! {
                 outcome = pending => outcome.map(drop),
                 // If the installed database already contains the request, no answer will come.

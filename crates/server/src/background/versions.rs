@@ -8,7 +8,6 @@
 
 use std::time::{Duration, Instant};
 
-use prost::Message;
 use retcd_api::{ETCD_VERSION, membershippb};
 use retcd_net::{Dialer, Url};
 use retcd_peer::Minor;
@@ -143,8 +142,7 @@ pub(super) async fn set_own_version(proposer: &Proposer) {
 
 async fn set_version(proposer: &Proposer, version: Minor) {
     let request = membershippb::ClusterVersionSetRequest { ver: version.text() };
-    let outcome = match proposer.propose(Request::ClusterVersionSet, &request.encode_to_vec(), None)
-    {
+    let outcome = match proposer.propose(Request::ClusterVersionSet, &request, None) {
         Ok(pending) => pending.await.map(drop),
         Err(error) => Err(error),
     };

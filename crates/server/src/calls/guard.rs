@@ -253,26 +253,6 @@ pub(crate) async fn authorize_with(
     Ok(caller)
 }
 
-/// Checks permissions before the proposal for writes that an etcd member might apply although retcd denies them. These are writes with an
-/// empty range (always: a stopped member may restart as etcd), and transactions in a mixed cluster (etcd before 3.7 checks only a part).
-pub(crate) async fn check_before_proposal(
-    calls: &CallContext,
-    caller: Option<&Identity>,
-    action: Action<'_>,
-) -> Result<(), RpcError> {
-    let reader = &calls.reader;
-    let may_diverge = || {
-        action.has_empty_range()
-            || matches!(action, Action::Txn(_)) && reader.may_have_etcd_members()
-    };
-    if !reader.auth_is_enabled() || !may_diverge() || reader.permit(caller, action).is_ok() {
-        return Ok(());
-    }
-    // The permission may just have been granted through another member.
-    Box::pin(calls.reads.read_barrier()).await?;
-    reader.permit(caller, action).map_err(|rejection| RpcError::from(&rejection))
-}
-
 /// Fails a read if users or roles have changed since it was authorized, or authentication has been enabled.
 pub(crate) fn check_auth_revision(
     calls: &CallContext,

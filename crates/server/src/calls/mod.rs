@@ -3,6 +3,7 @@
 //! | when | step | module |
 //! |---|---|---|
 //! | before | leader, kind of member, quota, authentication, authorization | [`guard`] |
+//! | before | requests that etcd members would apply differently | [`mixed_cluster`] |
 //! | before and after | limits of users and prefixes | [`metering`] |
 //! | during | the encoded response | [`answer`], [`large_answers`], [`header`] |
 //! | after | audit log, client load, warnings | [`logged_calls`], [`attribution`], [`slow_calls`] |
@@ -15,6 +16,7 @@ pub(crate) mod header;
 pub(crate) mod large_answers;
 pub(crate) mod logged_calls;
 pub(crate) mod metering;
+pub(crate) mod mixed_cluster;
 pub(crate) mod slow_calls;
 
 pub(crate) use answer::{Answer, decode};

@@ -82,13 +82,21 @@ impl CommitEnvironment for ServerEnvironment<Node> {
 
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
         hit("applyBeforeOpenSnapshot");
+        let shadow = self.node.local.shadow();
+        if let Some(shadow) = shadow {
+            shadow.note_installing();
+        }
         let install = |backend: Arc<LmdbBackend>| {
             tracing::info!("applySnapshot: opened snapshot backend");
             hit("applyAfterOpenSnapshot");
             let state = backend.clone();
             backend.skim(|| machine.install(state))
         };
-        self.node.database.storage().install(index, install)
+        self.node.database.storage().install(index, install)?;
+        if let Some(shadow) = shadow {
+            shadow.note_installed(machine.reader().revision());
+        }
+        Ok(())
     }
 
     fn set_log_full(&mut self, is_full: bool) {

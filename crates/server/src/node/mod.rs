@@ -67,5 +67,5 @@ pub(crate) use membership::Membership;
 pub(crate) use parked_runtime::{ParkedRuntime, ThreadState};
 pub(crate) use proposer::Proposer;
 pub(crate) use reads::Reads;
-pub(crate) use request::Request;
+pub(crate) use request::{Extended, Request};
 pub(crate) use status::Status;

@@ -6,6 +6,7 @@
 
 use retcd_api::raftpb::Message;
 use retcd_peer::Inbox;
+use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 
 use super::environment::ServerEnvironment;
@@ -30,6 +31,10 @@ impl Inbox for NodeInbox {
 
     fn stepped(&self) {
         self.node.leadership.react(self.node.replica.raft());
+    }
+
+    fn met_etcd(&self, release: EtcdRelease) {
+        self.node.reader.note_etcd_release(release);
     }
 
     fn report_unreachable(&self, id: u64) {

@@ -17,7 +17,7 @@ use super::inline_commit;
 use super::local_member::{LocalMember, millis};
 use super::mailbox::{Pending, ReplyTo, WaitsFor};
 use super::proposals::Proposals;
-use super::request::{LIMITS_FIELD, Request, Stamp, encode_request};
+use super::request::{LIMITS_FIELD, Payload, Request, Stamp, encode_request};
 
 pub(crate) struct Proposer {
     pub(super) local: Arc<LocalMember>,
@@ -29,7 +29,7 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// Proposes a request. The returned future yields the answer, and must be polled on this thread.
     ///
-    /// `message` is the encoded request. It is copied here, once, so that nothing holds on to the connection's buffers.
+    /// `message` is copied here, once, so that nothing holds on to the connection's buffers.
     /// `caller`: the authenticated user; `None` without one.
     ///
     /// # Errors
@@ -37,7 +37,7 @@ impl Proposer {
     pub(crate) fn propose(
         &self,
         request: Request,
-        message: &[u8],
+        message: &dyn Payload,
         caller: Option<&Identity>,
     ) -> Result<Pending, RpcError> {
         let id = self.channels.new_request_id();
@@ -49,14 +49,14 @@ impl Proposer {
         &self,
         author: Author<'_>,
         request: Request,
-        message: &[u8],
+        message: &dyn Payload,
         caller: Option<&Identity>,
     ) -> Result<Pending, RpcError> {
         let id = self.channels.new_request_id();
         self.push(
             request,
             id,
-            encode_request(request, message, id, caller, Some(Stamp::now(author))),
+            encode_request(request, message, id, caller, Some(self.stamp(author))),
         )
     }
 
@@ -66,7 +66,7 @@ impl Proposer {
         limits: &pb::LimitsSetRequest,
     ) -> Result<Pending, RpcError> {
         let id = self.channels.new_request_id();
-        let (alarms, len) = encode_request(Request::Alarm, &[], id, None, None);
+        let (alarms, len) = encode_request(Request::Alarm, &(), id, None, None);
         let mut data = alarms.to_vec();
         prost::encoding::message::encode(LIMITS_FIELD, limits, &mut data);
         self.push(Request::Alarm, id, (data.into(), len))
@@ -123,7 +123,7 @@ impl Proposer {
         request: &pb::TxnRequest,
         caller: Option<&Identity>,
     ) -> Result<(), RpcError> {
-        self.propose_without_waiter(Request::Txn, request, caller, Some(Stamp::now(author)), None)
+        self.propose_without_waiter(Request::Txn, request, caller, Some(self.stamp(author)), None)
     }
 
     /// Proposes a request that follows from the leader's clock, without waiting. It is dropped unless this member still leads
@@ -136,7 +136,7 @@ impl Proposer {
     ) -> Result<(), RpcError> {
         // With authentication enabled, a request without a user would be refused.
         let caller = self.reader.own_identity();
-        let stamp = (request == Request::LeaseRevoke).then(|| Stamp::now(Author::LEASE_EXPIRY));
+        let stamp = (request == Request::LeaseRevoke).then(|| self.stamp(Author::LEASE_EXPIRY));
         self.propose_without_waiter(request, message, caller.as_ref(), stamp, Some(term))
     }
 
@@ -158,7 +158,7 @@ impl Proposer {
     ) -> Result<(), RpcError> {
         self.check_shadow(request)?;
         let id = self.channels.new_request_id();
-        let (data, _) = encode_request(request, &message.encode_to_vec(), id, caller, stamp);
+        let (data, _) = encode_request(request, message, id, caller, stamp);
         let proposal = Proposal { id, data, waiter: None, leaders_term };
         let is_urgent = self.is_urgent(request);
         self.channels
@@ -182,6 +182,10 @@ impl Proposer {
         self.local.settings.revokes_under_overload && matches!(request, Request::LeaseRevoke)
     }
 
+    fn stamp<'a>(&self, author: Author<'a>) -> Stamp<'a> {
+        Stamp::now(author, self.reader.etcd_release())
+    }
+
     fn new_waiter(&self) -> (Pending, Waiter<ReplyTo>) {
         let deadline = self.local.now() + self.local.settings.request_timeout;
         let (pending, reply_to) = Pending::new(RUNTIME.get(), millis(deadline), WaitsFor::Apply);
@@ -203,7 +207,7 @@ impl Proposer {
     pub(crate) async fn raise_no_space_alarm(&self) {
         let alarm = self.no_space_alarm();
         tracing::warn!(member_id = %format!("{:x}", self.local.ids.member), "the backend's quota is used up, raising the alarm");
-        if let Ok(pending) = self.propose(Request::Alarm, &alarm.encode_to_vec(), None) {
+        if let Ok(pending) = self.propose(Request::Alarm, &alarm, None) {
             let _ = pending.await;
         }
     }

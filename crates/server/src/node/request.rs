@@ -1,8 +1,14 @@
 //! Encoding of requests for the log: etcd's `InternalRaftRequest`.
+//!
+//! A client's bytes never enter the log. Decoders disagree on explicit defaults and on repeated
+//! fields, so the entry is encoded from the decoded request. Its keys and values still point into
+//! the received buffer, and are copied only once.
 
 use bytes::Bytes;
+use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use retcd_api::retcdpb::stamp::Kind;
+use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::auth::Identity;
 use retcd_state_machine::stamps::Author;
 
@@ -54,12 +60,14 @@ const AUTHOR_TAG: u64 = 7002 << 3 | 2;
 pub(super) struct Stamp<'a> {
     time_ms: u64,
     author: Author<'a>,
+    /// The older etcd release whose checks decide the entry.
+    release: Option<EtcdRelease>,
 }
 
 impl<'a> Stamp<'a> {
-    pub(super) fn now(author: Author<'a>) -> Self {
+    pub(super) fn now(author: Author<'a>, release: Option<EtcdRelease>) -> Self {
         let now = super::coarse_clock::since_epoch();
-        Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author }
+        Stamp { time_ms: now.as_secs() * 1000 + u64::from(now.subsec_millis()), author, release }
     }
 
     /// The length of the field `author`. `None` if it is omitted: for an unknown author, or a user, whom the header already names.
@@ -87,11 +95,40 @@ impl<'a> Stamp<'a> {
     }
 }
 
-/// An `InternalRaftRequest` around an encoded request. Also returns its length without the stamp, which is the length that etcd
+/// A request that can be written to an entry.
+pub(crate) trait Payload {
+    fn byte_len(&self) -> usize;
+    fn append_to(&self, entry: &mut Vec<u8>);
+}
+
+impl<M: Message> Payload for M {
+    fn byte_len(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn append_to(&self, entry: &mut Vec<u8>) {
+        self.encode_raw(entry);
+    }
+}
+
+/// A request that this member has encoded itself, with fields that the generated type lacks.
+pub(crate) struct Extended<'a>(pub(crate) &'a [u8]);
+
+impl Payload for Extended<'_> {
+    fn byte_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn append_to(&self, entry: &mut Vec<u8>) {
+        entry.extend_from_slice(self.0);
+    }
+}
+
+/// An `InternalRaftRequest` around a request. Also returns its length without the stamp, which is the length that etcd
 /// would log.
 pub(super) fn encode_request(
     request: Request,
-    message: &[u8],
+    message: &dyn Payload,
     id: u64,
     caller: Option<&Identity>,
     stamp: Option<Stamp<'_>>,
@@ -100,6 +137,8 @@ pub(super) fn encode_request(
     const ID: u8 = 1 << 3;
     const USERNAME: u8 = 2 << 3 | 2;
     const AUTH_REVISION: u8 = 3 << 3;
+    const RELEASE_BYTES: usize = 5;
+    let (message_len, release) = (message.byte_len(), stamp.and_then(|it| it.release));
     let tag = u64::from((request as u32) << 3 | LEN_DELIMITED);
     let header_tag = u64::from(HEADER_FIELD << 3 | LEN_DELIMITED);
     let caller_len = caller.map_or(0, |Identity { user, revision }| {
@@ -110,17 +149,17 @@ pub(super) fn encode_request(
     let header_len = plain_header_len + stamp.as_ref().map_or(0, Stamp::encoded_len);
     let len_with = |header_len: usize| {
         encoded_len_varint(tag)
-            + encoded_len_varint(message.len() as u64)
-            + message.len()
+            + encoded_len_varint(message_len as u64)
+            + message_len
             + encoded_len_varint(header_tag)
             + encoded_len_varint(header_len as u64)
             + header_len
     };
     let len = len_with(header_len);
-    let mut data = Vec::with_capacity(len);
+    let mut data = Vec::with_capacity(len + release.map_or(0, |_| RELEASE_BYTES));
     encode_varint(tag, &mut data);
-    encode_varint(message.len() as u64, &mut data);
-    data.extend_from_slice(message);
+    encode_varint(message_len as u64, &mut data);
+    message.append_to(&mut data);
     encode_varint(header_tag, &mut data);
     encode_varint(header_len as u64, &mut data);
     data.push(ID);
@@ -136,12 +175,14 @@ pub(super) fn encode_request(
         stamp.encode(&mut data);
     }
     debug_assert_eq!(data.len(), len);
+    if let Some(release) = release {
+        release.append_to(&mut data);
+    }
     (data.into(), len_with(plain_header_len))
 }
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
     use retcd_api::etcdserverpb as pb;
 
     use super::*;
@@ -150,7 +191,7 @@ mod tests {
     fn a_request_is_wrapped_as_etcd_wraps_it() {
         let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let wrap = |caller| {
-            let (data, _) = encode_request(Request::Put, &put.encode_to_vec(), 300, caller, None);
+            let (data, _) = encode_request(Request::Put, &put, 300, caller, None);
             pb::InternalRaftRequest::decode(data).unwrap()
         };
         let decoded = wrap(None);
@@ -172,9 +213,10 @@ mod tests {
         let stamp = Stamp {
             time_ms: 1 << 41,
             author: Author { kind: Kind::Certificate, name: &[b'n'; 200] },
+            release: EtcdRelease::parse("3.5.1"),
         };
-        let (data, counted) = encode_request(Request::Put, &[], 1, None, Some(stamp));
-        assert_eq!(counted, encode_request(Request::Put, &[], 1, None, None).0.len());
+        let (data, counted) = encode_request(Request::Put, &(), 1, None, Some(stamp));
+        assert_eq!(counted, encode_request(Request::Put, &(), 1, None, None).0.len());
         let header = pb::InternalRaftRequest::decode(data).unwrap().header.unwrap();
         assert_eq!((header.time_ms, header.author[0], header.author.len()), (1 << 41, 2, 201));
     }
@@ -182,7 +224,7 @@ mod tests {
     #[test]
     fn every_request_kind_is_a_field_of_the_log_entry() {
         let empty = |request| {
-            pb::InternalRaftRequest::decode(encode_request(request, &[], 1, None, None).0).unwrap()
+            pb::InternalRaftRequest::decode(encode_request(request, &(), 1, None, None).0).unwrap()
         };
         assert!(empty(Request::DeleteRange).delete_range.is_some());
         assert!(empty(Request::Txn).txn.is_some());

@@ -117,7 +117,8 @@ impl Member {
             profile: profile.clone(),
             directories: directories.clone(),
             shadow: is_shadow.then(|| {
-                Arc::new(Shadow::open(&directories.through_handle(&config.data_dir), ids.member))
+                let dir = directories.through_handle(&config.data_dir);
+                Arc::new(Shadow::open(&dir, ids.member, reader.revision()))
             }),
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),

@@ -10,12 +10,13 @@ use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::Metadata;
+use retcd_state_machine::auth::Action;
+use retcd_state_machine::{EtcdRelease, Rejection, check};
 use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::{Tokens, random_letters};
 
 use super::Services;
-use super::kv::encoded;
-use crate::calls::{Answer, decode, guard};
+use crate::calls::{Answer, decode, guard, mixed_cluster};
 use crate::node::Request;
 
 /// Executes any call of this service.
@@ -31,36 +32,40 @@ pub(super) async fn unary(
         Rpc::Authenticate => authenticate(services, decode(message)?).await,
         Rpc::UserAdd => call.user_add(decode(message)?).await,
         Rpc::UserChangePassword => call.user_change_password(decode(message)?).await,
-        Rpc::AuthEnable => call.propose::<pb::AuthEnableRequest>(To::AuthEnable, message).await,
+        Rpc::AuthEnable => call.change::<pb::AuthEnableRequest>(To::AuthEnable, message).await,
         Rpc::AuthDisable => {
             check_disable(services)?;
-            call.propose::<pb::AuthDisableRequest>(To::AuthDisable, message).await
+            call.change::<pb::AuthDisableRequest>(To::AuthDisable, message).await
         }
-        Rpc::AuthStatus => call.propose::<pb::AuthStatusRequest>(To::AuthStatus, message).await,
-        Rpc::UserGet => call.propose::<pb::AuthUserGetRequest>(To::AuthUserGet, message).await,
-        Rpc::UserList => call.propose::<pb::AuthUserListRequest>(To::AuthUserList, message).await,
+        Rpc::AuthStatus => call.read::<pb::AuthStatusRequest>(To::AuthStatus, message).await,
+        Rpc::UserGet => call.read::<pb::AuthUserGetRequest>(To::AuthUserGet, message).await,
+        Rpc::UserList => call.read::<pb::AuthUserListRequest>(To::AuthUserList, message).await,
         Rpc::UserDelete => {
-            call.propose::<pb::AuthUserDeleteRequest>(To::AuthUserDelete, message).await
+            call.change::<pb::AuthUserDeleteRequest>(To::AuthUserDelete, message).await
         }
         Rpc::UserGrantRole => {
-            call.propose::<pb::AuthUserGrantRoleRequest>(To::AuthUserGrantRole, message).await
+            call.change::<pb::AuthUserGrantRoleRequest>(To::AuthUserGrantRole, message).await
         }
         Rpc::UserRevokeRole => {
-            call.propose::<pb::AuthUserRevokeRoleRequest>(To::AuthUserRevokeRole, message).await
+            call.change::<pb::AuthUserRevokeRoleRequest>(To::AuthUserRevokeRole, message).await
         }
-        Rpc::RoleAdd => call.propose::<pb::AuthRoleAddRequest>(To::AuthRoleAdd, message).await,
-        Rpc::RoleGet => call.propose::<pb::AuthRoleGetRequest>(To::AuthRoleGet, message).await,
-        Rpc::RoleList => call.propose::<pb::AuthRoleListRequest>(To::AuthRoleList, message).await,
+        Rpc::RoleAdd => {
+            let add: pb::AuthRoleAddRequest = decode(message)?;
+            call.checked_change(To::AuthRoleAdd, &add, || check_name(&add.name)).await
+        }
+        Rpc::RoleGet => call.read::<pb::AuthRoleGetRequest>(To::AuthRoleGet, message).await,
+        Rpc::RoleList => call.read::<pb::AuthRoleListRequest>(To::AuthRoleList, message).await,
         Rpc::RoleDelete => {
-            call.propose::<pb::AuthRoleDeleteRequest>(To::AuthRoleDelete, message).await
+            call.change::<pb::AuthRoleDeleteRequest>(To::AuthRoleDelete, message).await
         }
         Rpc::RoleGrantPermission => {
-            let to = To::AuthRoleGrantPermission;
-            call.propose::<pb::AuthRoleGrantPermissionRequest>(to, message).await
+            let grant = decode(message)?;
+            let check = || mixed_cluster::check_grant(&services.reader, &grant);
+            call.checked_change(To::AuthRoleGrantPermission, &grant, check).await
         }
         Rpc::RoleRevokePermission => {
             let to = To::AuthRoleRevokePermission;
-            call.propose::<pb::AuthRoleRevokePermissionRequest>(to, message).await
+            call.change::<pb::AuthRoleRevokePermissionRequest>(to, message).await
         }
         other => unreachable!("{other:?} is of another service"),
     }
@@ -72,28 +77,46 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Proposes a request unchanged, after checking that it is a valid `M`.
-    async fn propose<M: Message + Default>(
+    async fn read<M: Message + Default>(
         &self,
         request: Request,
         message: Bytes,
     ) -> Result<Answer, RpcError> {
-        decode::<M>(message.clone())?;
+        let message: M = decode(message)?;
         let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         let pending = self.services.node.proposer.propose(request, &message, caller.as_ref())?;
         pending.await.map(Answer::from)
     }
 
-    async fn user_add(&self, mut request: pb::AuthUserAddRequest) -> Result<Answer, RpcError> {
-        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
-        if !request.options.is_some_and(|options| options.no_password) {
-            request.hashed_password =
-                hash(self.services, std::mem::take(&mut request.password)).await?;
+    async fn change<M: Message + Default>(
+        &self,
+        request: Request,
+        message: Bytes,
+    ) -> Result<Answer, RpcError> {
+        self.checked_change(request, &decode::<M>(message)?, || Ok(())).await
+    }
+
+    /// Proposes a change. `check_for_etcd` refuses one that etcd members would apply differently.
+    async fn checked_change(
+        &self,
+        request: Request,
+        message: &impl Message,
+        check_for_etcd: impl FnOnce() -> Result<(), RpcError>,
+    ) -> Result<Answer, RpcError> {
+        let calls = &self.services.calls;
+        let caller = guard::authenticate(calls, self.metadata).await?;
+        if mixed_cluster::is_possible(&calls.reader) {
+            mixed_cluster::check(calls, caller.as_ref(), Action::Administer).await?;
+            check_for_etcd()?;
         }
-        let node = &self.services.node;
-        let pending =
-            node.proposer.propose(Request::AuthUserAdd, &encoded(&request), caller.as_ref())?;
-        pending.await.map(Answer::from)
+        calls.proposer.propose(request, message, caller.as_ref())?.await.map(Answer::from)
+    }
+
+    async fn user_add(&self, mut request: pb::AuthUserAddRequest) -> Result<Answer, RpcError> {
+        if !request.options.is_some_and(|options| options.no_password) {
+            request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
+        }
+        self.checked_change(Request::AuthUserAdd, &request, || check_name(&request.name)).await
     }
 
     /// An empty password removes the user's password.
@@ -101,16 +124,21 @@ impl Call<'_> {
         &self,
         mut request: pb::AuthUserChangePasswordRequest,
     ) -> Result<Answer, RpcError> {
-        let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
         if !request.password.is_empty() {
-            request.hashed_password =
-                hash(self.services, std::mem::take(&mut request.password)).await?;
+            request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
         }
-        let node = &self.services.node;
-        let message = encoded(&request);
-        let pending =
-            node.proposer.propose(Request::AuthUserChangePassword, &message, caller.as_ref())?;
-        pending.await.map(Answer::from)
+        self.checked_change(Request::AuthUserChangePassword, &request, || {
+            // Go also decodes base64 with line breaks or stray bits.
+            let hash = BASE64_STANDARD.decode(&request.hashed_password);
+            hash.map(drop).map_err(|_| RpcError::from(&Rejection::NoPassword))
+        })
+        .await
+    }
+
+    /// Hashes a password, unless the call's token is invalid.
+    async fn hash(&self, password: String) -> Result<String, RpcError> {
+        guard::authenticate(&self.services.calls, self.metadata).await?;
+        hash(self.services, password).await
     }
 }
 
@@ -144,15 +172,17 @@ async fn authenticate(
             tracing::warn!(user = login.name, "invalid authentication was requested");
             return Err(RpcError::AuthFailed);
         }
-        let pending =
-            services.node.proposer.propose(Request::Authenticate, &encoded(&login), None)?;
+        let pending = services.node.proposer.propose(Request::Authenticate, &login, None)?;
         let response = pending.await?;
         // The password or the user may have changed since the check.
         if services.reader.auth_revision() != revision {
             continue;
         }
         let token = match &services.calls.tokens {
-            Tokens::Simple => return Ok(response.into()),
+            Tokens::Simple => {
+                let issued: pb::AuthenticateResponse = decode(response.body.into())?;
+                Ok(token_for_early_etcd(services, &issued.token).unwrap_or(issued.token))
+            }
             Tokens::None => return Err(RpcError::AuthFailed),
             Tokens::Signed(signer) => signer.sign(&login.name, revision),
         };
@@ -160,6 +190,21 @@ async fn authenticate(
         let answer = pb::AuthenticateResponse { header: None, token };
         return Ok(Answer::at(response.revision, answer.encode_to_vec()));
     }
+}
+
+/// The form of a simple token that early releases of etcd 3.5 know. retcd accepts both forms.
+fn token_for_early_etcd(services: &Services, token: &str) -> Option<String> {
+    let (letters, index) = token.split_once('.')?;
+    let index = index.parse::<u64>().ok()? + 1;
+    let is_needed =
+        services.reader.etcd_release().is_some_and(EtcdRelease::has_own_index_in_tokens)
+            && services.reader.cluster_version()?.starts_with("3.5.");
+    is_needed.then(|| format!("{letters}.{index}"))
+}
+
+/// etcd exits when it applies a name that is too long.
+fn check_name(name: &str) -> Result<(), RpcError> {
+    check::name(name).map_err(|rejection| RpcError::from(&rejection))
 }
 
 /// Refuses `auth disable`, which a member with `--auth-file` would undo.

@@ -18,7 +18,7 @@ use retcd_replica::redundancy::Shortfall;
 use retcd_state_machine::Rejection;
 use retcd_state_machine::cluster::{Member, MemberKind, member_id};
 
-use super::{Services, admission};
+use super::{Services, admission, legacy_access};
 use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::leader_requests::Unknown;
 
@@ -35,7 +35,7 @@ pub(super) async fn member_list(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberListRequest = decode(message)?;
-    guard::require_authenticated(&services.calls, metadata).await?;
+    legacy_access::check(services, metadata, "MemberList").await?;
     if request.linearizable {
         services.node.reads.read_barrier().await?;
     }
@@ -333,7 +333,12 @@ fn to_api_list(members: Vec<Member>) -> Vec<pb::Member> {
     members.into_iter().map(to_api).collect()
 }
 
-pub(super) fn to_api(member: Member) -> pb::Member {
+/// A member for the inspection service, which shows a shadow's client URLs.
+pub(super) fn to_inspected(member: Member) -> pb::Member {
+    retcd_health::shadow_name::decode(to_api(member))
+}
+
+fn to_api(member: Member) -> pb::Member {
     pb::Member {
         id: member.id,
         name: member.name,

@@ -52,7 +52,7 @@ pub(super) async fn health(services: &Services, metadata: &Metadata) -> Result<A
     let url = own.member.as_ref().and_then(|member| member.client_ur_ls.first());
     let endpoint = url.unwrap_or(&config.name);
     let mut response = Response::missing(endpoint, &Missing::because("only etcdctl checks this"));
-    let members = services.reader.members().into_iter().map(cluster::to_api).collect();
+    let members = services.reader.members().into_iter().map(cluster::to_inspected).collect();
     response.seen.status = Ok(StatusResponse { header, ..own.status.clone().unwrap_or_default() });
     response.seen.list = Ok(MemberListResponse { header, members });
     response.seen.serves_reads = Ok(serves_reads);

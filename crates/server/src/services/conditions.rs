@@ -10,7 +10,7 @@ use retcd_health::condition::{self, Code, Condition, ConditionSeverity};
 use retcd_replica::DiskProblem;
 use retcd_telemetry::reminder::Reminder;
 
-use super::{Services, admission, maintenance};
+use super::{Services, admission, maintenance, migration};
 use crate::background::backup::BackupStatus;
 
 /// Linearizable reads that take longer than this are reported as slow.
@@ -84,6 +84,7 @@ pub(super) fn current(services: &Services) -> Vec<Condition> {
     {
         add(Code::KindsUnsupported, Some(&denial.to_string()));
     }
+    add(Code::RollbackClosed, migration::problem(services).as_deref());
     add(Code::BackupFailing, services.backup.as_ref().and_then(BackupStatus::problem).as_deref());
     conditions.extend(services.reader.alarms().iter().map(condition::of_alarm));
     conditions

@@ -17,6 +17,7 @@ use retcd_api::v3electionpb::{
 };
 use retcd_http_server::grpc::{MessageStream, Metadata, push_message};
 use retcd_lock_queue::{Held, LockQueue, if_created_at, own_message, removal};
+use retcd_state_machine::auth::Action;
 
 use super::Services;
 use super::kv::{self, encoded, read_action};
@@ -99,7 +100,9 @@ pub(super) async fn resign(
     let removal = removal(&leader.key, leader.rev);
     let checked = retcd_state_machine::check::txn(&removal, services.config.max_txn_ops);
     checked.map_err(|rejection| without_code(RpcError::from(&rejection)))?;
-    kv::release(services, metadata, crate::node::Request::Txn, &removal).await.map_err(without_code)
+    kv::release(services, metadata, Action::Txn(&removal), crate::node::Request::Txn, &removal)
+        .await
+        .map_err(without_code)
 }
 
 pub(super) async fn leader(

@@ -22,7 +22,7 @@ use retcd_state_machine::{Reader, check};
 
 use super::Services;
 use crate::calls::metering::{self, Demand, ResponseMeters, admit_read};
-use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::calls::{Answer, HeaderKind, decode, guard, mixed_cluster};
 use crate::node::mailbox::Pending;
 use crate::node::{DiskReads, Request};
 
@@ -31,11 +31,11 @@ pub(super) async fn put(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request: pb::PutRequest = decode(message.clone())?;
+    let request: pb::PutRequest = decode(message)?;
     guard::check_quota(&services.calls, check::charge::put(&request)).await?;
     check::put(&request).map_err(|rejection| RpcError::from(&rejection))?;
     let (pending, meters) =
-        propose(services, metadata, Action::Put(&request), Request::Put, &message).await?;
+        propose(services, metadata, Action::Put(&request), Request::Put, &request).await?;
     drop(request);
     Ok(meters.counted(&services.calls, pending.await?.into()))
 }
@@ -46,12 +46,16 @@ async fn propose(
     metadata: &Metadata,
     action: Action<'_>,
     request: Request,
-    message: &[u8],
+    message: &impl Message,
 ) -> Result<(Pending, ResponseMeters), RpcError> {
     let caller = guard::authenticate(&services.calls, metadata).await?;
-    guard::check_before_proposal(&services.calls, caller.as_ref(), action).await?;
-    let demand =
-        Demand::new(metadata, caller.as_ref(), Some(action), Call::Write(message.len() as u64));
+    mixed_cluster::check(&services.calls, caller.as_ref(), action).await?;
+    let demand = Demand::new(
+        metadata,
+        caller.as_ref(),
+        Some(action),
+        Call::Write(message.encoded_len() as u64),
+    );
     let meters = metering::admit(&services.calls, demand).await?;
     Ok((
         services.node.proposer.propose_by(demand.author, request, message, caller.as_ref())?,
@@ -63,16 +67,15 @@ async fn propose(
 pub(super) async fn release(
     services: &Services,
     metadata: &Metadata,
+    action: Action<'_>,
     request: Request,
     message: &impl Message,
 ) -> Result<Answer, RpcError> {
     let caller = guard::authenticate(&services.calls, metadata).await?;
+    mixed_cluster::check(&services.calls, caller.as_ref(), action).await?;
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
-    let response = services
-        .node
-        .proposer
-        .propose_by(author, request, &encoded(message), caller.as_ref())?
-        .await?;
+    let response =
+        services.node.proposer.propose_by(author, request, message, caller.as_ref())?.await?;
     Ok(Answer::at(response.revision, Bytes::new()))
 }
 
@@ -81,10 +84,10 @@ pub(super) async fn delete_range(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request: pb::DeleteRangeRequest = decode(message.clone())?;
+    let request: pb::DeleteRangeRequest = decode(message)?;
     check::delete_range(&request).map_err(|rejection| RpcError::from(&rejection))?;
     let (pending, meters) =
-        propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &message)
+        propose(services, metadata, Action::DeleteRange(&request), Request::DeleteRange, &request)
             .await?;
     drop(request);
     Ok(meters.counted(&services.calls, pending.await?.into()))
@@ -128,7 +131,7 @@ pub(super) async fn txn(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request: pb::TxnRequest = decode(message.clone())?;
+    let mut request: pb::TxnRequest = decode(message)?;
     guard::check_quota(&services.calls, check::charge::txn(&request)).await?;
     check::txn(&request, services.config.max_txn_ops)
         .map_err(|rejection| RpcError::from(&rejection))?;
@@ -138,16 +141,21 @@ pub(super) async fn txn(
         }
         let (caller, meters) = admit_read(&services.calls, metadata, Action::Txn(&request)).await?;
         let keys = services.reader.txn_cost(&request);
+        // As in etcd, an empty transaction needs no login.
+        let is_empty = request == pb::TxnRequest::default();
         let read = move |reader: &Reader, limits| reader.answer_txn(&request, limits);
         let answer = services.large_answers.read(&services.reader, keys, read).await;
         meters.add(&services.calls, answer.as_ref().map_or(0, Answer::body_bytes));
-        guard::check_auth_revision(&services.calls, caller.as_ref())?;
+        if !is_empty {
+            guard::check_auth_revision(&services.calls, caller.as_ref())?;
+        }
         return answer;
     }
+    let checks = mixed_cluster::RevisionChecks::add(&services.reader, &mut request);
     let (pending, meters) =
-        propose(services, metadata, Action::Txn(&request), Request::Txn, &message).await?;
+        propose(services, metadata, Action::Txn(&request), Request::Txn, &request).await?;
     drop(request);
-    Ok(meters.counted(&services.calls, pending.await?.into()))
+    Ok(meters.counted(&services.calls, checks.remove(pending.await?).into()))
 }
 
 pub(super) async fn compact(
@@ -156,8 +164,8 @@ pub(super) async fn compact(
     message: Bytes,
 ) -> Result<Answer, RpcError> {
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    let request: pb::CompactionRequest = decode(message.clone())?;
-    let pending = services.node.proposer.propose(Request::Compaction, &message, None)?;
+    let request: pb::CompactionRequest = decode(message)?;
+    let pending = services.node.proposer.propose(Request::Compaction, &request, None)?;
     let answer = pending.await.map(Answer::from);
     if request.physical {
         // Also after an error: an earlier compaction may still be running.

@@ -6,6 +6,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use retcd_http_server::grpc::Metadata;
 use retcd_lock_queue::Held;
+use retcd_state_machine::auth::Action;
 use retcd_state_machine::check;
 
 use super::lock_queue::{self, lease_or_new, without_code};
@@ -44,5 +45,7 @@ pub(super) async fn unlock(
     let request: UnlockRequest = decode(message)?;
     let delete = pb::DeleteRangeRequest { key: request.key, ..Default::default() };
     check::delete_range(&delete).map_err(|rejection| without_code(RpcError::from(&rejection)))?;
-    kv::release(services, metadata, Request::DeleteRange, &delete).await.map_err(without_code)
+    kv::release(services, metadata, Action::DeleteRange(&delete), Request::DeleteRange, &delete)
+        .await
+        .map_err(without_code)
 }

@@ -5,6 +5,7 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
+use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::Metadata;
@@ -18,6 +19,7 @@ use super::watch::Subscription;
 use super::{Services, lease};
 use crate::calls::guard;
 use crate::calls::metering::{self, Demand};
+use crate::calls::mixed_cluster;
 use crate::node::Request;
 use crate::node::mailbox::Pending;
 
@@ -75,16 +77,14 @@ impl Member for LocalMember<'_> {
     ) -> Result<(Pending, Option<Identity>), RpcError> {
         guard::check_quota(&self.services.calls, check::charge::txn(request)).await?;
         let caller = guard::authenticate(&self.services.calls, self.metadata).await?;
-        guard::check_before_proposal(&self.services.calls, caller.as_ref(), Action::Txn(request))
-            .await?;
-        let message = encoded(request);
-        let call = Call::Write(message.len() as u64);
+        mixed_cluster::check(&self.services.calls, caller.as_ref(), Action::Txn(request)).await?;
+        let call = Call::Write(request.encoded_len() as u64);
         let demand = Demand::new(self.metadata, caller.as_ref(), Some(Action::Txn(request)), call);
         metering::admit(&self.services.calls, demand).await?;
         let pending = self.services.node.proposer.propose_by(
             demand.author,
             Request::Txn,
-            &message,
+            request,
             caller.as_ref(),
         )?;
         Ok((pending, caller))

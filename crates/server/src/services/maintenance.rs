@@ -2,7 +2,6 @@
 //! [`snapshot`](super::snapshot).
 
 use bytes::Bytes;
-use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -12,13 +11,14 @@ use retcd_health::condition::status_error;
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::Minor;
 
-use super::{Services, conditions};
+use super::{Services, conditions, legacy_access};
 use crate::calls::{Answer, HeaderKind, decode, guard};
 use crate::node::Request;
 
 pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
-    guard::require_authenticated(&services.calls, metadata).await?;
-    let status = own_status(services).await;
+    legacy_access::check(services, metadata, "Status").await?;
+    let mut status = own_status(services).await;
+    legacy_access::hide_details(services, metadata, &mut status.errors).await;
     Ok(Answer::message(HeaderKind::Full { revision: services.reader.revision() }, &status))
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn alarm(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    let request: pb::AlarmRequest = decode(message.clone())?;
+    let request: pb::AlarmRequest = decode(message)?;
     if request.action() == AlarmAction::Get {
         guard::require_authenticated(&services.calls, metadata).await?;
         // etcd sends this request through the log, so the read must be linearizable, and health
@@ -77,7 +77,7 @@ pub(super) async fn alarm(
         return Ok(Answer::message(header, &pb::AlarmResponse { header: None, alarms }));
     }
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    services.node.proposer.propose(Request::Alarm, &message, None)?.await.map(Answer::from)
+    services.node.proposer.propose(Request::Alarm, &request, None)?.await.map(Answer::from)
 }
 
 pub(super) async fn hash(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
@@ -203,10 +203,6 @@ async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, Rpc
 
 async fn set_downgrade(services: &Services, enabled: bool, ver: String) -> Result<(), RpcError> {
     let request = membershippb::DowngradeInfoSetRequest { enabled, ver };
-    let pending = services.node.proposer.propose(
-        Request::DowngradeInfoSet,
-        &request.encode_to_vec(),
-        None,
-    )?;
+    let pending = services.node.proposer.propose(Request::DowngradeInfoSet, &request, None)?;
     pending.await.map(drop)
 }

@@ -22,7 +22,7 @@ pub(super) async fn own(services: &Services) -> MemberConditions {
     // A member that has just joined does not yet find itself in the list.
     let id = node.local.member_id();
     let unlisted = || Member { id, name: services.config.name.clone(), ..Member::default() };
-    state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_api));
+    state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_inspected));
     state.status = Some(maintenance::own_status(services).await);
     for (member, took) in network.round_trips() {
         state.round_trips.push(RoundTrip { member, seconds: took.as_secs_f64() });
@@ -48,7 +48,7 @@ pub(super) async fn of_others(services: &Services, limit: Duration) -> Vec<Membe
             if state.member.as_ref().is_some_and(|it| it.id != member.id) {
                 state = failed("another member answers at its peer URL".to_owned());
             }
-            state.member = Some(cluster::to_api(member));
+            state.member = Some(cluster::to_inspected(member));
             state
         });
     }

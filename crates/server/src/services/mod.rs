@@ -16,12 +16,13 @@ mod health;
 pub(crate) mod inspection;
 mod kv;
 mod lease;
+mod legacy_access;
 pub(crate) mod limits;
 mod lock;
 mod lock_queue;
 mod maintenance;
 mod member_states;
-mod migration;
+pub(crate) mod migration;
 mod overview;
 pub(crate) mod peer_requests;
 pub(crate) mod required_auth;
@@ -41,6 +42,7 @@ use retcd_config::Config;
 use retcd_startup::replacement::History;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
+use retcd_telemetry::reminder::Reminder;
 use retcd_tokens::{PasswordHasher, Tokens};
 use tokio::sync::Semaphore;
 
@@ -65,6 +67,8 @@ pub(crate) struct Services {
     pub(crate) waiting: parking_lot::Mutex<Option<String>>,
     /// Set by [`conditions::probe_reads`].
     has_slow_reads: AtomicBool,
+    /// Limits the warnings of [`legacy_access::log_refusal`].
+    legacy_refusals: parking_lot::Mutex<Reminder>,
     password_hasher: PasswordHasher,
     pub(crate) health: Health,
     large_answers: LargeAnswers,
@@ -74,6 +78,7 @@ pub(crate) struct Services {
     reporting: Arc<Semaphore>,
     join_tokens: JoinTokens,
     replacements: History,
+    rollback: migration::DiskFacts,
     backup: Option<backup::BackupStatus>,
     forwarder: lease::Forwarder,
 }
@@ -93,6 +98,7 @@ impl Services {
         let large_answers =
             LargeAnswers::new(node.local.clone(), node.failures.clone(), node.disk_reads.clone());
         let replacements = History::load(&config.data_dir);
+        let rollback = migration::DiskFacts::read(&node.local.profile().layout);
         let calls = Arc::new(CallContext {
             config: config.clone(),
             local: node.local.clone(),
@@ -114,6 +120,7 @@ impl Services {
             encryption,
             waiting: parking_lot::Mutex::default(),
             has_slow_reads: AtomicBool::new(false),
+            legacy_refusals: parking_lot::Mutex::default(),
             password_hasher,
             health: Health::default(),
             large_answers,
@@ -121,6 +128,7 @@ impl Services {
             reporting: Arc::new(Semaphore::new(1)),
             join_tokens: JoinTokens::default(),
             replacements,
+            rollback,
             backup,
             forwarder: lease::Forwarder::new(),
         }

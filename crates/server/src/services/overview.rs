@@ -42,7 +42,7 @@ pub(super) async fn overview(
         let limit = services.config.peer_timeout().min(services.config.election_timeout * 2);
         requests.spawn(async move {
             let mut overview = fetch(&dialer, &member.peer_urls, &request, limit).await;
-            overview.state.get_or_insert_default().member = Some(cluster::to_api(member));
+            overview.state.get_or_insert_default().member = Some(cluster::to_inspected(member));
             overview
         });
     }

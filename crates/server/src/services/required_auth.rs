@@ -155,8 +155,7 @@ impl Proposer<'_> {
         message: &impl Message,
     ) -> Result<R, RpcError> {
         let node = &self.services.node;
-        let response =
-            node.proposer.propose(request, &message.encode_to_vec(), self.caller.as_ref())?.await?;
+        let response = node.proposer.propose(request, message, self.caller.as_ref())?.await?;
         decode(response.body.into())
     }
 }

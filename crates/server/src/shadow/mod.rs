@@ -8,6 +8,7 @@
 //! |---|---|
 //! | it never campaigns | `retcd_consensus::Node::forbid_campaigns` |
 //! | it neither takes a voter's place nor asks for a promotion | `retcd_replica::replacement::Plan::to_shadow` |
+//! | it publishes no client URL | [`retcd_health::shadow_name`] |
 //! | it removes itself if it is promoted | `background/shadow/mod.rs` |
 //! | it proposes no request except its own attributes and logins | `Proposer::check_shadow` |
 //! | it gives peers no hash, since etcd raises CORRUPT for a learner that differs | `services/peer_requests.rs` |

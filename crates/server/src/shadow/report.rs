@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_config::logging;
+use retcd_health::shadow_name;
 use retcd_startup::shadow_record::{Difference, Record};
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -24,6 +25,11 @@ pub(crate) struct Shadow {
 #[derive(Default)]
 struct State {
     record: Record,
+    /// The revision of the database that this process has opened or last received. Only later
+    /// revisions are known to be the result of retcd's apply.
+    base_revision: i64,
+    /// A received database is being installed, so `base_revision` is outdated.
+    is_installing: bool,
     compared_revisions: i64,
     verified_revision: i64,
     matched_at: Option<SystemTime>,
@@ -59,11 +65,11 @@ fn unwatched_voters(report: &ShadowReport) -> u64 {
 }
 
 impl Shadow {
-    pub(crate) fn open(data_dir: &Path, member: u64) -> Self {
+    pub(crate) fn open(data_dir: &Path, member: u64, base_revision: i64) -> Self {
         let record = Record { member, ..Record::load(data_dir).unwrap_or_default() };
         Shadow {
             data_dir: data_dir.to_owned(),
-            state: Mutex::new(State { record, ..State::default() }),
+            state: Mutex::new(State { record, base_revision, ..State::default() }),
             saving: Mutex::default(),
         }
     }
@@ -79,7 +85,7 @@ impl Shadow {
         report.verified_revision = state.verified_revision;
         report.differences = u32::try_from(state.record.differences.len()).unwrap_or(u32::MAX);
         report.first_differing_revision = state.first_difference().map_or(0, |it| it.revision);
-        report.members = members.map(|member| state.row(member)).collect();
+        report.members = members.map(|member| state.row(&member)).collect();
         report.summary = state.summary(unwatched_voters(&report));
         report
     }
@@ -167,11 +173,24 @@ impl Shadow {
     pub(crate) fn note_match(&self, voter: u64, revisions: RangeInclusive<i64>) {
         let (first, last) = revisions.into_inner();
         let mut state = self.state.lock();
-        state.compared_revisions += (last - state.verified_revision.max(first - 1)).max(0);
+        if !state.is_installing {
+            let uncounted = state.verified_revision.max(state.base_revision).max(first - 1);
+            state.compared_revisions += (last - uncounted).max(0);
+        }
         state.verified_revision = state.verified_revision.max(last);
         state.matched_at = Some(SystemTime::now());
         let findings = state.members.entry(voter).or_default();
         (findings.verified_revision, findings.skipped) = (last, None);
+    }
+
+    /// Call this before readers can see a received database.
+    pub(crate) fn note_installing(&self) {
+        self.state.lock().is_installing = true;
+    }
+
+    pub(crate) fn note_installed(&self, revision: i64) {
+        let mut state = self.state.lock();
+        (state.base_revision, state.is_installing) = (revision, false);
     }
 
     pub(crate) fn note_hash_period(&self, voter: u64, period: Duration) {
@@ -246,9 +265,10 @@ impl State {
             }
             (None, None) => "No revision has been compared yet.".to_owned(),
             (None, Some(at)) => format!(
-                "No differences in {} compared revisions, up to revision {}. The last match was {} s ago.",
+                "No differences in {} compared revisions, up to revision {}. {} The last match was {} s ago.",
                 self.compared_revisions,
                 self.verified_revision,
+                self.scope(),
                 at.elapsed().unwrap_or_default().as_secs()
             ),
         };
@@ -264,7 +284,16 @@ impl State {
         )
     }
 
-    fn row(&self, member: Member) -> ComparedMember {
+    fn scope(&self) -> &'static str {
+        if self.compared_revisions == 0 {
+            "This proves nothing yet: only revisions that the shadow has applied since its start \
+             count, not copied ones."
+        } else {
+            "Only revisions that the shadow has applied since its start count, not copied ones."
+        }
+    }
+
+    fn row(&self, member: &Member) -> ComparedMember {
         let findings = self.members.get(&member.id).cloned().unwrap_or_default();
         let mut row = ComparedMember::default();
         row.result = match (self.record.differences.get(&member.id), findings.skipped) {
@@ -287,7 +316,7 @@ impl State {
             Some(Err(error)) => row.metrics_error = error,
             None => {}
         }
-        (row.member, row.name) = (member.id, member.name);
+        (row.member, row.name) = (member.id, shadow_name::plain(&member.name).to_owned());
         row
     }
 }

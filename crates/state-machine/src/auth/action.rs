@@ -6,8 +6,10 @@
 use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 
-use super::permission::Access;
+use super::empty_ranges::Order;
+use super::permission::{Access, Permissions};
 use super::{Auth, ROOT, User};
+use crate::etcd_release::EtcdRelease;
 use crate::lease::Lessor;
 use crate::mvcc::KeyRange;
 use crate::rejection::Rejection;
@@ -82,12 +84,16 @@ impl Action<'_> {
     }
 }
 
-/// How a range whose end is not after its key is checked.
+/// Which program's checks are made.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum EmptyRanges {
-    AsEtcd,
-    /// For entries from [rules level](crate::rules) 1 on. Members of earlier releases apply them in this way.
-    AsFirstKey,
+pub(crate) enum Rules {
+    /// Those of etcd 3.7.
+    Etcd,
+    /// For entries from [rules level](crate::rules) 1 on: a range whose end is not after its key is
+    /// checked as its first key.
+    Level1,
+    /// Such a release checks the top-level ranges of a transaction only at the proposing member.
+    OlderEtcd { release: EtcdRelease, is_proposer: bool },
 }
 
 /// The user of a request. Without authentication the name is empty and the revision 0, as in the header of an entry.
@@ -123,19 +129,21 @@ impl Auth {
         caller: Caller<'_>,
         action: Action<'_>,
         lessor: Option<&Lessor>,
-        empty_ranges: EmptyRanges,
+        rules: Rules,
     ) -> Result<(), Rejection> {
         if !self.is_enabled() {
             return Ok(());
         }
-        let check = Check { auth: self, caller, lessor, empty_ranges };
+        let check = Check { auth: self, caller, lessor, rules };
         match action {
             Action::Read { key, range_end } => {
                 check.keys(Access::Read, KeyRange::new(key, range_end))
             }
             Action::Put(put) => check.put(put),
             Action::DeleteRange(delete) => check.delete_range(delete),
-            Action::Txn(txn) => check.txn(txn),
+            Action::Txn(txn) => {
+                check.txn(txn, !matches!(rules, Rules::OlderEtcd { is_proposer: false, .. }))
+            }
             Action::ChangeLease(id) => check.lease(Access::Write, id),
             Action::ReadLease(id) => check.lease(Access::Read, id),
             Action::ReadAllLeases => check.all_leases(),
@@ -156,7 +164,7 @@ struct Check<'a> {
     auth: &'a Auth,
     caller: Caller<'a>,
     lessor: Option<&'a Lessor>,
-    empty_ranges: EmptyRanges,
+    rules: Rules,
 }
 
 impl Check<'_> {
@@ -174,9 +182,14 @@ impl Check<'_> {
 
     fn keys(&self, access: Access, range: KeyRange<'_>) -> Result<(), Rejection> {
         let user = self.user()?;
-        let is_covered = || match self.empty_ranges {
-            EmptyRanges::AsEtcd => user.permissions.cover_as_etcd(access, range),
-            EmptyRanges::AsFirstKey => user.permissions.cover(access, range),
+        let is_covered = || match self.rules {
+            Rules::Etcd => user.permissions.cover_as_etcd(access, range),
+            Rules::OlderEtcd { .. } if range.is_empty() => {
+                let roles = user.stored.roles.iter().filter_map(|name| self.auth.role(name).ok());
+                let permissions = roles.flat_map(|role| &role.key_permission);
+                Permissions::merge_in(Order::Start, permissions).cover_as_etcd(access, range)
+            }
+            Rules::Level1 | Rules::OlderEtcd { .. } => user.permissions.cover(access, range),
         };
         if user.is_admin() || is_covered() {
             return Ok(());
@@ -198,19 +211,33 @@ impl Check<'_> {
         if delete.prev_kv { self.keys(Access::Read, range) } else { Ok(()) }
     }
 
-    fn txn(&self, txn: &pb::TxnRequest) -> Result<(), Rejection> {
+    /// Whether these are the rules of an older release without this behavior.
+    fn lacks(&self, behavior: fn(EtcdRelease) -> bool) -> bool {
+        matches!(self.rules, Rules::OlderEtcd { release, .. } if !behavior(release))
+    }
+
+    fn txn(&self, txn: &pb::TxnRequest, checks_ranges: bool) -> Result<(), Rejection> {
         for compare in &txn.compare {
             self.keys(Access::Read, KeyRange::new(&compare.key, &compare.range_end))?;
         }
         for op in txn.success.iter().chain(&txn.failure) {
             match &op.request {
-                Some(Request::RequestRange(range)) => {
+                Some(Request::RequestRange(range)) if checks_ranges => {
                     self.keys(Access::Read, KeyRange::new(&range.key, &range.range_end))?;
+                }
+                Some(Request::RequestPut(put))
+                    if self.lacks(EtcdRelease::authorizes_put_options) =>
+                {
+                    self.keys(Access::Write, KeyRange::new(&put.key, b""))?;
                 }
                 Some(Request::RequestPut(put)) => self.put(put)?,
                 Some(Request::RequestDeleteRange(delete)) => self.delete_range(delete)?,
-                Some(Request::RequestTxn(nested)) => self.txn(nested)?,
-                None => {}
+                Some(Request::RequestTxn(nested))
+                    if !self.lacks(EtcdRelease::authorizes_nested_txns) =>
+                {
+                    self.txn(nested, true)?;
+                }
+                Some(Request::RequestRange(_) | Request::RequestTxn(_)) | None => {}
             }
         }
         Ok(())
@@ -218,8 +245,13 @@ impl Check<'_> {
 
     /// Checks the permission for all keys of a lease. A lease without keys, or that does not exist, is permitted.
     fn lease(&self, access: Access, id: i64) -> Result<(), Rejection> {
-        if id == 0 || self.admin().is_ok() {
+        if id == 0 {
             return Ok(());
+        }
+        if self.admin().is_ok() {
+            let checks_revision = self.lacks(EtcdRelease::exempts_administrators_from_lease_checks)
+                && self.lessor().key_count(id) > 0;
+            return if checks_revision { self.user().map(drop) } else { Ok(()) };
         }
         // One check covers all keys up to the end of the permitted range.
         let mut from = Some(&[][..]);

@@ -27,9 +27,9 @@ impl From<Node> for Tree {
 }
 
 impl Tree {
-    pub(super) fn of(ranges: &[Range]) -> Self {
+    pub(super) fn of(ranges: &[Range], order: Order) -> Self {
         ranges.iter().fold(Tree::default(), |tree, range| {
-            let mut root = tree.insert(range.clone());
+            let mut root = tree.insert(range.clone(), order);
             root.is_red = false;
             root.into()
         })
@@ -50,12 +50,12 @@ impl Tree {
     }
 
     /// Returns the new root, which may be red with a red child.
-    fn insert(self, range: Range) -> Node {
+    fn insert(self, range: Range, order: Order) -> Node {
         let Some(mut node) = self.0.map(|node| *node) else {
             return Node { range, is_red: true, children: Default::default() };
         };
-        let side = if order(&range) < order(&node.range) { LEFT } else { RIGHT };
-        let mut child = std::mem::take(&mut node.children[side]).insert(range);
+        let side = if order.key(&range) < order.key(&node.range) { LEFT } else { RIGHT };
+        let mut child = std::mem::take(&mut node.children[side]).insert(range, order);
         let red_side = child.children.iter().position(Tree::is_red).filter(|_| child.is_red);
         let Some(red_side) = red_side else {
             node.children[side] = child.into();
@@ -74,9 +74,22 @@ impl Tree {
     }
 }
 
-/// An open end comes last.
-fn order(range: &Range) -> (&[u8], bool, Option<&[u8]>) {
-    (&range.start, range.end.is_none(), range.end.as_deref())
+/// What the permissions of a tree are sorted by.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Order {
+    /// Before etcd 3.7.
+    Start,
+    /// An open end comes last.
+    StartThenEnd,
+}
+
+impl Order {
+    fn key(self, range: &Range) -> (&[u8], bool, Option<&[u8]>) {
+        match self {
+            Order::Start => (&range.start, false, None),
+            Order::StartThenEnd => (&range.start, range.end.is_none(), range.end.as_deref()),
+        }
+    }
 }
 
 /// Rotates a subtree so that the child on `side` becomes its root.
@@ -94,7 +107,7 @@ mod tests {
     /// Each letter is a prefix.
     fn tree(prefixes: &str) -> Tree {
         let range = |letter: u8| Range { start: [letter].into(), end: Some([letter + 1].into()) };
-        Tree::of(&prefixes.bytes().map(range).collect::<Vec<_>>())
+        Tree::of(&prefixes.bytes().map(range).collect::<Vec<_>>(), Order::StartThenEnd)
     }
 
     #[test]

@@ -37,10 +37,11 @@ mod user;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use prost::Message;
 use retcd_api::authpb;
 
 pub use self::action::{Action, Identity};
-pub(crate) use self::action::{Caller, EmptyRanges};
+pub(crate) use self::action::{Caller, Rules};
 pub(crate) use self::requests::{changes_permissions, required_action};
 pub(crate) use self::token::Tokens;
 use crate::auth::permission::Permissions;
@@ -94,6 +95,12 @@ impl Auth {
         self.revision
     }
 
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        let users = self.users.iter().map(|(name, it)| name.len() + it.stored.encoded_len());
+        let roles = self.roles.iter().map(|(name, it)| name.len() + it.encoded_len());
+        users.chain(roles).sum::<usize>() as u64
+    }
+
     /// Loads one stored entry. Call [`restored`](Self::restored) after the last one.
     pub(crate) fn restore(
         &mut self,
@@ -101,8 +108,6 @@ impl Auth {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), Failure> {
-        use prost::Message;
-
         let name = || {
             str::from_utf8(key)
                 .map(Arc::from)

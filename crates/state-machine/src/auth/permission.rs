@@ -8,7 +8,7 @@
 
 use retcd_api::authpb::{self, permission::Type};
 
-use super::empty_ranges::Tree;
+use super::empty_ranges::{Order, Tree};
 use crate::mvcc::{End, KeyRange};
 
 /// The merged key permissions of one user.
@@ -30,9 +30,16 @@ pub(crate) enum Access {
 impl Permissions {
     /// Merges permissions. One of an unknown kind permits nothing.
     pub(crate) fn merge<'a>(permissions: impl Iterator<Item = &'a authpb::Permission>) -> Self {
+        Self::merge_in(Order::StartThenEnd, permissions)
+    }
+
+    pub(super) fn merge_in<'a>(
+        order: Order,
+        permissions: impl Iterator<Item = &'a authpb::Permission>,
+    ) -> Self {
         let (mut read, mut write) = (Vec::new(), Vec::new());
         for permission in permissions {
-            let Some(range) = Range::of(&permission.key, &permission.range_end) else { continue };
+            let range = Range::of(&permission.key, &permission.range_end);
             match Type::try_from(permission.perm_type) {
                 Ok(Type::Read) => read.push(range),
                 Ok(Type::Write) => write.push(range),
@@ -43,7 +50,7 @@ impl Permissions {
                 Err(_) => {}
             }
         }
-        let trees = [Tree::of(&read), Tree::of(&write)];
+        let trees = [Tree::of(&read, order), Tree::of(&write, order)];
         Permissions { read: Ranges::merge(read), write: Ranges::merge(write), trees }
     }
 
@@ -82,18 +89,14 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// `None` when it holds no keys.
-    fn of(key: &[u8], range_end: &[u8]) -> Option<Self> {
-        let range = KeyRange::new(key, range_end);
-        if range.is_empty() {
-            return None;
-        }
-        let end = match range.end {
+    /// It may hold no keys, if an early etcd has granted it. It still shapes etcd's [`Tree`].
+    fn of(key: &[u8], range_end: &[u8]) -> Self {
+        let end = match KeyRange::new(key, range_end).end {
             End::Single => Some([key, b"\0"].concat().into()),
             End::Open => None,
             End::Before(end) => Some(end.into()),
         };
-        Some(Range { start: key.into(), end })
+        Range { start: key.into(), end }
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
@@ -106,6 +109,7 @@ struct Ranges(Vec<Range>);
 
 impl Ranges {
     fn merge(mut ranges: Vec<Range>) -> Self {
+        ranges.retain(|range| range.contains(&range.start));
         ranges.sort_unstable_by(|a, b| a.start.cmp(&b.start));
         let mut merged: Vec<Range> = Vec::new();
         for range in ranges {

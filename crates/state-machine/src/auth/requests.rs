@@ -69,6 +69,7 @@ impl Applier<'_, '_> {
 
     fn change_auth(&mut self, request: &pb::InternalRaftRequest) -> Option<Changes> {
         let rules_level = self.store.cluster.rules_level();
+        let release = self.peer_release();
         let auth = Arc::make_mut(&mut self.store.auth);
         Some(if request.auth_enable.is_some() {
             auth.enable()
@@ -92,7 +93,7 @@ impl Applier<'_, '_> {
         } else if let Some(delete) = &request.auth_role_delete {
             auth.delete_role(&delete.role)
         } else if let Some(grant) = &request.auth_role_grant_permission {
-            auth.grant_permission(grant, rules_level)
+            auth.grant_permission(grant, rules_level, release)
         } else if let Some(revoke) = &request.auth_role_revoke_permission {
             auth.revoke_permission(revoke)
         } else {

@@ -8,9 +8,10 @@ use retcd_api::etcdserverpb as pb;
 
 use super::{Auth, Changes, ROOT, change};
 use crate::backend::Change;
-use crate::mvcc::KeyRange;
+use crate::check;
+use crate::etcd_release::EtcdRelease;
 use crate::rejection::Rejection;
-use crate::schema::{Bucket, KEY_BYTES_MAX};
+use crate::schema::Bucket;
 
 impl Auth {
     pub(super) fn role(&self, name: &str) -> Result<&authpb::Role, Rejection> {
@@ -41,9 +42,7 @@ impl Auth {
         if name.is_empty() {
             return Err(Rejection::RoleNameEmpty);
         }
-        if name.len() > KEY_BYTES_MAX {
-            return Err(Rejection::NameTooLong);
-        }
+        check::name(name)?;
         if self.roles.contains_key(name) {
             return Err(Rejection::RoleExists(name.to_owned()));
         }
@@ -72,10 +71,11 @@ impl Auth {
         &mut self,
         request: &pb::AuthRoleGrantPermissionRequest,
         rules_level: u32,
+        release: Option<EtcdRelease>,
     ) -> Changes {
         let granted = request.perm.as_ref().ok_or(Rejection::PermissionNotGiven)?;
-        if granted.key.is_empty() || KeyRange::new(&granted.key, &granted.range_end).is_empty() {
-            return Err(Rejection::InvalidAuthManagement);
+        if release.is_none_or(EtcdRelease::validates_permissions) {
+            check::permission(granted)?;
         }
         self.role(&request.name)?;
         let role = self
@@ -99,6 +99,20 @@ impl Auth {
             }
         }
         Ok(self.permissions_changed(&request.name))
+    }
+
+    /// etcd sorts a role's permissions by key, and its sort is stable only for a few. So members
+    /// may disagree on which of several with one key is the first, and can be changed by a grant.
+    pub(crate) fn is_ambiguous_grant(&self, request: &pb::AuthRoleGrantPermissionRequest) -> bool {
+        const STABLE_MAX: usize = 6;
+        let (Some(granted), Ok(role)) = (&request.perm, self.role(&request.name)) else {
+            return false;
+        };
+        let mut rivals = role.key_permission.iter().filter(|held| held.key == granted.key);
+        role.key_permission.len() > STABLE_MAX
+            && granted.perm_type != Type::Readwrite as i32
+            && rivals.clone().count() > 1
+            && rivals.any(|held| held.range_end == granted.range_end && held != granted)
     }
 
     /// Removes the permissions of this range, whatever their kind.

@@ -14,8 +14,9 @@ use sha1::{Digest, Sha1};
 use super::permission::Permissions;
 use super::{Auth, Changes, ROOT, User, change};
 use crate::backend::Change;
+use crate::check;
 use crate::rejection::Rejection;
-use crate::schema::{Bucket, KEY_BYTES_MAX};
+use crate::schema::Bucket;
 
 impl Auth {
     pub(super) fn user(&self, name: &str) -> Result<&User, Rejection> {
@@ -53,9 +54,7 @@ impl Auth {
         if request.name.is_empty() {
             return Err(Rejection::UserNameEmpty);
         }
-        if request.name.len() > KEY_BYTES_MAX {
-            return Err(Rejection::NameTooLong);
-        }
+        check::name(&request.name)?;
         if self.users.contains_key(request.name.as_str()) {
             return Err(Rejection::UserExists(request.name.clone()));
         }
@@ -175,6 +174,7 @@ fn stored_user(name: &str, user: Option<&authpb::User>) -> Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schema::KEY_BYTES_MAX;
 
     #[test]
     fn passwords_in_entries_of_etcd_3_4_get_the_same_hash_on_all_members() {

@@ -20,6 +20,7 @@ use retcd_state_machine::schema::{Bucket, meta};
 
 use super::compressed::{Compressed, Dictionary};
 use super::dictionaries::Dictionaries;
+use super::file_lock::FileLock;
 use super::format::{
     self, DICTIONARY_PREFIX, Description, FILE_DATABASE, FORMAT_KEY, Format, KEY_IDS_KEY,
     MAY_COMPRESS_KEY, PLAIN_PERMIT_KEY,
@@ -73,6 +74,8 @@ pub(super) struct Env {
     map: Option<Range<usize>>,
     read_ahead: ReadAhead,
     pub(super) reserve: Reserve,
+    /// The last field, so that it is released after the file is unmapped.
+    _lock: FileLock,
 }
 
 /// Scratch buffers for decryption and decompression, reused across the entries of one read.
@@ -99,7 +102,7 @@ impl Env {
     /// Creates an empty file of our format, to be filled without syncs: the caller must sync it, and after a crash
     /// before that the file is unusable.
     pub(super) fn create_unsynced(path: &Path, options: &Options) -> Result<Self, Error> {
-        Env::new(open(path, options.map_bytes, EnvFlags::NO_SYNC)?, path, options, None)
+        Env::new(EnvFlags::NO_SYNC, path, options, None)
     }
 
     /// Makes further commits durable, after [`create_unsynced`](Self::create_unsynced).
@@ -108,9 +111,9 @@ impl Env {
         unsafe { self.inner.set_flags(EnvFlags::NO_SYNC, heed::FlagSetMode::Disable) }
     }
 
-    /// Opens an existing file of a known format. No other process uses it, since the data dir is locked.
+    /// Opens an existing file of a known format, unless another process uses it.
     pub(super) fn open(path: &Path, options: &Options, format: Format) -> Result<Self, Error> {
-        Env::new(open(path, options.map_bytes, EnvFlags::empty())?, path, options, Some(format))
+        Env::new(EnvFlags::empty(), path, options, Some(format))
     }
 
     /// As [`open`](Self::open), but writes nothing, not even a lock file.
@@ -119,20 +122,21 @@ impl Env {
         options: &Options,
         format: Format,
     ) -> Result<Self, Error> {
-        let env = open(path, options.map_bytes, EnvFlags::READ_ONLY | EnvFlags::NO_LOCK)?;
-        Env::new(env, path, options, Some(format))
+        Env::new(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK, path, options, Some(format))
     }
 
     /// `format`: the format of an existing file, or `None` to initialize a new one.
     fn new(
-        env: heed::Env<WithoutTls>,
+        flags: EnvFlags,
         path: &Path,
         options: &Options,
         format: Option<Format>,
     ) -> Result<Self, Error> {
         let failed = |source| error(if format.is_some() { "open" } else { "create" }, path, source);
         let first_key = format.is_none().then(|| options.keys.current());
-        let is_read_only = env.get_flags().map_err(failed)? & EnvFlags::READ_ONLY.bits() != 0;
+        let is_read_only = flags.contains(EnvFlags::READ_ONLY);
+        let lock = if is_read_only { FileLock::shared(path) } else { FileLock::exclusive(path) }?;
+        let env = open(path, options.map_bytes, flags)?;
         let databases =
             if is_read_only { open_databases(&env) } else { create_databases(&env, first_key) };
         let (file, buckets) = databases.map_err(failed)?;
@@ -174,6 +178,7 @@ impl Env {
             read_ahead: ReadAhead::default(),
             reserve: Reserve::new(inner_file, env.info().map_size as u64),
             inner: env,
+            _lock: lock,
         };
         env.lacks_plain_permit = options.keys.current() != KeyId::NONE
             && env.key_ids().contains(&KeyId::NONE)
@@ -472,11 +477,11 @@ fn open_mapped(
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options.map_size(map_bytes).max_readers(READERS_MAX).max_dbs(DATABASES_MAX);
     // SAFETY: `NO_SUB_DIR` says that the path is the file itself. `NO_SYNC` gives up the file in case of a crash, never the
-    // memory: it is for files that are not used before they are synced. `NO_LOCK` comes only with `READ_ONLY`, and the data dir's
-    // lock keeps writers away.
+    // memory: it is for files that are not used before they are synced. `NO_LOCK` comes only with `READ_ONLY`, and a
+    // `FileLock` keeps writers away.
     unsafe { options.flags(EnvFlags::NO_SUB_DIR | flags) };
-    // SAFETY: the map is read only, and the file under it is written by LMDB alone: the data dir's lock keeps other
-    // processes away, and within this one heed refuses to open a path twice. A file whose name is given to another is
+    // SAFETY: the map is read only, and the file under it is written by LMDB alone: a `FileLock` or the data dir's lock
+    // keeps other processes away, and within this one heed refuses to open a path twice. A file whose name is given to another is
     // not changed by that, and stays mapped until its environment is closed.
     let env = unsafe { options.open(path) }?;
     // LMDB leaves the database open across `exec`. A child process could then read and write it, and would keep a removed one on disk.

@@ -14,6 +14,7 @@ use retcd_state_machine::schema::{Bucket, meta};
 use super::defragment::{self, Copy};
 use super::dictionaries::DATABASE_BYTES_MIN;
 use super::env::Env;
+use super::file_lock::FileLock;
 use super::files::{copy_path, database_error, inspect_error, io_error};
 use super::read::{Resident, View};
 use super::rekey::{self, Rekeyed};
@@ -113,11 +114,13 @@ impl LmdbBackend {
         Ok(LmdbBackend::new(path, options, env, size))
     }
 
-    /// Opens an existing file that no process writes, also on a read-only disk. Changes no file; commits fail.
+    /// Opens an existing file, also on a read-only disk. Changes no file; commits fail.
     ///
     /// # Errors
-    /// As [`open`](Self::open).
+    /// As [`open`](Self::open); [`Error::InUse`] if the file is open for writing.
     pub fn open_read_only(path: &Path, options: Options) -> Result<Self, Error> {
+        // Pages that change during their verification would look damaged.
+        let _lock = FileLock::shared(path)?;
         let (env, size) = open_with(Env::open_read_only, path, &options)?;
         Ok(LmdbBackend::new(path, options, env, size))
     }

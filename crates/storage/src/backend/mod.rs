@@ -32,6 +32,7 @@ mod copy_compression;
 mod defragment;
 mod dictionaries;
 mod env;
+mod file_lock;
 mod files;
 mod format;
 mod key;
@@ -94,6 +95,9 @@ pub enum Error {
 
     #[error("backend: {} {missing}", path.display())]
     MissingKey { path: PathBuf, missing: MissingKey },
+
+    #[error("backend: {} is in use by a running member or another command", path.display())]
+    InUse { path: PathBuf },
 
     #[error("backend: {} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
@@ -160,6 +164,7 @@ impl Error {
             }
             Error::Database { .. }
             | Error::IsBbolt { .. }
+            | Error::InUse { .. }
             | Error::Foreign { .. }
             | Error::UnknownFormat { .. }
             | Error::MissingKey { .. }

@@ -163,6 +163,10 @@ impl Settings {
             (host.kind == Kind::Arbiter, "--arbiter"),
             (!self.has(Choice::Compression), "--compress-values=false"),
             (self.has(Choice::ReplaceAfter), "--replace-after=1h"),
+            (
+                self.has(Choice::LegacyAccess) && host.program == Program::Current,
+                "--allow-legacy-access",
+            ),
         ];
         let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it.to_owned());
         let reads_users =

@@ -29,6 +29,8 @@ words! {
         Auth = "auth",
         /// Members of the programs under test have `--auth-file`, with the user root.
         AuthFile = "auth-file",
+        /// Members of the programs under test have `--allow-legacy-access`.
+        LegacyAccess = "legacy-access",
         EqualKeys = "equal-keys",
         DifferentKeys = "different-keys",
         /// Encryption keys come from `--encryption-key-command` instead of a file.
@@ -190,6 +192,7 @@ const NOT_ON_ETCD: &[Choice] =
 const NEEDS: &[(Choice, &[Choice])] = &[
     (Choice::Mixed, ORIGINS),
     (Choice::AuthFile, &[Choice::Auth]),
+    (Choice::LegacyAccess, &[Choice::Auth]),
     (Choice::KeyCommand, KEYS),
     (Choice::Bucket, &[Choice::Backup]),
     (Choice::BackupKey, &[Choice::Backup]),

@@ -108,6 +108,10 @@ impl Focus {
         if drawn.contains(&Choice::Auth) && drawn.contains(&Choice::Pinned) {
             drawn.push(Choice::AuthFile);
         }
+        if drawn.contains(&Choice::Auth) && drawn.contains(&Choice::Compression) {
+            // Any frequent choice would do. A draw of its own would change the story of each seed.
+            drawn.push(Choice::LegacyAccess);
+        }
         self.complete(setup, drawn)
     }
 

@@ -25,9 +25,8 @@ use self::attempts::Attempts;
 pub(super) use self::forwarder::Forwarder;
 pub(super) use self::keep_alive::KeepAlive;
 use super::Services;
-use super::kv::encoded;
 use crate::calls::metering::{self, Demand, ResponseMeters};
-use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::calls::{Answer, HeaderKind, decode, guard, mixed_cluster};
 use crate::node::Request;
 
 pub(super) async fn grant(
@@ -51,7 +50,7 @@ pub(super) async fn grant(
         let pending = services.node.proposer.propose_by(
             demand.author,
             Request::LeaseGrant,
-            &encoded(&request),
+            &request,
             caller.as_ref(),
         )?;
         let outcome = pending.await;
@@ -68,13 +67,14 @@ pub(super) async fn revoke(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Answer, RpcError> {
-    decode::<pb::LeaseRevokeRequest>(message.clone())?;
+    let request: pb::LeaseRevokeRequest = decode(message)?;
     let caller = guard::require_authenticated(&services.calls, metadata).await?;
+    mixed_cluster::check(&services.calls, caller.as_ref(), Action::ChangeLease(request.id)).await?;
     let author = guard::author(metadata.origin.as_deref(), caller.as_ref());
     services
         .node
         .proposer
-        .propose_by(author, Request::LeaseRevoke, &message, caller.as_ref())?
+        .propose_by(author, Request::LeaseRevoke, &request, caller.as_ref())?
         .await
         .map(Answer::from)
 }

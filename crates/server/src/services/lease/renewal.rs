@@ -18,8 +18,7 @@ use super::attempts::Attempts;
 use super::forwarder;
 use crate::calls::guard;
 use crate::node::Request;
-use crate::services::Services;
-use crate::services::kv::encoded;
+use crate::services::{Services, legacy_access};
 
 /// The TTLs for a prefix of a batch, and the error, if any, for the first lease after that prefix.
 pub(super) struct Outcome {
@@ -40,7 +39,7 @@ pub(super) async fn for_client(
     credentials: &Credentials,
     leases: &[i64],
 ) -> Outcome {
-    if !services.reader.auth_is_enabled() {
+    if !services.reader.auth_is_enabled() || services.config.allows_legacy_access {
         return until_decided(services, leases, None, Route::Any).await;
     }
     // Boxed, to keep the future small while authentication is off.
@@ -51,7 +50,10 @@ pub(super) async fn for_client(
             let denial = denial.map(|(_, rejection)| RpcError::from(&rejection));
             Outcome { error: outcome.error.or(denial), ..outcome }
         }
-        Err(error) => error.into(),
+        Err(error) => {
+            legacy_access::log_refusal(services, &error, "LeaseKeepAlive", None);
+            error.into()
+        }
     }
 }
 
@@ -110,12 +112,7 @@ async fn clear_checkpoints(
     checkpoints: Vec<pb::LeaseCheckpoint>,
 ) -> Result<(), RpcError> {
     let request = pb::LeaseCheckpointRequest { checkpoints };
-    services
-        .node
-        .proposer
-        .propose(Request::LeaseCheckpoint, &encoded(&request), None)?
-        .await
-        .map(drop)
+    services.node.proposer.propose(Request::LeaseCheckpoint, &request, None)?.await.map(drop)
 }
 
 /// Whether a renewal may be forwarded to the leader.

@@ -1,9 +1,10 @@
-//! `--hold-cluster-version`: set for a migration from etcd, tested by a rollback of one member, and then released.
+//! `--hold-cluster-version`: set for a migration from etcd, tested by a rollback of each voter, and then released.
 
 use std::time::Duration;
 
+use crate::run::host::Damage;
 use crate::run::monitor::metric;
-use crate::run::stop::{Outcome, Stop, unmet};
+use crate::run::stop::{Outcome, Stop, unmet, violated};
 use crate::run::{PATIENCE, Run};
 use crate::story::{Choice, Program};
 
@@ -27,15 +28,8 @@ impl Run {
         let Some(release) = self.held_release.filter(|_| is_migrated) else { return Ok(()) };
         self.repair().await?;
         self.expect_hold(release).await?;
-        let slot = self.any_voter()?;
-        match self.restart_as(slot, release).await {
-            // Limits from before the hold prevent an export.
-            Err(Stop::Skipped(reason)) => self.log(format_args!("no rollback: {reason}")),
-            result => {
-                result?;
-                self.check().await?;
-                self.restart_as(slot, Program::Current).await?;
-            }
+        for slot in self.working_voters() {
+            self.roll_back_if_open(slot, release).await?;
         }
         self.check().await?;
         self.expect_hold(release).await?;
@@ -46,6 +40,33 @@ impl Run {
         self.until(PATIENCE, async |run| run.check_versions(summary, Program::Etcd37, true).await)
             .await?;
         self.check().await
+    }
+
+    /// Does what the member's status promises, and migrates the member again.
+    async fn roll_back_if_open(&mut self, slot: usize, release: Program) -> Outcome {
+        let args = ["endpoint", "status", "-w", "fields"];
+        let status = self
+            .until(PATIENCE, async |run| run.etcdctl_at(&[slot], &args).await?.expect())
+            .await?;
+        if !status.stdout.contains("\"RollbackOpen\" : true") {
+            // In an earlier step, the member may have come from another release.
+            let subject = format!("Rollback to etcd {}", release.minor().unwrap_or_default());
+            let has_reason = status.stderr.contains("is closed")
+                && !status.stderr.contains(&subject)
+                || !self.expected.limits.is_empty()
+                || self.settings.has(Choice::SmallQuota);
+            let summary = "the rollback is closed without a reason";
+            return if has_reason { Ok(()) } else { Err(violated(summary, status.stderr)) };
+        }
+        match self.restart_as(slot, release).await {
+            Err(Stop::Skipped(reason)) if self.hosts[slot].damage == Damage::None => {
+                return Err(violated("an open rollback fails", reason));
+            }
+            Err(Stop::Skipped(_)) => return Ok(()),
+            result => result?,
+        }
+        self.check().await?;
+        self.restart_as(slot, Program::Current).await
     }
 
     async fn restart_current_members(&mut self) -> Outcome {

@@ -255,10 +255,12 @@ impl Run {
     /// they were, and the result is false.
     async fn export(&mut self, slots: &[usize], to: Program) -> Outcome<bool> {
         let exported = |host: &Host| host.disk.join("exported");
+        let is_in_place = slots.len() == 1 && !self.rng.one_in(3);
         for &slot in slots {
             let host = &self.hosts[slot];
-            let mut args =
-                vec!["export".to_owned(), format!("--output-dir={}", exported(host).display())];
+            let output_dir = format!("--output-dir={}", exported(host).display());
+            let destination = if is_in_place { "--in-place".to_owned() } else { output_dir };
+            let mut args = vec!["export".to_owned(), destination];
             if self.held_release != Some(to) {
                 args.push(format!("--target-version={}", to.minor().unwrap_or_default()));
             }
@@ -268,6 +270,8 @@ impl Run {
                 ("limit", !self.expected.limits.is_empty()),
                 ("arbiter", self.has_host(|host| host.kind == Kind::Arbiter)),
                 ("observer", self.has_host(|host| host.kind == Kind::Observer)),
+                ("quota", self.settings.has(Choice::SmallQuota)),
+                ("--target-version", self.held_release == Some(to) && !to.is_before_3_6()),
                 ("", host.damage != Damage::None),
             ];
             if !output.is_success
@@ -283,9 +287,12 @@ impl Run {
         }
         for &slot in slots {
             let host = &mut self.hosts[slot];
+            host.damage = Damage::None;
+            if is_in_place {
+                continue;
+            }
             remove_dir(&host.data_dir());
             remove_dir(&host.separate_wal_dir());
-            host.damage = Damage::None;
             std::fs::rename(exported(host), host.data_dir()).expect("the export can be renamed");
             let wal_dirs = (host.data_dir().join("member/wal"), self.settings.wal_dir(host));
             std::fs::rename(wal_dirs.0, wal_dirs.1).expect("the log can be moved");

@@ -25,16 +25,24 @@ impl Run {
             self.change_members(&self.working_voters(), &args, "already exist").await?;
         }
         self.start(slot, State::Removed);
-        self.await_verification(slot).await?;
+        // Until the shadow has caught up, a revision may arrive in a database, and is not counted.
+        self.await_verification(slot, 0).await?;
         // With users and mTLS, the shadow's certificate has no permissions, and it compares only hashes.
         if !(self.settings.has(Choice::Auth) && self.settings.has(Choice::Mtls)) {
             self.await_watches(slot).await?;
         }
         self.send_requests(REQUESTS).await?;
-        self.await_verification(slot).await?;
+        self.await_verification(slot, 0).await?;
+        self.await_verification(slot, 1).await?;
 
         let members = self.until(PATIENCE, async |run| run.members_of(slot).await).await?;
         let id = match &members[..] {
+            [member] if !member.client_ur_ls.is_empty() => {
+                return Err(violated(
+                    "a shadow publishes a client URL",
+                    format_args!("{member:?}"),
+                ));
+            }
             [member] if member.is_learner => format!("{:x}", member.id),
             _ => {
                 return Err(violated(
@@ -84,8 +92,8 @@ impl Run {
         .await
     }
 
-    /// Waits until the shadow has verified a new revision.
-    async fn await_verification(&mut self, slot: usize) -> Outcome {
+    /// Waits until the shadow has verified a new revision, and counts at least `compared_min`.
+    async fn await_verification(&mut self, slot: usize, compared_min: i64) -> Outcome {
         let put = self.until(PATIENCE, async |run| {
             let voter = run.any_voter()?;
             run.hosts[voter].client.put(Put::new("probe", "")).await.or_unmet("a put")
@@ -104,7 +112,7 @@ impl Run {
             );
             match metric(port, "retcd_shadow_differences_total").await {
                 Some(1..) => Err(violated("a shadow reports a difference", detail)),
-                Some(0) if verified >= Some(revision) && compared > Some(0) => Ok(()),
+                Some(0) if verified >= Some(revision) && compared >= Some(compared_min) => Ok(()),
                 _ => Err(unmet("a shadow does not verify new revisions", detail)),
             }
         })

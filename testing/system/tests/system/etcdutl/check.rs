@@ -1,5 +1,8 @@
 //! `etcdutl check` on the data of real etcd members. The lifecycle tester compares it with migrations of whole clusters.
 
+mod clients;
+mod deployments;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -205,6 +208,16 @@ fn a_separate_log_must_be_named() {
 }
 
 #[test]
+fn a_member_of_an_installer_that_opens_the_database_is_refused() {
+    let Some((_member, dir)) = etcd(&[]) else { return };
+    check(&format!("--data-dir {dir} -- --data-dir /var/etcd/data/new.etcd")).expect(&["Gardener"]);
+    for file in ["name", "config"] {
+        std::fs::write(format!("{dir}/{file}"), "").unwrap();
+    }
+    check(&format!("--data-dir {dir}")).expect(&["RKE2 or k3s"]);
+}
+
+#[test]
 fn v2_keys_are_refused() {
     let Some(programs) = older_etcd() else { return };
     let (mut member, dir) = start(&programs.join("etcd"), &["--enable-v2"]);
@@ -244,7 +257,7 @@ fn certificates_must_be_valid_and_match_their_keys() {
     );
     with("old.crt", "old.key", &authority, "").expect(&["old.crt expired at 2001-01"]);
     with("good.crt", "old.key", &authority, "").expect(&["does not match"]);
-    with("good.crt", "good.key", &other, "").expect(&[]).expect_warning("cannot connect");
+    with("good.crt", "good.key", &other, "").expect(&["cannot connect"]);
     let suites = "--tls-max-version TLS1.2 --cipher-suites TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA";
     with("good.crt", "good.key", &authority, suites)
         .expect(&["no handshake"])
@@ -261,6 +274,7 @@ fn a_snapshot_gets_the_size_of_its_restore_and_needs_its_hash() {
     command(&format!("snapshot restore {file} --data-dir {dir}.new")).output().unwrap();
     let real = std::fs::metadata(format!("{dir}.new/member/snap/db")).unwrap().len();
     assert!(estimate.abs_diff(real) < real / 5, "{estimate} instead of {real}");
+    check(&format!("{file} --data-dir {dir}.new")).expect(&["move it away"]);
     check(&format!("{file} --quota-backend-bytes 500000")).expect(&["quota: "]);
     overwrite(&file, MARKER, b"b");
     check(&file).expect(&["expected sha256"]);
@@ -297,6 +311,25 @@ fn data_of_retcd_needs_no_conversion_but_is_verified() {
     stop(&mut member);
     overwrite(format!("{dir}/member/snap/db"), MARKER, b"b");
     check(&line).expect(&["is damaged"]);
+}
+
+#[test]
+fn a_live_database_is_not_mapped_under_any_name() {
+    let (mut member, dir) = start(&binary("etcd"), &[]);
+    // The lock must move to the new file.
+    etcdctl(&member).expect(&["defrag"]);
+    let (database, link) = (format!("{dir}/member/snap/db"), format!("{dir}.link"));
+    std::fs::hard_link(&database, &link).unwrap();
+    for file in [&database, &link] {
+        check(&format!("{file} --skip-hash-check")).expect(&["in use"]);
+    }
+    let restore = format!("snapshot restore --skip-hash-check --data-dir {dir}.new");
+    for line in ["hashkv", "snapshot status", &restore] {
+        let output = command(&format!("{line} {link}")).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains("in use"), "{output:?}");
+    }
+    stop(&mut member);
+    check(&format!("{database} --skip-hash-check")).expect(&[]);
 }
 
 #[test]

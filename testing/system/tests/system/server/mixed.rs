@@ -5,7 +5,7 @@
 //! old members are removed. After each step all voters have the same hash of all keys. At the end all acknowledged
 //! writes exist.
 //!
-//! Needs etcd 3.7.4 and an older release.
+//! Needs etcd 3.7.4, 3.7.5 and an older release.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -25,8 +25,8 @@ use retcd_client::Put;
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
 use retcd_testkit::wait::{Deadline, ensure, until};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, http, older_etcd,
-    real_etcd, server_binary,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Process, Server, TIMEOUT, http, newest_etcd,
+    older_etcd, real_etcd, server_binary,
 };
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
@@ -60,6 +60,28 @@ async fn an_older_etcd_does_not_apply_a_transaction_that_was_denied() {
     assert_eq!(at_etcd.expect(&["get", "ci/a"]), "");
 }
 
+/// etcd 3.5.1 grants a permission without keys. A member that rejected it would have a lower auth
+/// revision, and etcd would drop that member's writes.
+#[tokio::test]
+async fn a_joining_member_replays_the_log_as_the_older_etcd_has_applied_it() {
+    let Some(older) = older_etcd().filter(|_| is_ours()) else { return };
+    let mut cluster = Cluster::start(Plan::of(vec![MemberPlan::of(&older.join("etcd"))])).await;
+    let at_etcd = etcdctl_of(&cluster, 0);
+    at_etcd.expect(&["role", "add", "odd"]);
+    at_etcd.expect(&["role", "grant-permission", "odd", "read", "b", "a"]);
+    let new = cluster.add(MemberPlan::new(), false).await;
+    cluster.serving(new).await;
+    at_etcd.expect(&["role", "grant-permission", "odd", "read", "c", "c"]);
+    for _ in 0..2 {
+        for line in [&["auth", "status"][..], &["role", "get", "odd"]] {
+            assert_eq!(etcdctl_of(&cluster, new).expect(line), at_etcd.expect(line));
+        }
+        cluster.kill(new);
+        cluster.start_again(new);
+        cluster.serving(new).await;
+    }
+}
+
 #[tokio::test]
 async fn a_cluster_migrates_from_an_older_etcd_to_our_server() {
     let Some(etcd) = older_etcd().map(|dir| dir.join("etcd")) else { return };
@@ -89,7 +111,7 @@ async fn logins_work_beside_an_older_etcd() {
 
 #[tokio::test]
 async fn a_cluster_migrates_from_our_server_to_etcd() {
-    let Some(etcd) = real_etcd().map(|dir| dir.join("etcd")) else { return };
+    let Some(etcd) = newest_etcd().map(|dir| dir.join("etcd")) else { return };
     replace_members(MemberPlan::of(&server_binary()), MemberPlan::of(&etcd)).await;
 }
 

@@ -7,7 +7,9 @@ use retcd_api::etcdserverpb::AuthUserChangePasswordRequest;
 use retcd_api::retcdpb::{ComparedMember, ShadowReport};
 use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, http, older_etcd, real_etcd};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, http, last_release, older_etcd, real_etcd,
+};
 use tokio::task::JoinSet;
 
 use crate::fixture::put;
@@ -80,6 +82,55 @@ async fn a_shadow_serves_reads_and_reports_a_match() {
         .await;
     root.expect(&["member", "remove", &format!("{:x}", cluster.id(shadow))]);
     assert!(cluster.process(shadow).wait(CLUSTER_TIMEOUT).success());
+}
+
+#[tokio::test]
+async fn only_the_tools_find_a_shadow_also_after_its_upgrade() {
+    let (Some(etcd), Some(released)) = (older_etcd(), last_release()) else { return };
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 1)).await;
+    let shadow = cluster.join(MemberPlan::of(&released.join("etcd")).with_args(&["--shadow"]));
+    cluster.serving(shadow).await;
+    report_when(&mut cluster, shadow, |it| it.verified_revision > 0).await;
+    cluster.stop(shadow).await;
+    let join = format!("--join={}", cluster.peer_url(0));
+    cluster.start_again_with(shadow, MemberPlan::new().with_args(&["--shadow", &join]));
+    let (voter, address) = (etcdctl_of(&cluster, 0), cluster.endpoint(shadow));
+    let is_listed = || voter.expect(&["member", "list"]).contains(&address);
+    cluster.until("the client URL is cleared", async |_| !is_listed()).await;
+    report_when(&mut cluster, shadow, |it| it.verified_revision > 0).await;
+
+    assert!(voter.expect(&["endpoint", "status", "--cluster"]).contains(&address));
+    let health = voter.run(&["endpoint", "health", "--cluster"]);
+    let text = String::from_utf8([health.stdout, health.stderr].concat()).unwrap();
+    assert!(text.contains(&format!("{address} is healthy")) && !text.contains("Warning"), "{text}");
+    let doctor = String::from_utf8(voter.run(&["doctor"]).stdout).unwrap();
+    assert!(doctor.contains("shadow") && !doctor.contains("@shadow"), "{doctor}");
+}
+
+#[tokio::test]
+async fn copied_revisions_do_not_count_as_compared() {
+    let Some(etcd) = real_etcd() else { return };
+    let flags = ["--snapshot-count=20", "--snapshot-catchup-entries=10"];
+    let mut cluster = Cluster::start(etcd_plan(&etcd, 1).with_args(&flags)).await;
+    let voter = client_of(&cluster, 0);
+    let write = async |count| {
+        for _ in 0..count {
+            voter.put(put("k", "v")).await.unwrap();
+        }
+    };
+    write(299).await;
+    let shadow = add_shadow(&mut cluster).await;
+    let compared = async |cluster: &mut Cluster, revision| {
+        report_when(cluster, shadow, |it| it.verified_revision == revision).await.compared_revisions
+    };
+    assert_eq!(compared(&mut cluster, 300).await, 0);
+    write(3).await;
+    assert_eq!(compared(&mut cluster, 303).await, 3);
+
+    cluster.kill(shadow);
+    cluster.start_again(shadow);
+    // The start may apply the three puts again.
+    assert!(compared(&mut cluster, 303).await <= 3);
 }
 
 #[tokio::test]
@@ -243,6 +294,20 @@ async fn a_difference_is_located_and_kept_and_raises_no_alarm() {
     cluster.start_again(shadow);
     assert_eq!(report_when(&mut cluster, shadow, |_| true).await.first_differing_revision, 17);
     assert_eq!(client.alarm_list().await.unwrap().alarms, []);
+
+    // The details of a status error need a login.
+    cluster.stop(shadow).await;
+    enable_auth(&etcdctl_of(&cluster, 0));
+    let join = format!("--join={}", cluster.peer_url(0));
+    let args = ["--shadow", &join, "--allow-legacy-access"];
+    cluster.start_again_with(shadow, MemberPlan::new().with_args(&args));
+    let anonymous = client_of(&cluster, shadow);
+    let hidden = ["etcdserver: this member is unfit to serve; log in to see why"];
+    cluster
+        .until(hidden[0], async |_| anonymous.status().await.is_ok_and(|it| it.errors == hidden))
+        .await;
+    let root = anonymous.with_credentials("root", "root-password");
+    assert!(root.status().await.unwrap().errors.concat().contains("differs is 17"));
 }
 
 #[tokio::test]

@@ -1,0 +1,173 @@
+//! An export that replaces the member's own files, and is safe to interrupt.
+//!
+//! ```text
+//! 1  snap/export/, wal/export/   etcd's files are staged, each on its final file system
+//! 2  snap/export/ready           the staged database is renamed: the commit point
+//! 3  snap/*.snap, wal/*.wal      the old files are removed, and the staged ones are linked
+//! 4  snap/db                     replaced by snap/export/ready
+//! ```
+//!
+//! Before step 2 the member's files are unchanged. After it, the next export or start of retcd
+//! repeats steps 3 and 4. etcd cannot start before step 4, since it cannot open the database.
+
+use std::io;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use retcd_storage::data_dir::{DataDir, Layout};
+use retcd_storage::encryption::Keys;
+use retcd_storage::fs::{Access, Fs, RealFs};
+use retcd_storage::wal;
+
+use crate::adopt::sync_dir;
+use crate::export::{Export, Exported, Target};
+use crate::{BboltFile, Error, buckets, origin};
+
+const STAGING: &str = "export";
+/// The endings of the files that an export replaces.
+const REPLACED: [&str; 7] =
+    [".wal", ".newest", ".tmp", ".snap", ".snap.lmdb", ".snap.part", "-lock"];
+
+/// Called before each change of a directory. Tests simulate a crash with an error.
+pub(crate) type Checkpoint<'a> = &'a mut dyn FnMut() -> Result<(), Error>;
+
+/// Converts a data directory to etcd's format. The new files get the owner of the old database.
+///
+/// # Errors
+/// As [`export`](crate::export()).
+pub fn export_in_place(dir: &DataDir, target: Target, keys: &Keys) -> Result<Exported, Error> {
+    export_in_steps(dir, target, keys, &mut || Ok(()))
+}
+
+pub(crate) fn export_in_steps(
+    dir: &DataDir,
+    target: Target,
+    keys: &Keys,
+    checkpoint: Checkpoint<'_>,
+) -> Result<Exported, Error> {
+    let layout = dir.layout();
+    finish_export(dir)?;
+    let export = Export::prepare(layout, target, &layout.snap_dir(), keys)?;
+    check_log_is_own(layout, &export)?;
+    let database = stage(layout, &export).inspect_err(|_| {
+        // The first error is returned.
+        let _ = remove_staging(layout);
+    })?;
+    let exported = export.into_summary();
+    checkpoint()?;
+    std::fs::rename(&database, ready(layout)).map_err(Error::io("rename", &database))?;
+    replace(layout, checkpoint)?;
+    checkpoint()?;
+    remove_staging(layout)?;
+    Ok(exported)
+}
+
+/// Completes an interrupted export that had reached its commit point, or discards one that had not.
+///
+/// # Errors
+/// The export had another WAL directory; I/O.
+pub fn finish_export(dir: &DataDir) -> Result<(), Error> {
+    let layout = dir.layout();
+    if is_interrupted(layout) {
+        replace(layout, &mut || Ok(()))?;
+    }
+    remove_staging(layout)
+}
+
+pub(crate) fn is_interrupted(layout: &Layout) -> bool {
+    ready(layout).exists()
+}
+
+fn ready(layout: &Layout) -> PathBuf {
+    layout.snap_dir().join(STAGING).join("ready")
+}
+
+/// A mistaken `--wal-dir` would destroy another member's log.
+fn check_log_is_own(layout: &Layout, export: &Export) -> Result<(), Error> {
+    let (dir, default) = (layout.wal_dir(), Layout::new(layout.data_dir(), None).wal_dir());
+    let has_two =
+        wal::exists(&RealFs, &default) && default.canonicalize().ok() != dir.canonicalize().ok();
+    let newest = wal::newest_segment(&RealFs, &dir).map(|it| it.path(&dir)).unwrap_or_default();
+    let lock = RealFs.open(&newest, Access::Write).and_then(|file| file.try_lock());
+    let reason = if has_two {
+        "the data directory has another one"
+    } else if !lock.map_err(Error::io("lock", &newest))? {
+        "a running member uses it"
+    } else if !export.has_log_of_member() {
+        "its member is not in the database's cluster"
+    } else {
+        return Ok(());
+    };
+    Err(Error::ForeignLog { dir, reason })
+}
+
+/// Writes etcd's files durably, and reads the database back. Returns the path of the database.
+fn stage(layout: &Layout, export: &Export) -> Result<PathBuf, Error> {
+    let dirs = [layout.snap_dir(), layout.wal_dir()];
+    let database = export.write(&dirs[0].join(STAGING), &dirs[1].join(STAGING))?;
+    buckets::verify(&BboltFile::open(&database)?)?;
+    let owner_of = |path: &Path| path.metadata().map_err(Error::io("inspect", path));
+    let old = owner_of(&layout.backend_path())?;
+    for dir in dirs {
+        let staging = dir.join(STAGING);
+        for path in files(&staging, &[""])?.into_iter().chain([staging]) {
+            if owner_of(&path)?.uid() != old.uid() {
+                chown(&path, Some(old.uid()), Some(old.gid()))
+                    .map_err(Error::io("set the owner of", &path))?;
+            }
+            std::fs::File::open(&path)
+                .and_then(|it| it.sync_all())
+                .map_err(Error::io("sync", &path))?;
+        }
+        sync_dir(&dir)?;
+    }
+    Ok(database)
+}
+
+fn replace(layout: &Layout, checkpoint: Checkpoint<'_>) -> Result<(), Error> {
+    if !wal::exists(&RealFs, &layout.wal_dir().join(STAGING)) {
+        return Err(Error::InterruptedExport { dir: layout.data_dir().to_owned() });
+    }
+    sync_dir(&layout.snap_dir().join(STAGING))?;
+    for dir in [layout.wal_dir(), layout.snap_dir()] {
+        for old in files(&dir, &REPLACED)? {
+            checkpoint()?;
+            std::fs::remove_file(&old).map_err(Error::io("remove", &old))?;
+        }
+        for staged in files(&dir.join(STAGING), &[".wal", ".snap"])? {
+            checkpoint()?;
+            let new = dir.join(staged.file_name().unwrap_or_default());
+            std::fs::hard_link(&staged, &new).map_err(Error::io("link", &new))?;
+        }
+        sync_dir(&dir)?;
+    }
+    let origin = origin::path(layout);
+    if origin.exists() {
+        std::fs::remove_file(&origin).map_err(Error::io("remove", &origin))?;
+    }
+    sync_dir(&layout.member_dir())?;
+    checkpoint()?;
+    let ready = ready(layout);
+    std::fs::rename(&ready, layout.backend_path()).map_err(Error::io("rename", &ready))?;
+    sync_dir(&layout.snap_dir())?;
+    sync_dir(&layout.snap_dir().join(STAGING))
+}
+
+/// The staged log is removed only together with a staged database, which shows whose it is.
+fn remove_staging(layout: &Layout) -> Result<(), Error> {
+    let dirs = [layout.wal_dir().join(STAGING), layout.snap_dir().join(STAGING)];
+    for dir in dirs.iter().filter(|dir| dirs[1].exists() && dir.exists()) {
+        std::fs::remove_dir_all(dir).map_err(Error::io("remove", dir))?;
+    }
+    Ok(())
+}
+
+/// The files in `dir` whose names have one of these endings.
+fn files(dir: &Path, endings: &[&str]) -> Result<Vec<PathBuf>, Error> {
+    let list = || dir.read_dir()?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>();
+    let mut paths = list().map_err(Error::io("list", dir))?;
+    paths.retain(|path| {
+        path.is_file() && endings.iter().any(|it| path.to_string_lossy().ends_with(it))
+    });
+    Ok(paths)
+}

@@ -1,0 +1,79 @@
+//! `member/origin.json`: the etcd that a member was converted from.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use retcd_state_machine::backend::Backend;
+use retcd_state_machine::schema::{Bucket, cluster, meta};
+use retcd_storage::data_dir::Layout;
+use serde::{Deserialize, Serialize};
+
+use crate::adopt::{newest_kept, sync_dir};
+use crate::{BboltFile, Error, Version};
+
+/// An etcd release, and those of its settings that decide whether it can use an export.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub version: Version,
+    /// `None` without a quota.
+    pub quota_backend_bytes: Option<u64>,
+    pub max_learners: usize,
+}
+
+impl Origin {
+    /// `None` for a member that was not converted.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn load(layout: &Layout) -> Result<Option<Self>, Error> {
+        let path = path(layout);
+        match std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            origin => origin.map(Some).map_err(Error::io("read", &path)),
+        }
+    }
+
+    /// Writes the file after a conversion, unless it exists. The version comes from the database
+    /// that the conversion has kept, so a crash in between loses nothing.
+    ///
+    /// # Errors
+    /// The kept database is damaged; I/O.
+    pub fn record(
+        layout: &Layout,
+        quota_backend_bytes: Option<u64>,
+        max_learners: usize,
+    ) -> Result<(), Error> {
+        let path = path(layout);
+        let Some(kept) = newest_kept(layout).filter(|_| !path.exists()) else { return Ok(()) };
+        let origin = Origin { version: etcd_version_of(&kept)?, quota_backend_bytes, max_learners };
+        let temporary = path.with_extension("tmp");
+        let write = || {
+            let mut file = std::fs::File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec(&origin)?)?;
+            file.sync_all()?;
+            std::fs::rename(&temporary, &path)
+        };
+        write().map_err(Error::io("write", &path))?;
+        sync_dir(&layout.member_dir())
+    }
+}
+
+pub(crate) fn path(layout: &Layout) -> PathBuf {
+    layout.member_dir().join("origin.json")
+}
+
+/// The oldest etcd that may have written a database. A new cluster has no version yet, or 3.0.
+///
+/// # Errors
+/// Damage; I/O.
+pub fn etcd_version_of(database: &Path) -> Result<Version, Error> {
+    let file = BboltFile::open(database)?;
+    let stored = [
+        file.get(Bucket::Cluster, cluster::VERSION)?,
+        file.get(Bucket::Meta, meta::STORAGE_VERSION)?,
+    ];
+    let mut versions = stored.iter().flatten().filter_map(|it| Version::from_stored(it));
+    let has_term = file.get(Bucket::Meta, meta::TERM)?.is_some();
+    let by_schema = if has_term { Version::V3_5 } else { Version::V3_4 };
+    Ok(versions.find(|it| *it >= Version::V3_4).unwrap_or(by_schema))
+}
