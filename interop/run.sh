@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs clients of etcd against a server, one suite per client, and counts what passed. See README.md.
-# usage: [INTEROP_ALL=1] [ETCD_BIN=path] [ETCDCTL_BIN=path] run.sh [go|kubernetes|python|python-upstream|etcd3gw|openapi|node|java|rust|object-store|minio|etcd|etcd-proxy|etcd-robustness ...]
+# usage: [INTEROP_ALL=1] [ETCD_BIN=path] [ETCDCTL_BIN=path] run.sh [go|kubernetes|python|python-upstream|etcd3gw|openapi|node|java|rust|object-store|patroni|minio|etcd|etcd-proxy|etcd-robustness ...]
 set -uo pipefail
 cd "$(dirname "$0")"
 for candidate in ../target/release/etcd ../target/debug/etcd; do
@@ -161,6 +161,8 @@ run_minio() {
   return $code
 }
 
+run_patroni() { patroni/run.sh "$cache/patroni"; }
+
 pytest='-q -rap --no-fold-skipped' # Prints one line for each test at the end.
 if [ $# = 0 ]; then
   # Two at a time, since they wait much. Suites that share Python's packages run one after the other.
@@ -178,6 +180,7 @@ for name in "$@"; do
     node) suite node npm '^ok [^#]*$' '^not ok ' '^ok .*# SKIP' ;;
     java) suite java mvn '^PASSED ' '^FAILED ' '^SKIPPED ' ;;
     rust | object-store) suite "$name" cargo '^test .* \.\.\. ok' '^test .* \.\.\. FAILED' '^test .* \.\.\. ignored' ;;
+    patroni) suite patroni apt-get '^PASSED ' '^FAILED ' '^SKIPPED ' ;;
     minio) suite minio micromamba '^test .* \.\.\. ok' '^test .* \.\.\. FAILED' '^test .* \.\.\. ignored' ;;
     *) echo "unknown suite: $name" >&2; exit 2 ;;
   esac
