@@ -58,7 +58,7 @@ pub struct Config {
     pub exclusive_dir: Option<PathBuf>,
     /// The member keeps the cluster version and the feature level from rising.
     pub holds_cluster_version: bool,
-    /// The member list and the status need no login.
+    /// The member list, the status and lease renewals need no login.
     pub allows_legacy_access: bool,
     /// It votes and holds no keys.
     pub is_arbiter: bool,

@@ -73,7 +73,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<Node>, String> {
     }
 }
 
-/// Reads the first document for other users than the configuration. All scalars become strings,
+/// Converts the first document of a YAML file to JSON. All scalars become strings,
 /// and keys with a null value are left out.
 ///
 /// # Errors

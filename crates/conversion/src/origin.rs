@@ -1,14 +1,14 @@
 //! `member/origin.json`: the etcd that a member was converted from.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use retcd_state_machine::backend::Backend;
 use retcd_state_machine::schema::{Bucket, cluster, meta};
-use retcd_storage::data_dir::Layout;
+use retcd_storage::data_dir::{Layout, write_durably};
 use serde::{Deserialize, Serialize};
 
-use crate::adopt::{newest_kept, sync_dir};
+use crate::adopt::newest_kept;
 use crate::{BboltFile, Error, Version};
 
 /// An etcd release, and those of its settings that decide whether it can use an export.
@@ -46,15 +46,7 @@ impl Origin {
         let path = path(layout);
         let Some(kept) = newest_kept(layout).filter(|_| !path.exists()) else { return Ok(()) };
         let origin = Origin { version: etcd_version_of(&kept)?, quota_backend_bytes, max_learners };
-        let temporary = path.with_extension("tmp");
-        let write = || {
-            let mut file = std::fs::File::create(&temporary)?;
-            file.write_all(&serde_json::to_vec(&origin)?)?;
-            file.sync_all()?;
-            std::fs::rename(&temporary, &path)
-        };
-        write().map_err(Error::io("write", &path))?;
-        sync_dir(&layout.member_dir())
+        Ok(write_durably(&path, &serde_json::to_vec(&origin).expect("plain data has a JSON form"))?)
     }
 }
 

@@ -45,7 +45,7 @@ pub trait Inbox: Send + Sync + 'static {
     fn stepped(&self) {}
 
     /// A peer runs an older etcd. Called before any message of its stream or request is stepped.
-    fn met_etcd(&self, _release: EtcdRelease) {}
+    fn report_etcd_release(&self, _release: EtcdRelease) {}
 
     /// Messages to member `id` were lost.
     fn report_unreachable(&self, id: u64);

@@ -222,7 +222,7 @@ fn check(
     let Some(mismatch) = mismatch else {
         if let Some(release) = headers::text(headers, &SERVER_VERSION).and_then(EtcdRelease::parse)
         {
-            shared.callbacks().inbox.met_etcd(release);
+            shared.callbacks().inbox.report_etcd_release(release);
         }
         return None;
     };

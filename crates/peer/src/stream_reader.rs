@@ -160,7 +160,7 @@ impl Reader<'_> {
     async fn serve(&self, stream: StreamResponse) -> bool {
         let since = Instant::now();
         if let Some(release) = stream.release {
-            self.shared.callbacks().inbox.met_etcd(release);
+            self.shared.callbacks().inbox.report_etcd_release(release);
         }
         self.peer.status.activate();
         self.peer.status.stream_opened();

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use retcd_storage::data_dir::{self, Layout};
-use retcd_storage_thread::damage::write_durably;
+use retcd_storage::data_dir::{self, Layout, write_durably};
 
 #[derive(Debug, thiserror::Error)]
 #[error(

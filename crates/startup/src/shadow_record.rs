@@ -5,7 +5,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use retcd_storage::data_dir;
-use retcd_storage_thread::damage;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -43,7 +42,7 @@ impl Record {
 
     pub fn save(&self, data_dir: &Path) -> Result<(), data_dir::Error> {
         let json = serde_json::to_vec(self).expect("plain data has a JSON form");
-        damage::write_durably(&path(data_dir), &json)
+        data_dir::write_durably(&path(data_dir), &json)
     }
 }
 

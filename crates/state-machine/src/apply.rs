@@ -250,6 +250,10 @@ impl<'l> Applier<'_, 'l> {
 
     /// The older etcd release whose checks decide an entry.
     fn release_of(&self, request: &pb::InternalRaftRequest, entry: &Entry) -> Option<EtcdRelease> {
+        // All releases decide a put in the same way.
+        if request.put.is_some() {
+            return None;
+        }
         if is_stamped(request) { EtcdRelease::named_by(&entry.data) } else { self.peer_release() }
     }
 

@@ -8,7 +8,7 @@
 //! | etcd | the release that this member has last seen among its peers; the database keeps it |
 //! | retcd | the release that the entry names, if any |
 //!
-//! A retcd member makes all of etcd 3.7's checks before it proposes, so its clients gain nothing.
+//! A retcd member still makes all of etcd 3.7's checks for its own clients, before it proposes.
 //! See `docs/internals/decisions/029-older-etcd-releases.md`.
 
 use prost::Message;
@@ -78,7 +78,7 @@ impl EtcdRelease {
 
     /// Names this release in an encoded `InternalRaftRequest`.
     pub fn append_to(self, entry: &mut Vec<u8>) {
-        entry.extend(EntryField { release: self.number() }.encode_to_vec());
+        EntryField { release: self.number() }.encode_raw(entry);
     }
 
     pub(crate) fn named_by(entry: &[u8]) -> Option<Self> {

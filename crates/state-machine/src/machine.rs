@@ -116,7 +116,8 @@ impl StateMachine {
         let size = backend.size()?;
         let recent_reads = Arc::new(RecentReads::new(config.cache_bytes));
         let store = open(backend, &mut lessor, Arc::clone(&recent_reads), config.holds_keys)?;
-        let gauges = Gauges::default();
+        let gauges =
+            Gauges { rules_level: store.cluster.rules_level().into(), ..Gauges::default() };
         gauges.update(&store);
         gauges.set_size(size);
         let shared = Shared {

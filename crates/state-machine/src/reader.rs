@@ -568,9 +568,16 @@ impl Reader {
         cluster.members().any(|it| it.is_published() && cluster.levels().of(it.id).is_none())
     }
 
+    /// Whether the feature level is 0, so that a member may run etcd or return to it. Takes no lock.
+    pub fn follows_etcd_rules(&self) -> bool {
+        self.shared.gauges.rules_level.load(Ordering::Relaxed) == 0
+    }
+
     /// The older etcd release whose apply rules this member follows.
     pub fn etcd_release(&self) -> Option<EtcdRelease> {
-        self.shared.seen_etcd_release().filter(|it| it.may_run_in(&self.metadata().cluster))
+        self.shared
+            .seen_etcd_release()
+            .filter(|it| self.follows_etcd_rules() && it.may_run_in(&self.metadata().cluster))
     }
 
     /// Records the release of a peer. Call this before any entry of that peer is applied.

@@ -5,7 +5,7 @@
 //! published, and can be read without that lock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb::ConfState;
@@ -165,6 +165,7 @@ impl Shared {
         if !self.metadata.read().is_of(store) {
             // Dropped after the lock is released.
             let _old = std::mem::replace(&mut *self.metadata.write(), Metadata::of(store));
+            self.gauges.rules_level.store(store.cluster.rules_level(), Ordering::Relaxed);
             self.gauges.metadata_version.fetch_add(1, Ordering::Relaxed);
         }
         self.gauges.update(store);
@@ -209,6 +210,8 @@ pub(crate) struct Gauges {
     pub(crate) auth_is_enabled: AtomicBool,
     pub(crate) auth_revision: AtomicU64,
     pub(crate) has_limits: AtomicBool,
+    /// Updated together with the [`Metadata`].
+    pub(crate) rules_level: AtomicU32,
     pub(crate) pending_bytes: AtomicUsize,
     pub(crate) records: AtomicU64,
     pub(crate) record_bytes: AtomicU64,

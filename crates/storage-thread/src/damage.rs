@@ -11,12 +11,12 @@
 //! At the next start, `startup/src/files.rs` decides how to handle the note.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use retcd_storage::data_dir::{self, Layout};
+use retcd_storage::data_dir::{self, Layout, write_durably};
 use retcd_storage::directories::Directories;
 use tokio::sync::SetOnce;
 
@@ -117,23 +117,6 @@ pub fn remove_note(data_dir: &Path) -> Result<(), data_dir::Error> {
         removed => removed.and_then(|()| File::open(data_dir)?.sync_all()),
     }
     .map_err(|source| data_dir::Error::Io { operation: "remove", path, source })
-}
-
-/// Replaces a file atomically and durably.
-///
-/// # Errors
-/// I/O.
-pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), data_dir::Error> {
-    let write = || {
-        let temporary = path.with_extension("tmp");
-        let mut file = File::create(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)?;
-        File::open(path.parent().unwrap_or(path))?.sync_all()
-    };
-    let path = path.to_path_buf();
-    write().map_err(|source| data_dir::Error::Io { operation: "write", path, source })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! their own, as in Go etcd, so neither program starts on a log that the other is writing.
 
 use std::fs::{DirBuilder, File, Permissions};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -304,6 +304,23 @@ fn sync_dir(path: &Path) -> Result<(), Error> {
         path: path.to_path_buf(),
         source,
     })
+}
+
+/// Replaces a file atomically and durably.
+///
+/// # Errors
+/// I/O.
+pub fn write_durably(path: &Path, content: &[u8]) -> Result<(), Error> {
+    let write = || {
+        let temporary = path.with_extension("tmp");
+        let mut file = File::create(&temporary)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        std::fs::rename(&temporary, path)?;
+        File::open(path.parent().unwrap_or(path))?.sync_all()
+    };
+    let path = path.to_path_buf();
+    write().map_err(|source| Error::Io { operation: "write", path, source })
 }
 
 /// Whether `dir` has a [file of a member](first_file).

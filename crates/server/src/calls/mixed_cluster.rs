@@ -13,10 +13,6 @@ use retcd_state_machine::{Reader, Rejection, Response, check};
 
 use super::CallContext;
 
-pub(crate) fn is_possible(reader: &Reader) -> bool {
-    reader.rules_level() == 0
-}
-
 /// Makes the checks that some etcd releases omit when they apply an entry. Most releases of 3.5
 /// check no permission at all while an alarm is active.
 pub(crate) async fn check(
@@ -24,11 +20,11 @@ pub(crate) async fn check(
     caller: Option<&Identity>,
     action: Action<'_>,
 ) -> Result<(), RpcError> {
-    // Apply may then check nothing, not even the auth revision, so this state must not be stale.
-    let is_only_check = calls.reader.auth_is_enabled()
+    // An older etcd's rules skip nested transactions, so apply may not detect a revoked permission.
+    let needs_current_state = calls.reader.auth_is_enabled()
         && matches!(action, Action::Txn(txn) if has_nested(txn))
         && calls.reader.etcd_release().is_some();
-    if !is_only_check && verdict(&calls.reader, caller, action).is_ok() {
+    if !needs_current_state && verdict(&calls.reader, caller, action).is_ok() {
         return Ok(());
     }
     // Another member may just have granted the permission, or disarmed the alarm.
@@ -43,7 +39,7 @@ fn verdict(
 ) -> Result<(), Rejection> {
     if let Action::Txn(txn) = action {
         if (keeps_deleted_key(&txn.success) || keeps_deleted_key(&txn.failure))
-            && is_possible(reader)
+            && reader.follows_etcd_rules()
         {
             return Err(Rejection::DuplicateKey);
         }
@@ -55,7 +51,7 @@ fn verdict(
         }
     }
     // Higher feature levels are more lenient with empty ranges than etcd 3.7, which may join them.
-    if reader.auth_is_enabled() && (action.has_empty_range() || is_possible(reader)) {
+    if reader.auth_is_enabled() && (action.has_empty_range() || reader.follows_etcd_rules()) {
         reader.permit(caller, action)?;
     }
     Ok(())

@@ -33,7 +33,7 @@ impl Inbox for NodeInbox {
         self.node.leadership.react(self.node.replica.raft());
     }
 
-    fn met_etcd(&self, release: EtcdRelease) {
+    fn report_etcd_release(&self, release: EtcdRelease) {
         self.node.reader.note_etcd_release(release);
     }
 

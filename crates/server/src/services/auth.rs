@@ -105,7 +105,7 @@ impl Call<'_> {
     ) -> Result<Answer, RpcError> {
         let calls = &self.services.calls;
         let caller = guard::authenticate(calls, self.metadata).await?;
-        if mixed_cluster::is_possible(&calls.reader) {
+        if calls.reader.follows_etcd_rules() {
             mixed_cluster::check(calls, caller.as_ref(), Action::Administer).await?;
             check_for_etcd()?;
         }

@@ -63,7 +63,7 @@ pub(crate) async fn track_free_space(services: Arc<Services>) {
 pub(super) fn problem(services: &Services) -> Option<String> {
     let is_held = services.config.holds_cluster_version && services.node.local.shadow().is_none();
     let oldest = is_held.then(|| Minor::oldest_allowed(&services.reader))??;
-    match test(services, oldest) {
+    match check_rollback(services, oldest) {
         Ok((_, None | Some(Obstacle::Alarm(_)))) => None,
         Ok((version, Some(obstacle))) => {
             Some(format!("the rollback to etcd {version} is closed: {obstacle}"))
@@ -74,7 +74,10 @@ pub(super) fn problem(services: &Services) -> Option<String> {
 
 /// Returns the release of a rollback, and the first obstacle. A member that was not converted is
 /// tested against the oldest release that may join, with its own settings.
-fn test(services: &Services, oldest: Minor) -> Result<(Version, Option<Obstacle>), String> {
+fn check_rollback(
+    services: &Services,
+    oldest: Minor,
+) -> Result<(Version, Option<Obstacle>), String> {
     let Services { config, reader, rollback, .. } = services;
     let origin = rollback.origin.clone()?.unwrap_or_else(|| Origin {
         version: oldest.short_text().parse().unwrap_or(Version::OWN),
@@ -87,7 +90,7 @@ fn test(services: &Services, oldest: Minor) -> Result<(Version, Option<Obstacle>
 
 fn rollback(services: &Services) -> Option<RollbackState> {
     let oldest = Minor::oldest_allowed(&services.reader)?;
-    let (version, result) = (oldest.short_text(), test(services, oldest));
+    let (version, result) = (oldest.short_text(), check_rollback(services, oldest));
     let mut state = RollbackState::default();
     state.is_open = matches!(result, Ok((_, None)));
     state.is_held = services.config.holds_cluster_version;

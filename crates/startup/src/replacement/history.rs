@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use retcd_replica::replacement::is_too_often;
 use retcd_storage::data_dir;
-use retcd_storage_thread::damage;
 use serde::{Deserialize, Serialize};
 
 /// How long the status of the member reports a replacement.
@@ -37,7 +36,7 @@ impl History {
         let mut history = History::load(data_dir);
         history.times.push(now_secs());
         let json = serde_json::to_vec(&history).expect("plain data has a JSON form");
-        damage::write_durably(&path(data_dir), &json)
+        data_dir::write_durably(&path(data_dir), &json)
     }
 
     pub fn is_too_often(&self) -> bool {

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use retcd_config::Config;
-use retcd_storage::data_dir::{Layout, first_file};
-use retcd_storage_thread::damage;
+use retcd_storage::data_dir::{self, Layout, first_file};
 
 /// Written when a host without data has found its cluster, so that it does not bootstrap another one after a restart.
 const FOUND_CLUSTER: &str = "found-cluster";
@@ -12,7 +11,7 @@ const FOUND_CLUSTER: &str = "found-cluster";
 pub(super) fn note_cluster(config: &Config, cluster: u64) {
     let path = config.data_dir.join(FOUND_CLUSTER);
     if !path.exists()
-        && let Err(error) = damage::write_durably(&path, format!("{cluster:x}\n").as_bytes())
+        && let Err(error) = data_dir::write_durably(&path, format!("{cluster:x}\n").as_bytes())
     {
         tracing::warn!(%error, "cannot record that this host has found a cluster");
     }

@@ -25,7 +25,6 @@ use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
 use retcd_state_machine::cluster::{Member, Vacancy, member_id};
 use retcd_storage::data_dir::{self, Layout};
-use retcd_storage_thread::damage;
 
 use crate::bootstrap::Joined;
 pub(crate) use before_start::prepare;
@@ -85,7 +84,7 @@ pub fn load(layout: &Layout) -> Option<Plan> {
 
 pub fn save(plan: &Plan, layout: &Layout) -> Result<(), data_dir::Error> {
     let json = serde_json::to_vec(plan).expect("plain data has a JSON form");
-    damage::write_durably(&path(layout), &json)
+    data_dir::write_durably(&path(layout), &json)
 }
 
 pub fn forget(layout: &Layout) -> Result<(), data_dir::Error> {
