@@ -103,23 +103,28 @@ fn check_log_is_own(layout: &Layout, export: &Export) -> Result<(), Error> {
 
 /// Writes etcd's files durably, and reads the database back. Returns the path of the database.
 fn stage(layout: &Layout, export: &Export) -> Result<PathBuf, Error> {
-    let dirs = [layout.snap_dir(), layout.wal_dir()];
-    let database = export.write(&dirs[0].join(STAGING), &dirs[1].join(STAGING))?;
-    buckets::verify(&BboltFile::open(&database)?)?;
-    let owner_of = |path: &Path| path.metadata().map_err(Error::io("inspect", path));
-    let old = owner_of(&layout.backend_path())?;
-    for dir in dirs {
-        let staging = dir.join(STAGING);
-        for path in files(&staging, &[""])?.into_iter().chain([staging]) {
-            if owner_of(&path)?.uid() != old.uid() {
-                chown(&path, Some(old.uid()), Some(old.gid()))
-                    .map_err(Error::io("set the owner of", &path))?;
-            }
-            std::fs::File::open(&path)
-                .and_then(|it| it.sync_all())
-                .map_err(Error::io("sync", &path))?;
+    let metadata = |path: &Path| path.metadata().map_err(Error::io("inspect", path));
+    let old = metadata(&layout.backend_path())?;
+    let set_owner = |path: &Path| {
+        if metadata(path)?.uid() != old.uid() {
+            chown(path, Some(old.uid()), Some(old.gid()))
+                .map_err(Error::io("set the owner of", path))?;
         }
-        sync_dir(&dir)?;
+        std::fs::File::open(path).and_then(|it| it.sync_all()).map_err(Error::io("sync", path))
+    };
+    let parents = [layout.snap_dir(), layout.wal_dir()];
+    let dirs = parents.each_ref().map(|parent| parent.join(STAGING));
+    // The member must own these before they have files, to clean up after an export by root.
+    for (parent, dir) in parents.iter().zip(&dirs) {
+        RealFs.create_dir_all(dir).map_err(Error::io("create", dir))?;
+        set_owner(dir)?;
+        sync_dir(parent)?;
+    }
+    let database = export.write(&dirs[0], &dirs[1])?;
+    buckets::verify(&BboltFile::open(&database)?)?;
+    for dir in &dirs {
+        files(dir, &[""])?.iter().try_for_each(|path| set_owner(path))?;
+        sync_dir(dir)?;
     }
     Ok(database)
 }
@@ -157,7 +162,10 @@ fn replace(layout: &Layout, checkpoint: Checkpoint<'_>) -> Result<(), Error> {
 fn remove_staging(layout: &Layout) -> Result<(), Error> {
     let dirs = [layout.wal_dir().join(STAGING), layout.snap_dir().join(STAGING)];
     for dir in dirs.iter().filter(|dir| dirs[1].exists() && dir.exists()) {
-        std::fs::remove_dir_all(dir).map_err(Error::io("remove", dir))?;
+        // An empty directory may still belong to root, and cannot be listed then.
+        std::fs::remove_dir(dir)
+            .or_else(|_| std::fs::remove_dir_all(dir))
+            .map_err(Error::io("remove", dir))?;
     }
     Ok(())
 }

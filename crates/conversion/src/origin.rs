@@ -8,8 +8,10 @@ use retcd_state_machine::schema::{Bucket, cluster, meta};
 use retcd_storage::data_dir::{Layout, write_durably};
 use serde::{Deserialize, Serialize};
 
-use crate::adopt::newest_kept;
+use crate::adopt::{newest_kept, sync_dir};
 use crate::{BboltFile, Error, Version};
+
+const FILE: &str = "origin.json";
 
 /// An etcd release, and those of its settings that decide whether it can use an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +36,8 @@ impl Origin {
     }
 
     /// Writes the file after a conversion, unless it exists. The version comes from the database
-    /// that the conversion has kept, so a crash in between loses nothing.
+    /// that the conversion has kept, so a crash in between loses nothing. After a self-repair, the
+    /// file is taken from the damaged directory.
     ///
     /// # Errors
     /// The kept database is damaged; I/O.
@@ -44,14 +47,24 @@ impl Origin {
         max_learners: usize,
     ) -> Result<(), Error> {
         let path = path(layout);
-        let Some(kept) = newest_kept(layout).filter(|_| !path.exists()) else { return Ok(()) };
+        if path.exists() {
+            return Ok(());
+        }
+        let Some(kept) = newest_kept(layout) else {
+            let old = layout.damaged_dir().join(FILE);
+            if old.exists() {
+                std::fs::rename(&old, &path).map_err(Error::io("rename", &old))?;
+                sync_dir(&layout.member_dir())?;
+            }
+            return Ok(());
+        };
         let origin = Origin { version: etcd_version_of(&kept)?, quota_backend_bytes, max_learners };
         Ok(write_durably(&path, &serde_json::to_vec(&origin).expect("plain data has a JSON form"))?)
     }
 }
 
 pub(crate) fn path(layout: &Layout) -> PathBuf {
-    layout.member_dir().join("origin.json")
+    layout.member_dir().join(FILE)
 }
 
 /// The oldest etcd that may have written a database. A new cluster has no version yet, or 3.0.

@@ -545,3 +545,13 @@ fn an_export_in_place_leaves_the_log_of_another_member_alone() {
     let error = export_in_place(&dir, Target::default(), &Keys::default()).unwrap_err();
     assert!(matches!(error, Error::ForeignLog { .. }), "{error}");
 }
+
+#[test]
+fn the_origin_survives_a_self_repair() {
+    let (_root, layout) = our_dir();
+    Origin::record(&layout, Some(1000), 1).unwrap();
+    let recorded = Origin::load(&layout).unwrap().unwrap();
+    DataDir::open(layout.clone()).unwrap().set_aside().unwrap();
+    Origin::record(&layout, Some(2000), 2).unwrap();
+    assert_eq!(Origin::load(&layout).unwrap(), Some(recorded));
+}

@@ -25,7 +25,6 @@ pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Repo
         size(migration.source_bytes)
     );
     let has_tls = config.listen_client_urls.iter().chain(&config.listen_peer_urls).any(Url::is_tls);
-    let is_mixed_with_35 = version == Some(Version::V3_5) && migration.state.members().len() > 1;
     let changes = [
         (
             true,
@@ -48,10 +47,6 @@ pub(crate) fn describe(config: &Config, migration: &Migration, report: &mut Repo
         (
             version < Some(Version::V3_6),
             "Errors in streams of the JSON gateway have `code` instead of `grpc_code`, `http_code` and `http_status`.",
-        ),
-        (
-            is_mixed_with_35 && migration.state.auth_is_enabled(),
-            "etcd 3.5.1 refuses retcd's simple tokens. Beside that release, give each client only etcd or only retcd endpoints.",
         ),
         (
             has_tls,
@@ -102,7 +97,8 @@ fn rollback(config: &Config, migration: &Migration, version: Option<Version>) ->
         hold.to_owned(),
         format!(
             "While the version is held, any single member can return to {release}: stop it, run `etcdutl export --data-dir {}{} \
-             --in-place`, and start etcd with its old settings.",
+             --in-place`, and start etcd with its old settings. Keep etcd's --quota-backend-bytes and --max-learners for \
+             retcd's first start, which records them for the rollback.",
             config.data_dir.display(),
             wal_flag.unwrap_or_default()
         ),

@@ -61,6 +61,11 @@ impl Layout {
         self.data_dir.join(self.member)
     }
 
+    /// `<data-dir>/member.damaged`: see [`DataDir::set_aside`].
+    pub fn damaged_dir(&self) -> PathBuf {
+        self.member_dir().with_extension("damaged")
+    }
+
     /// `<data-dir>/member/wal`, or the dedicated directory.
     pub fn wal_dir(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| self.member_dir().join("wal"))
@@ -141,7 +146,7 @@ impl DataDir {
                 places.extend(set_content_aside(dir)?);
             }
         } else if inside.iter().any(|dir| has_files(dir)) {
-            let aside = member.with_extension("damaged");
+            let aside = layout.damaged_dir();
             remove_dir(&aside)?;
             rename(&member, &aside)?;
             places.push(aside);

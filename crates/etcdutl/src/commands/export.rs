@@ -72,9 +72,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         }
         result => result.map_err(|error| Failure::error(&error))?,
     };
-    let version = exported.etcd.version.to_string();
-    let fields = [("data-dir", data_dir), ("output-dir", output_dir), ("target-version", &version)];
-    log::info("exported", &fields);
+    log::info("exported", &[("data-dir", data_dir), ("output-dir", output_dir)]);
     let warn = |message: &str| log::warn(message, &[("output-dir", output_dir)]);
     exported.ignored.iter().for_each(|obstacle| warn(&consequence(obstacle)));
     if exported.etcd.quota_backend_bytes.is_none() && exported.database_bytes > DEFAULT_QUOTA_BYTES
