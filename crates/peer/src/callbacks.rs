@@ -45,6 +45,7 @@ pub trait Inbox: Send + Sync + 'static {
     fn stepped(&self) {}
 
     /// A peer runs an older etcd. Called before any message of its stream or request is stepped.
+    /// May wait for the disk if the release has changed.
     fn report_etcd_release(&self, _release: EtcdRelease) {}
 
     /// Messages to member `id` were lost.

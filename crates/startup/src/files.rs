@@ -22,10 +22,10 @@ use retcd_telemetry::reminder::Reminder;
 
 use crate::bootstrap::{self, Boot};
 use crate::context::StartContext;
-use crate::fence;
 use crate::member_profile::MemberProfile;
 use crate::replacement::{self, Prepared};
 use crate::waiting_ports::WaitingPorts;
+use crate::{fence, peer_release};
 
 /// The interval between two checkpoints of a long lease's remaining time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
@@ -191,6 +191,9 @@ fn try_boot(
         }
         let settings = state_machine_config(config, context.profile.holds_keys);
         let machine = opened.skim(|| StateMachine::open(opened.clone(), settings))?;
+        if let Some(release) = peer_release::load(&data_dir.layout().member_dir()) {
+            machine.reader().note_etcd_release(release);
+        }
         if opened.excludes_plain()? {
             let (wal_dir, applied) =
                 (data_dir.layout().wal_dir(), machine.reader().applied_index());

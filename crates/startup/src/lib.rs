@@ -26,6 +26,7 @@ pub mod files;
 pub mod lifeline;
 pub mod member_profile;
 pub mod mounts;
+pub mod peer_release;
 pub mod replacement;
 pub mod shadow_record;
 pub mod waiting_ports;

@@ -5,11 +5,13 @@
 //!
 //! | entry proposed by | applied as by |
 //! |---|---|
-//! | etcd | the release that this member has last seen among its peers; the database keeps it |
+//! | etcd | the release that this member has last seen among its peers |
 //! | retcd | the release that the entry names, if any |
 //!
 //! A retcd member still makes all of etcd 3.7's checks for its own clients, before it proposes.
 //! See `docs/internals/decisions/029-older-etcd-releases.md`.
+
+use std::fmt;
 
 use prost::Message;
 
@@ -93,6 +95,12 @@ impl EtcdRelease {
     pub(crate) fn from_number(number: u64) -> Option<Self> {
         let (minor, patch) = (number / 1000, number % 1000);
         matches!(minor, 5 | 6).then_some(EtcdRelease { minor, patch })
+    }
+}
+
+impl fmt::Display for EtcdRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "3.{}.{}", self.minor, self.patch)
     }
 }
 

@@ -581,8 +581,9 @@ impl Reader {
     }
 
     /// Records the release of a peer. Call this before any entry of that peer is applied.
-    pub fn note_etcd_release(&self, release: EtcdRelease) {
-        self.shared.etcd_release.store(release.number(), Ordering::Relaxed);
+    /// Returns true if the release has changed.
+    pub fn note_etcd_release(&self, release: EtcdRelease) -> bool {
+        self.shared.etcd_release.swap(release.number(), Ordering::Relaxed) != release.number()
     }
 
     /// Whether the outcome of a grant depends on how etcd has sorted the role's permissions.

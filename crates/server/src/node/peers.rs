@@ -6,6 +6,7 @@
 
 use retcd_api::raftpb::Message;
 use retcd_peer::Inbox;
+use retcd_startup::peer_release;
 use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 
@@ -34,7 +35,15 @@ impl Inbox for NodeInbox {
     }
 
     fn report_etcd_release(&self, release: EtcdRelease) {
-        self.node.reader.note_etcd_release(release);
+        if !self.node.reader.note_etcd_release(release) {
+            return;
+        }
+        // This rare write blocks the runtime, so that no entry of the peer reaches the log first.
+        let settings = &self.node.local.settings;
+        let dir = settings.directories.through_handle(&settings.profile.layout.member_dir());
+        if let Err(error) = peer_release::save(&dir, release) {
+            tracing::warn!(%error, %release, "cannot save the etcd release of the peers");
+        }
     }
 
     fn report_unreachable(&self, id: u64) {
