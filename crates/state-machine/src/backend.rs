@@ -31,6 +31,11 @@ impl Failure {
         Failure { message: message.into(), is_damage: false }
     }
 
+    /// The backend has returned something other than what was written.
+    pub(crate) fn damage(message: impl Into<String>) -> Self {
+        Failure::new(message).with_damage(true)
+    }
+
     /// The cause is part of the message, so that every log line and error that shows the failure names it.
     pub fn because(context: impl Display, cause: impl Display) -> Self {
         Failure::new(format!("{context}: {cause}"))

@@ -511,7 +511,7 @@ impl Reader {
             },
         )?;
         if is_damaged {
-            return Err(Failure::new("a key of bucket `key` is no revision").into());
+            return Err(Failure::damage("a key of bucket `key` is no revision").into());
         }
         // Checked last: a compaction may have deleted some of the records while they were read.
         let compacted = self.shared.store.read().compacted;

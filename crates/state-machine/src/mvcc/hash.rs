@@ -117,7 +117,7 @@ pub(super) fn stored_records_before(
     let mut damage = None;
     backend.scan(Bucket::Key, RecordKey::new(from, false).as_bytes(), &mut |key, kv| {
         let Some((revision, is_tombstone)) = RecordKey::decode(key) else {
-            damage = Some(Failure::new("a key of bucket `key` is no revision"));
+            damage = Some(Failure::damage("a key of bucket `key` is no revision"));
             return ControlFlow::Break(());
         };
         if revision >= end {

@@ -228,7 +228,7 @@ impl Pieces {
         let left =
             self.bytes.checked_sub(bytes).filter(|left| *left == 0 || !self.parts.is_empty());
         self.bytes =
-            left.ok_or_else(|| Failure::new("a record has not the size that the index knows"))?;
+            left.ok_or_else(|| Failure::damage("a record has not the size that the index knows"))?;
         Ok(true)
     }
 }

@@ -79,7 +79,7 @@ fn read_heads(
     let (mut records, mut compressed, mut result) = (Vec::new(), Vec::new(), Ok(()));
     backend.scan_heads(RecordKey::new(from, false).as_bytes(), &mut |key, head, len| {
         let Some((revision, is_tombstone)) = RecordKey::decode(key) else {
-            result = Err(Failure::new("a key of bucket `key` is no revision"));
+            result = Err(Failure::damage("a key of bucket `key` is no revision"));
             return ControlFlow::Break(());
         };
         if revision.main > to || records.len() == SLICE_RECORDS {

@@ -540,7 +540,7 @@ impl Item {
 
 /// Decodes a `KeyValue` of this store.
 pub(crate) fn decode(bytes: &[u8]) -> Result<KeyValue<'_>, Failure> {
-    KeyValue::decode(bytes).ok_or_else(|| Failure::new("a record is no key-value message"))
+    KeyValue::decode(bytes).ok_or_else(|| Failure::damage("a record is no key-value message"))
 }
 
 /// The bounds of a range that is not a single key, for the index.

@@ -300,7 +300,7 @@ impl<'a, 'l> Writer<'a, 'l> {
 pub(crate) fn into_failure(error: ScanError) -> Failure {
     match error {
         ScanError::Failed(failure) => failure,
-        ScanError::Missing(revision) => Failure::new(format!(
+        ScanError::Missing(revision) => Failure::damage(format!(
             "the record of revision {}.{} is missing",
             revision.main, revision.sub
         )),

@@ -137,13 +137,15 @@ impl Error {
 
     /// Whether the error means that the file is damaged.
     pub fn is_damage(&self) -> bool {
-        use heed::MdbError::{Corrupted, Invalid, PageNotFound, Panic};
+        use heed::MdbError::{DbsFull, Other, TlsFull, VersionMismatch};
         match self {
             Error::Damaged { .. } | Error::LongKey { .. } | Error::Stream(_) => true,
             // A sector that cannot be read any more.
             Error::Io { operation: "read", source, .. } => source.raw_os_error() == Some(libc::EIO),
+            // LMDB trusts its pages, so it reports most damage as a misuse of its API.
             Error::Database { source: heed::Error::Mdb(error), .. } => {
-                matches!(error, Corrupted | Invalid | PageNotFound | Panic)
+                !self.is_shortage()
+                    && !matches!(error, DbsFull | TlsFull | VersionMismatch | Other(_))
             }
             _ => false,
         }

@@ -39,6 +39,23 @@ fn committed_batches_are_read_after_reopening() {
 }
 
 #[test]
+fn a_bucket_name_that_changes_in_an_open_file_is_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let backend = open(&path);
+    let (file, bytes) = (std::fs::File::options().write(true).open(&path), std::fs::read(&path));
+    let (file, name) = (file.unwrap(), Bucket::Lease.name().as_bytes());
+    for (at, _) in (0..).zip(bytes.unwrap().windows(name.len())).filter(|(_, it)| *it == name) {
+        std::os::unix::fs::FileExt::write_all_at(&file, b"d", at + 1).unwrap();
+    }
+    let failure = backend.get(Bucket::Lease, b"k").unwrap_err();
+    assert!(failure.is_damage, "{failure}");
+    let changes = vec![change(Bucket::Lease, b"k", Some(b"v"))];
+    let failure = backend.commit(&Batch { changes, ..Batch::default() }).unwrap_err();
+    assert!(failure.is_damage, "{failure}");
+}
+
+#[test]
 fn records_are_looked_up_scanned_and_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(&dir.path().join("db"));

@@ -71,7 +71,7 @@ async fn until_caught_up(cluster: &mut Cluster, slot: usize) {
         {
             return;
         }
-        deadline.retry(&format!("not caught up:\n{}", cluster.last_lines())).await;
+        deadline.retry(&format!("not caught up:\n{}", cluster.process(slot).last_lines(20))).await;
     }
 }
 
