@@ -67,16 +67,21 @@ fn examine(invocation: &Invocation) -> Result<Report, Failure> {
     };
     // Finding the default host opens a socket, and only affects the advertised URLs.
     let mut sources = Sources { arguments, default_host: &|| None, ..Sources::of_process() };
-    match read_deployment(invocation, &target)? {
-        Some(Ok(Deployment { arguments, variables, memory_bytes, mounts })) => {
+    let other_user = match read_deployment(invocation, &target)? {
+        Some(Ok(Deployment { arguments, variables, memory_bytes, mounts, other_user })) => {
             sources.arguments.splice(..0, arguments);
             sources.variables = variables;
             (target.memory_bytes, target.mounts) = (Some(memory_bytes), mounts);
+            other_user
         }
         Some(Err(error)) => return Ok(Report::of_error(Topic::Settings, error)),
-        None => {}
-    }
+        None => None,
+    };
     let mut report = preflight::check(&sources, target).map_err(|error| Failure::error(&error))?;
+    if let Some(user) = other_user {
+        let text = format!("the pod runs as user {user}, whose file access only --pid can test");
+        report.warn(Topic::Disk, text);
+    }
     let data_dir = invocation.flags.text(DATA_DIR.name);
     if let Some(path) = snapshot {
         report.require(Topic::Data, check_hash(&path, invocation.flags.bool(SKIP_HASH_CHECK.name)));

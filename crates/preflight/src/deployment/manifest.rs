@@ -28,6 +28,7 @@ struct Container {
     working_dir: PathBuf,
     volume_mounts: Vec<VolumeMount>,
     resources: Value,
+    security_context: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -78,6 +79,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Deployment, String> {
         None => return Err(format!("the memory limit {limit:?} is not a quantity")),
     };
     let settings = variables.into_iter().filter(|(name, _)| name.starts_with("ETCD_"));
+    let contexts = [&container.security_context, &pod["spec"]["securityContext"]];
+    let user = contexts.iter().find_map(|it| it["runAsUser"].as_str()?.parse().ok());
     Ok(Deployment {
         arguments,
         variables: settings
@@ -85,6 +88,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Deployment, String> {
             .collect::<Result<_, _>>()?,
         memory_bytes: memory_bytes.min(host::machine_memory_bytes()),
         mounts: Some(Mounts { working_dir: container.working_dir.clone(), volumes }),
+        other_user: user.filter(|id| *id != 0),
     })
 }
 
@@ -172,6 +176,16 @@ mod tests {
         let variables = [("A".to_owned(), Ok("$(A)x".to_owned()))].into();
         let expanded = expand("$(A) $$(A) $(B) $A $( $", &variables);
         assert_eq!(expanded.unwrap(), "$(A)x $(A) $(B) $A $( $");
+    }
+
+    #[test]
+    fn the_user_of_the_container_overrides_that_of_the_pod() {
+        let user = |context: &str| {
+            let container = format!("{{name: etcd, securityContext: {context}}}");
+            let spec = format!("securityContext: {{runAsUser: 7}}, containers: [{container}]");
+            read(format!("{{kind: Pod, spec: {{{spec}}}}}").as_bytes()).unwrap().other_user
+        };
+        assert_eq!(["{}", "{runAsUser: 8}", "{runAsUser: 0}"].map(user), [Some(7), Some(8), None]);
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub struct Deployment {
     /// The memory that the member may use.
     pub memory_bytes: u64,
     pub mounts: Option<Mounts>,
+    /// The member's user, if that is not root and this process has not switched to it.
+    pub other_user: Option<u32>,
 }
 
 impl Deployment {

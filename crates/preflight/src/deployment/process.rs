@@ -40,7 +40,13 @@ pub(super) fn enter(pid: u32) -> Result<Deployment, String> {
     if is_root {
         limit_capabilities(capabilities).map_err(failed("drop privileges"))?;
     }
-    Ok(Deployment { arguments: arguments.to_vec(), variables, memory_bytes, mounts: None })
+    Ok(Deployment {
+        arguments: arguments.to_vec(),
+        variables,
+        memory_bytes,
+        mounts: None,
+        other_user: None,
+    })
 }
 
 fn enter_directories(dir: &Path) -> io::Result<()> {

@@ -156,7 +156,7 @@ export interface Kinds extends Reply {
 }
 
 export interface ShadowReport {
-  verified_revision?: Int64;
+  compared_revisions?: Int64;
   differences?: number;
   summary: string;
   members?: { member: Int64; name?: string; result: string; cpu_cores?: number; memory_bytes?: Int64; database_bytes?: Int64; metrics_error?: string; hash_period_seconds?: Int64; watch_error?: string }[];

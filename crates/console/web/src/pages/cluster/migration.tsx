@@ -17,7 +17,7 @@ export function Rollback({ rollback }: Migration) {
   );
 }
 
-export function Shadow({ differences, verified_revision, summary, members = [] }: ShadowReport) {
+export function Shadow({ differences, compared_revisions, summary, members = [] }: ShadowReport) {
   const figures = ['CPU', 'Memory', 'Database'];
   const head = (
     <>
@@ -32,7 +32,7 @@ export function Shadow({ differences, verified_revision, summary, members = [] }
   );
   return (
     <section>
-      <div class={`notice ${differences ? 'bad' : verified_revision ? 'good' : 'warn'}`}>
+      <div class={`notice ${differences ? 'bad' : compared_revisions ? 'good' : 'warn'}`}>
         <h2>{isEtcdctl ? `${visible(members[0]?.name ?? 'One member')} is a shadow` : 'This member is a shadow'}</h2>
         <p>{summary.split('`').map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</p>
       </div>
