@@ -380,7 +380,8 @@ impl StorageLoop {
     /// Reports a shortage of space, so that writes are refused before the reserve is used up.
     fn report_free_space(&self) {
         let is_short = self.writer.is_delayed() || !self.database.backend.has_free_space();
-        if !self.requests.disk_space.set_database_short(is_short) {
+        // A failed member also delays its last batch, whatever space is free.
+        if self.database.is_abandoned() || !self.requests.disk_space.set_database_short(is_short) {
             return;
         }
         if is_short {

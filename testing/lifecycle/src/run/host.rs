@@ -180,7 +180,10 @@ impl Running {
             let is_routine = ROUTINE_WARNINGS.iter().any(|text| line.contains(text));
             let is_info =
                 [r#""level":"info""#, r#""level":"debug""#].iter().any(|it| line.contains(it));
-            if !is_info && !is_routine && !line.is_empty() {
+            // Other threads may still log between a fatal error and the exit.
+            let has_failed =
+                self.complaint.as_ref().is_some_and(|(_, it)| it.contains(r#""level":"fatal""#));
+            if !is_info && !is_routine && !has_failed && !line.is_empty() {
                 self.complaint = Some((Instant::now(), line.clone()));
             }
         }
