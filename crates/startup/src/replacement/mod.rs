@@ -7,7 +7,7 @@
 //! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
 //! in the data directory stores the plan until the member has caught up; after a crash at any step the next start resumes it.
 //!
-//! Damage is detected elsewhere, and reported through [`damage`].
+//! Damage is detected elsewhere, and reported through [`retcd_storage_thread::damage`].
 //! This module only sees its description.
 
 mod before_start;
