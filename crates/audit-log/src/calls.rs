@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use retcd_api::error::Code;
-use retcd_telemetry::rpc::Rpc;
 
-use crate::line::{Line, TEXT_BYTES_MAX};
+use crate::line::Line;
 use crate::prefetch::prefetch;
-use crate::subject::Subject;
+use crate::subject::{Operation, Subject};
+use crate::text::TEXT_BYTES_MAX;
 
 #[derive(Default)]
 pub(crate) struct Calls {
@@ -17,7 +17,8 @@ pub(crate) struct Calls {
     /// For each call its user, address, keys with their range ends, names and error message; each with a `u16` length prefix.
     texts: Vec<u8>,
     /// The operations of all transactions, one per range.
-    operations: Vec<u8>,
+    operations: Vec<Operation>,
+    details: Vec<u8>,
 }
 
 /// The fixed-size fields of a log line.
@@ -29,7 +30,9 @@ struct Head {
     ranges: u32,
     omitted: u32,
     names: u8,
-    rpc: Rpc,
+    method: &'static str,
+    details_len: usize,
+    has_operations: bool,
     succeeded: Option<bool>,
     code: Option<Code>,
 }
@@ -40,18 +43,23 @@ impl Calls {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        size_of_val(&*self.heads) + self.texts.len() + self.operations.len()
+        size_of_val(&*self.heads)
+            + self.texts.len()
+            + size_of_val(&*self.operations)
+            + self.details.len()
     }
 
     pub(crate) fn clear(&mut self) {
         self.heads.clear();
         self.texts.clear();
         self.operations.clear();
+        self.details.clear();
     }
 
     #[inline]
     pub(crate) fn push(&mut self, line: &Line<'_>) {
-        let Line { started, took, user, address, rpc, subject, revision, error } = *line;
+        let Line { started, took, user, address, method, subject, details, revision, error } =
+            *line;
         let (mut ranges, mut names) = (0, 0);
         self.push_text(user);
         self.push_text(address);
@@ -69,6 +77,7 @@ impl Calls {
         }
         let (id, succeeded, code) = (subject.id, subject.succeeded, error.map(|(code, _)| code));
         self.operations.extend_from_slice(&subject.operations);
+        self.details.extend_from_slice(details);
         let omitted = subject.omitted;
         self.heads.push(Head {
             started,
@@ -78,7 +87,9 @@ impl Calls {
             ranges,
             omitted,
             names,
-            rpc,
+            method,
+            details_len: details.len(),
+            has_operations: !subject.operations.is_empty(),
             succeeded,
             code,
         });
@@ -106,19 +117,21 @@ impl Calls {
             (text, rest) = after.split_at(u16::from_le_bytes(*len).into());
             text
         };
-        let mut operations = self.operations.iter();
+        let (mut operations, mut details) = (self.operations.iter(), &self.details[..]);
         for head in &self.heads {
-            let Head { started, took, revision, rpc, .. } = *head;
+            let Head { started, took, revision, method, .. } = *head;
+            let details = details.split_off(..head.details_len).expect("the head has the length");
             let (user, address, mut subject) = (next(), next(), Subject::default());
             (0..head.ranges).for_each(|_| subject.add_range((next(), next())));
             (0..head.names).for_each(|_| subject.names.push(next()));
             (subject.id, subject.succeeded, subject.omitted) =
                 (head.id, head.succeeded, head.omitted);
-            if rpc == Rpc::Txn {
+            if head.has_operations {
                 subject.operations.extend(operations.by_ref().take(head.ranges as usize));
             }
             let error = head.code.map(|code| (code, next()));
-            take(&Line { started, took, user, address, rpc, subject: &subject, revision, error });
+            let subject = &subject;
+            take(&Line { started, took, user, address, method, subject, details, revision, error });
         }
     }
 }
@@ -150,7 +163,7 @@ mod tests {
             subject.names.extend(names.iter().map(Vec::as_slice));
             (subject.id, subject.succeeded) = (id.map(|id| ("lease", id)), succeeded);
             let error = message.as_deref().map(|message| (Code::Aborted, message));
-            let lines = [Line { user: &user, error, ..Line::example(&subject) }, Line::example(&subject)];
+            let lines = [Line { user: &user, error, details: b",\"ttl\":1", ..Line::example(&subject) }, Line::example(&subject)];
             let (mut calls, mut formatter) = (Calls::default(), Formatter::now());
             let (mut direct, mut copied) = (Vec::new(), Vec::new());
             for line in &lines {

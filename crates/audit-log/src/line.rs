@@ -5,12 +5,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use retcd_api::error::Code;
 use retcd_go_format::time::format_rfc3339;
-use retcd_telemetry::rpc::Rpc;
 
-use crate::subject::Subject;
-
-/// Longer strings are truncated, and end with `…`.
-pub(crate) const TEXT_BYTES_MAX: usize = 1024;
+use crate::details::Details;
+use crate::subject::{Operation, Subject};
+use crate::text::{push_list, push_text};
 
 #[derive(Clone, Copy)]
 pub struct Line<'a> {
@@ -18,8 +16,10 @@ pub struct Line<'a> {
     pub took: Duration,
     pub user: &'a [u8],
     pub address: &'a [u8],
-    pub rpc: Rpc,
+    pub method: &'static str,
     pub subject: &'a Subject<'a>,
+    /// The bytes of [`Details`].
+    pub details: &'a [u8],
     /// 0 if the call has no revision.
     pub revision: i64,
     /// The status code and message of a failed call.
@@ -56,7 +56,24 @@ impl Formatter {
     }
 }
 
-impl Line<'_> {
+static NO_SUBJECT: Subject<'static> = Subject::NONE;
+
+impl<'a> Line<'a> {
+    /// The line of an event that is not a client's call.
+    pub fn event(method: &'static str, details: &'a Details) -> Self {
+        Line {
+            started: Instant::now(),
+            took: Duration::ZERO,
+            user: b"",
+            address: b"",
+            method,
+            subject: &NO_SUBJECT,
+            details: details.as_bytes(),
+            revision: 0,
+            error: None,
+        }
+    }
+
     /// Appends the part of the line after the timestamp.
     fn append_rest(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"Z\",\"user\":");
@@ -64,7 +81,7 @@ impl Line<'_> {
         out.extend_from_slice(b",\"address\":\"");
         out.extend_from_slice(self.address);
         out.extend_from_slice(b"\",\"method\":\"");
-        out.extend_from_slice(self.rpc.method().as_bytes());
+        out.extend_from_slice(self.method.as_bytes());
         out.extend_from_slice(b"\",\"keys\":");
         let Subject { names, id, succeeded, operations, omitted, .. } = self.subject;
         push_list(out, self.subject.ranges().map(|(key, _)| key));
@@ -74,8 +91,18 @@ impl Line<'_> {
         }
         if !operations.is_empty() {
             out.extend_from_slice(b",\"operations\":");
-            let name = |field: &u8| ["get", "put", "delete"][usize::from(*field) - 1].as_bytes();
+            let name =
+                |op: &Operation| ["get", "put", "delete"][usize::from(op.field) - 1].as_bytes();
             push_list(out, operations.iter().map(name));
+        }
+        if operations.iter().any(|op| op.lease != 0) {
+            out.extend_from_slice(b",\"leases\":[");
+            for Operation { lease, .. } in operations {
+                let _ =
+                    if *lease == 0 { write!(out, "\"\",") } else { write!(out, "\"{lease:x}\",") };
+            }
+            out.pop();
+            out.push(b']');
         }
         if *omitted > 0 {
             out.extend_from_slice(b",\"omitted_keys\":");
@@ -92,6 +119,7 @@ impl Line<'_> {
         if let Some(succeeded) = succeeded {
             let _ = write!(out, ",\"succeeded\":{succeeded}");
         }
+        out.extend_from_slice(self.details);
         out.extend_from_slice(b",\"revision\":");
         push_number(out, self.revision.cast_unsigned());
         match self.error {
@@ -130,58 +158,13 @@ fn eight_digits(number: u32) -> u64 {
     ZEROS | high | ((pairs - high * 10) << 8)
 }
 
-fn push_list<'a>(out: &mut Vec<u8>, texts: impl Iterator<Item = &'a [u8]>) {
-    out.push(b'[');
-    for (number, text) in texts.enumerate() {
-        if number > 0 {
-            out.push(b',');
-        }
-        push_text(out, text);
-    }
-    out.push(b']');
-}
-
-/// A JSON string. A byte that is not UTF-8 becomes the text `\xNN`.
-fn push_text(out: &mut Vec<u8>, whole: &[u8]) {
-    let text = &whole[..whole.len().min(TEXT_BYTES_MAX)];
-    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !matches!(byte, b'"' | b'\\');
-    out.push(b'"');
-    // Without an early exit, the compiler can vectorize the loop.
-    if text.iter().fold(true, |all, byte| all & is_plain(byte)) {
-        out.extend_from_slice(text);
-    } else {
-        push_escaped(out, text);
-    }
-    if text.len() < whole.len() {
-        out.extend_from_slice("…".as_bytes());
-    }
-    out.push(b'"');
-}
-
-fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
-    for chunk in text.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // Unicode line separators and bidirectional controls are escaped too.
-            let is_hidden = character.is_control()
-                || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-            let _ = match character {
-                '"' | '\\' => write!(out, "\\{character}"),
-                _ if is_hidden => write!(out, "\\u{:04x}", u32::from(character)),
-                _ => write!(out, "{character}"),
-            };
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(out, "\\\\x{byte:02x}");
-        }
-    }
-}
-
 #[cfg(test)]
 impl<'a> Line<'a> {
     pub(crate) fn example(subject: &'a Subject<'a>) -> Self {
         let (started, took) = (Instant::now(), Duration::from_micros(1500));
         let (user, address) = (b"ci", b"10.0.0.1:4000");
-        Line { started, took, user, address, rpc: Rpc::Put, subject, revision: 7, error: None }
+        let (method, details) = ("Put", b"");
+        Line { started, took, user, address, method, subject, details, revision: 7, error: None }
     }
 }
 

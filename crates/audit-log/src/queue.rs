@@ -1,20 +1,23 @@
-//! [`Queue`]: buffers finished calls between the serving threads and the writer thread.
+//! [`Queue`]: buffers calls and inventories between the serving threads and the writer thread.
 
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use retcd_state_machine::inventory::Inventory;
 
 use crate::calls::Calls;
-use crate::line::{Formatter, Line};
+use crate::line::Line;
+use crate::writer::{Output, Writer};
 
 /// The queue's capacity: over half a second of calls at full load. Further lines are dropped.
 const BYTES_MAX: usize = 8 << 20;
 /// How long lines are buffered. A crash loses the lines of this period.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
-/// The size of one write, which is the unit of rotation and of counting lost lines.
-const PIECE_BYTES: usize = 128 << 10;
+/// Beyond this, the newest inventory replaces the one before, so their changes are logged together.
+const INVENTORIES_MAX: usize = 64;
+/// How often the state is written again after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long shutdown waits for a blocked output.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,23 +30,43 @@ pub struct Queue {
 
 #[derive(Default)]
 struct State {
-    calls: Calls,
+    batch: Batch,
     is_finishing: bool,
     is_finished: bool,
+}
+
+#[derive(Default)]
+struct Batch {
+    calls: Calls,
+    /// Each with the time at which it was applied.
+    inventories: Vec<(Inventory, Instant)>,
+}
+
+impl Batch {
+    fn is_empty(&self) -> bool {
+        self.calls.is_empty() && self.inventories.is_empty()
+    }
 }
 
 impl Queue {
     #[inline]
     pub fn push(&self, line: &Line<'_>) {
         let mut state = self.state.lock();
-        if state.calls.bytes() >= BYTES_MAX {
+        if state.batch.calls.bytes() >= BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        if state.calls.is_empty() {
+        if state.batch.is_empty() {
             self.changed.notify_all();
         }
-        state.calls.push(line);
+        state.batch.calls.push(line);
+    }
+
+    pub(crate) fn push_inventory(&self, inventory: Inventory) {
+        let inventories = &mut self.state.lock().batch.inventories;
+        inventories.truncate(INVENTORIES_MAX - 1);
+        inventories.push((inventory, Instant::now()));
+        self.changed.notify_all();
     }
 
     pub(crate) fn dropped(&self) -> u64 {
@@ -58,52 +81,50 @@ impl Queue {
     }
 
     /// The writer thread's loop: formats and writes the queued calls until [`finish`](Self::finish).
-    pub(crate) fn write_to(&self, write: &mut dyn FnMut(&[u8]) -> io::Result<()>) {
-        let (mut calls, mut piece) = (Calls::default(), Vec::new());
-        let (mut has_failed, mut reported) = (false, 0);
-        while self.take(&mut calls) {
-            let mut write_piece = |piece: &mut Vec<u8>| {
-                // A failed write may have left a part of a line.
-                let written =
-                    if has_failed { write(b"\n") } else { Ok(()) }.and_then(|()| write(piece));
-                if let Err(error) = &written {
-                    let count = piece.split_inclusive(|byte| *byte == b'\n').count();
-                    self.dropped.fetch_add(count as u64, Ordering::Relaxed);
-                    if !has_failed {
-                        tracing::warn!(%error, "the access log cannot be written; its lines are dropped");
-                    }
+    pub(crate) fn write_to(&self, output: Output<'_>) {
+        let (mut batch, mut writer) = (Batch::default(), Writer::new(output));
+        let mut reported = 0;
+        // The newest inventory while the output lacks it, and the time of the next attempt.
+        let (mut unwritten, mut retry_at) = (None, None);
+        loop {
+            let is_last = self.take(&mut batch, retry_at);
+            self.dropped.fetch_add(writer.write_calls(&batch.calls), Ordering::Relaxed);
+            retry_at = retry_at.filter(|at| !is_last && Instant::now() < *at);
+            for (inventory, applied) in
+                unwritten.take().into_iter().chain(batch.inventories.drain(..))
+            {
+                if retry_at.is_some() || !writer.write_state(&inventory, applied) {
+                    unwritten = Some((inventory, applied));
+                    retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
                 }
-                has_failed = written.is_err();
-                piece.clear();
-            };
-            let mut formatter = Formatter::now();
-            calls.for_each(|line| {
-                if piece.len() >= PIECE_BYTES {
-                    write_piece(&mut piece);
-                }
-                formatter.append(line, &mut piece);
-            });
-            write_piece(&mut piece);
-            if !has_failed && self.dropped() > reported {
+            }
+            if !writer.has_failed && self.dropped() > reported {
                 tracing::warn!(
                     lines = self.dropped() - reported,
                     "lines are missing in the access log"
                 );
                 reported = self.dropped();
             }
+            if is_last {
+                break;
+            }
         }
         self.state.lock().is_finished = true;
         self.changed.notify_all();
     }
 
-    /// Waits for calls, and swaps the buffers. Returns false once the queue is finishing and empty.
-    fn take(&self, calls: &mut Calls) -> bool {
-        calls.clear();
+    /// Waits for work or the deadline, and swaps the buffers. Returns true for the last batch.
+    fn take(&self, batch: &mut Batch, deadline: Option<Instant>) -> bool {
+        batch.calls.clear();
         let mut state = self.state.lock();
-        self.changed.wait_while(&mut state, |state| state.calls.is_empty() && !state.is_finishing);
+        let is_idle = |state: &mut State| state.batch.is_empty() && !state.is_finishing;
+        match deadline {
+            Some(deadline) => _ = self.changed.wait_while_until(&mut state, is_idle, deadline),
+            None => self.changed.wait_while(&mut state, is_idle),
+        }
         self.changed.wait_while_for(&mut state, |state| !state.is_finishing, FLUSH_DELAY);
-        std::mem::swap(&mut state.calls, calls);
-        !calls.is_empty()
+        std::mem::swap(&mut state.batch, batch);
+        state.is_finishing && batch.is_empty()
     }
 }
 
@@ -123,7 +144,7 @@ mod tests {
         queue.write_to(&mut |lines| {
             calls += 1;
             written.extend_from_slice(if calls == 2 { &lines[..10] } else { lines });
-            if calls == 2 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+            if calls == 2 { Err(std::io::ErrorKind::StorageFull.into()) } else { Ok(()) }
         });
         let lines = written.split_inclusive(|byte| *byte == b'\n');
         let (whole, parts): (Vec<_>, Vec<_>) =

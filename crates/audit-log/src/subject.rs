@@ -1,12 +1,19 @@
 //! [`Subject`]: the keys, names and ids that a call refers to, borrowed from its encoded request.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use retcd_routes::{Effect, Rpc};
 use retcd_state_machine::mvcc::KeyRange;
 use retcd_telemetry::metrics::is_read_only_txn;
-use retcd_telemetry::rpc::{Effect, Rpc};
 
-use crate::line::TEXT_BYTES_MAX;
+use crate::fields::{Fields, Value, bytes, bytes_or, nested, number, number_or};
+use crate::text::TEXT_BYTES_MAX;
+
+/// The maximum key bytes per line, before escaping.
+pub const KEYS_BYTES_MAX: usize = 32 << 10;
+/// The field number of a range in `RequestOp`.
+const GET: u8 = 1;
 
 /// Deeper transactions are refused before they are served.
 const TXN_LEVELS_MAX: usize = 64;
@@ -38,30 +45,49 @@ pub struct Subject<'a> {
     pub(crate) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
     pub(crate) succeeded: Option<bool>,
-    /// A transaction's operation on each range, as a field number of `RequestOp`.
-    pub(crate) operations: Vec<u8>,
+    /// A transaction's operation on each range.
+    pub(crate) operations: Vec<Operation>,
     /// How many ranges [`truncate`](Self::truncate) has removed.
     pub(crate) omitted: u32,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Operation {
+    /// A field number of `RequestOp`.
+    pub(crate) field: u8,
+    /// 0 unless this is a put with a lease.
+    pub(crate) lease: u64,
+}
+
 impl<'a> Subject<'a> {
+    pub(crate) const NONE: Self = Subject {
+        first: None,
+        others: Vec::new(),
+        is_prefix: false,
+        names: Vec::new(),
+        id: None,
+        succeeded: None,
+        operations: Vec::new(),
+        omitted: 0,
+    };
+
     /// Parses a call. `answer` is the response without its header. The field numbers are those in `proto/`.
     pub fn of(rpc: Rpc, request: &'a [u8], answer: Option<&[u8]>) -> Self {
         let names = |numbers: &[u32]| numbers.iter().map(|field| bytes(request, *field)).collect();
         let none = Subject::default();
+        let lease = |field| Some(("lease", number(request, field))).filter(|(_, id)| *id != 0);
         match rpc {
-            Rpc::Put | Rpc::History | Rpc::Unlock => Subject::of_range(bytes(request, 1), b""),
+            Rpc::Put => Subject { id: lease(3), ..Subject::of_range(bytes(request, 1), b"") },
+            Rpc::History | Rpc::Unlock => Subject::of_range(bytes(request, 1), b""),
             Rpc::Range | Rpc::RangeStream | Rpc::DeleteRange | Rpc::Watch => {
                 Subject::of_range(bytes(request, 1), bytes(request, 2))
             }
-            Rpc::Lock
-            | Rpc::Campaign
-            | Rpc::Leader
-            | Rpc::Observe
-            | Rpc::Children
-            | Rpc::Usage
-            | Rpc::Search
-            | Rpc::Locks => {
+            Rpc::Lock | Rpc::Campaign => Subject {
+                is_prefix: true,
+                id: lease(2),
+                ..Subject::of_range(bytes(request, 1), b"")
+            },
+            Rpc::Leader | Rpc::Observe | Rpc::Children | Rpc::Usage | Rpc::Search | Rpc::Locks => {
                 Subject { is_prefix: true, ..Subject::of_range(bytes(request, 1), b"") }
             }
             Rpc::Proclaim | Rpc::Resign => Subject::of_range(nested(request, 1, 2), b""),
@@ -122,7 +148,7 @@ impl<'a> Subject<'a> {
             let (true, Value::Bytes(op)) = (is_taken, op) else { continue };
             // The decoder merges the parts of an operation. Their common response fits no single part.
             let response = responses.next().filter(|_| Fields(op).nth(1).is_none());
-            let (mut key, mut end) = Range::default();
+            let ((mut key, mut end), mut lease) = (Range::default(), 0);
             for (kind, request) in Fields(op) {
                 let (Ok(kind), Value::Bytes(request)) = (u8::try_from(kind), request) else {
                     continue;
@@ -138,25 +164,47 @@ impl<'a> Subject<'a> {
                 };
                 key = bytes_or(request, 1, key);
                 self.add_range((key, end));
-                self.operations.push(kind);
+                lease = if kind == 2 { number_or(request, 3, lease) } else { 0 };
+                self.operations.push(Operation { field: kind, lease });
             }
         }
     }
 
-    /// Keeps the first range, and as many others as fit into `bytes_max`.
+    /// Shortens a transaction to about `bytes_max`, so that padding cannot hide why it is logged.
+    ///
+    /// One range of each prefix is kept in any case, and one write. The others are chosen in this
+    /// order: writes under the prefixes, reads under them, other writes, other reads.
     #[inline]
-    pub fn truncate(&mut self, bytes_max: usize) {
-        /// The JSON overhead per range: quotes, commas and the operation's name.
-        const RANGE_BYTES: usize = 16;
-        let mut bytes = 0;
-        let is_over = |(key, end): &Range<'_>| {
-            bytes += RANGE_BYTES + key.len().min(TEXT_BYTES_MAX) + end.len().min(TEXT_BYTES_MAX);
-            bytes > bytes_max
-        };
-        if let Some(kept) = self.others.iter().position(is_over) {
-            self.omitted = u32::try_from(self.others.len() - kept).unwrap_or(u32::MAX);
-            self.others.truncate(kept);
-            self.operations.truncate(1 + kept);
+    pub fn truncate(&mut self, bytes_max: usize, prefixes: &[String]) {
+        if self.others.iter().copied().map(range_bytes).sum::<usize>() > bytes_max {
+            self.keep_important(bytes_max, prefixes);
+        }
+    }
+
+    #[cold]
+    fn keep_important(&mut self, bytes_max: usize, prefixes: &[String]) {
+        let ranges: Vec<_> = self.ranges().collect();
+        let operations = std::mem::take(&mut self.operations);
+        let is_under = |at: usize, prefix: &String| self.overlaps(prefix.as_bytes(), ranges[at]);
+        let is_read = |at: usize| operations[at].field == GET;
+        let mut order: Vec<_> = (0..ranges.len()).collect();
+        order.sort_by_cached_key(|at| (!prefixes.iter().any(|it| is_under(*at, it)), is_read(*at)));
+        let of_prefixes =
+            prefixes.iter().filter_map(|it| order.iter().find(|at| is_under(**at, it)));
+        let write = order.iter().find(|at| !is_read(**at)).or_else(|| order.first());
+        let required = write.into_iter().chain(of_prefixes).map(|at| (*at, KEYS_BYTES_MAX));
+        let (mut kept, mut bytes) = (BTreeSet::new(), 0);
+        for (at, limit) in required.chain(order.iter().map(|at| (*at, bytes_max))) {
+            let cost = if kept.is_empty() { 0 } else { range_bytes(ranges[at]) };
+            if bytes + cost <= limit && kept.insert(at) {
+                bytes += cost;
+            }
+        }
+        self.omitted = u32::try_from(ranges.len() - kept.len()).unwrap_or(u32::MAX);
+        (self.first, self.others) = (None, Vec::new());
+        for at in kept {
+            self.add_range(ranges[at]);
+            self.operations.push(operations[at]);
         }
     }
 
@@ -176,97 +224,29 @@ impl<'a> Subject<'a> {
     /// Whether the call has no keys, or has keys under one of these prefixes. An empty list matches all keys.
     #[inline]
     pub fn concerns(&self, prefixes: &[String]) -> bool {
-        let overlaps = |prefix: &[u8], (key, end): Range<'_>| {
-            key.starts_with(prefix)
-                || KeyRange::new(key, end).contains(prefix)
-                || self.is_prefix && prefix.starts_with(key)
-        };
         let is_concerned =
-            |prefix: &String| self.ranges().any(|range| overlaps(prefix.as_bytes(), range));
+            |prefix: &String| self.ranges().any(|range| self.overlaps(prefix.as_bytes(), range));
         prefixes.is_empty() || self.first.is_none() || prefixes.iter().any(is_concerned)
     }
-}
-
-#[derive(Debug, PartialEq)]
-enum Value<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-    Other,
-}
-
-/// Iterates over the fields of an encoded protobuf message, up to the first malformed field.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Iterator for Fields<'a> {
-    type Item = (u32, Value<'a>);
 
     #[inline]
-    fn next(&mut self) -> Option<Self::Item> {
-        // Most fields have a number below 16 and fewer than 16,384 bytes.
-        let (tag, len, rest) = match *self.0 {
-            [] => return None,
-            [tag @ 8..128, len @ ..128, ref rest @ ..] => (tag, usize::from(len), rest),
-            [tag @ 8..128, low, high @ ..128, ref rest @ ..] => {
-                (tag, usize::from(low & 127) | usize::from(high) << 7, rest)
-            }
-            _ => return self.next_slow(),
-        };
-        if tag & 7 != WireType::LengthDelimited as u8 {
-            return self.next_slow();
-        }
-        let (bytes, rest) = rest.split_at_checked(len)?;
-        self.0 = rest;
-        Some((u32::from(tag >> 3), Value::Bytes(bytes)))
+    fn overlaps(&self, prefix: &[u8], (key, end): Range<'_>) -> bool {
+        key.starts_with(prefix)
+            || KeyRange::new(key, end).contains(prefix)
+            || self.is_prefix && prefix.starts_with(key)
     }
 }
 
-impl<'a> Fields<'a> {
-    fn next_slow(&mut self) -> Option<(u32, Value<'a>)> {
-        let (field, wire_type) = decode_key(&mut self.0).ok()?;
-        let value = match wire_type {
-            WireType::Varint => Value::Number(decode_varint(&mut self.0).ok()?),
-            WireType::LengthDelimited => {
-                let len = usize::try_from(decode_varint(&mut self.0).ok()?).ok()?;
-                Value::Bytes(self.0.split_off(..len)?)
-            }
-            other => {
-                skip_field(other, field, &mut self.0, DecodeContext::default()).ok()?;
-                Value::Other
-            }
-        };
-        Some((field, value))
-    }
-}
-
-/// The value of a bytes field. As in the decoder, the last occurrence counts.
-fn bytes(message: &[u8], wanted: u32) -> &[u8] {
-    bytes_or(message, wanted, b"")
-}
-
-/// A bytes field of a nested message. As in the decoder, all occurrences of that message are merged.
-fn nested(message: &[u8], outer: u32, inner: u32) -> &[u8] {
-    Fields(message).fold(b"", |found, (field, value)| match value {
-        Value::Bytes(part) if field == outer => bytes_or(part, inner, found),
-        _ => found,
-    })
-}
-
-fn bytes_or<'a>(message: &'a [u8], wanted: u32, default: &'a [u8]) -> &'a [u8] {
-    Fields(message).fold(default, |found, (field, value)| match value {
-        Value::Bytes(bytes) if field == wanted => bytes,
-        _ => found,
-    })
-}
-
-fn number(message: &[u8], wanted: u32) -> u64 {
-    Fields(message).fold(0, |found, (field, value)| match value {
-        Value::Number(number) if field == wanted => number,
-        _ => found,
-    })
+/// The size of a range in a line, before escaping.
+fn range_bytes((key, end): Range<'_>) -> usize {
+    /// Quotes, commas and the operation's name.
+    const OVERHEAD: usize = 16;
+    OVERHEAD + key.len().min(TEXT_BYTES_MAX) + end.len().min(TEXT_BYTES_MAX)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
     use prost::Message;
     use retcd_api::etcdserverpb::{self as pb, request_op::Request};
 
@@ -330,16 +310,34 @@ mod tests {
         assert!(Subject::of(Rpc::Txn, txn, None).concerns(&["m/".to_owned()]));
     }
 
-    #[test]
-    fn the_fast_path_agrees_with_the_slow_path() {
-        let mut message = vec![0; 700];
-        for (tag, low) in (0..=255).flat_map(|tag| (0..=255).map(move |low| (tag, low))) {
-            for high in [0, 1, 127, 128] {
-                message[..3].copy_from_slice(&[tag, low, high]);
-                let (mut short, mut long) = (Fields(&message), Fields(&message));
-                let field = short.next();
-                assert_eq!(field, long.next_slow());
-                assert!(field.is_none() || short.0.len() == long.0.len());
+    proptest! {
+        #[test]
+        fn a_shortened_line_keeps_the_keys_for_which_it_is_logged(
+            ops in prop::collection::vec((0..8_u8, 0..1200_usize, prop::bool::weighted(0.1)), 1..80),
+            bytes_max in prop_oneof![Just(1 << 10), Just(KEYS_BYTES_MAX)],
+            filters: bool,
+        ) {
+            let prefixes = if filters { vec!["a".to_owned(), "b".to_owned()] } else { Vec::new() };
+            let keys: Vec<_> = ops.iter().map(|(first, len, _)| vec![b'a' + first; 1 + len]).collect();
+            let mut subject = Subject::default();
+            for (lease, (key, (.., is_write))) in (0..).zip(keys.iter().zip(&ops)) {
+                subject.add_range((key, b""));
+                subject.operations.push(Operation { field: GET + u8::from(*is_write), lease });
+            }
+            let strongest = |subject: &Subject<'_>, prefix: &str| {
+                let ops = subject.ranges().zip(&subject.operations);
+                ops.filter(|((key, _), _)| key.starts_with(prefix.as_bytes())).map(|it| it.1.field).max()
+            };
+            let watched = if filters { &["", "a", "b"][..] } else { &[""] };
+            let before: Vec<_> = watched.iter().map(|it| strongest(&subject, it)).collect();
+            subject.truncate(bytes_max, &prefixes);
+            let after: Vec<_> = watched.iter().map(|it| strongest(&subject, it)).collect();
+            prop_assert_eq!(before, after);
+            prop_assert_eq!(subject.ranges().count() + subject.omitted as usize, ops.len());
+            prop_assert!(subject.ranges().map(range_bytes).sum::<usize>() < bytes_max + 3200);
+            prop_assert!(subject.operations.is_sorted_by_key(|op| op.lease));
+            for ((key, _), op) in subject.ranges().zip(&subject.operations) {
+                prop_assert_eq!(key, &keys[usize::try_from(op.lease).unwrap()]);
             }
         }
     }

@@ -83,6 +83,8 @@ pub struct Facts {
     pub foreign_endpoints: Vec<(String, u64)>,
     pub chains: Vec<Chain>,
     pub login_error: Option<String>,
+    /// Whether a member has said that authentication is enabled.
+    pub has_authentication: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -283,6 +285,19 @@ impl MemberFacts {
 
     pub(crate) fn has_leader(&self) -> Option<bool> {
         self.status().map(|status| status.leader != 0).or(self.seen.has_leader)
+    }
+
+    /// Whether its URLs or flags show that its peer port needs no client certificate.
+    pub fn shows_open_peer_port(&self) -> bool {
+        let is_plain = |url: &String| url.to_ascii_lowercase().starts_with("http://");
+        let is_automatic = self.setting("peer-auto-tls") == Some("true")
+            && self.setting("peer-cert-file").is_none();
+        is_automatic || self.member.peer_ur_ls.iter().any(is_plain)
+    }
+
+    /// Only a retcd member reports this, to root, and only while authentication is enabled.
+    pub fn reports_open_peer_port(&self) -> bool {
+        self.host.as_ref().is_some_and(|host| host.has_open_peer_port)
     }
 
     pub(crate) fn is_shadow(&self) -> bool {

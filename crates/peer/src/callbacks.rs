@@ -81,17 +81,26 @@ pub trait PeerRequests: Send + Sync + 'static {
 
     fn versions(&self) -> Versions;
 
+    /// Whether authentication is on, or about to be enabled by `--auth-file`.
+    fn requires_authentication(&self) -> bool;
+
+    /// Whether a member has published a feature level, which etcd never does.
+    fn is_retcd(&self, member: u64) -> bool;
+
+    /// Writes to the audit log that `address` has asked for the database on behalf of `member`.
+    fn audit_database_open(&self, member: u64, address: &str, error: Option<&RpcError>);
+
     /// Handles read notices: the topics and revisions of reads that a peer has served. Returns the topics that this member watches.
     fn note_reads(&self, reads: &[(Topic, i64)]) -> BTreeSet<Topic>;
 
-    /// Makes a learner a voter, for a caller with this auth token. Returns the members afterwards.
-    fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>>;
+    /// Makes a learner a voter, if the caller may do that. Returns the members afterwards.
+    fn promote(&self, id: u64, caller: PeerCaller) -> BoxFuture<Result<Vec<Member>, RpcError>>;
 
     /// Whether a host may join.
     ///
     /// # Errors
     /// The reason for the denial.
-    fn admit(&self, application: &JoinRequest) -> Result<(), Denial>;
+    fn admit(&self, application: &JoinRequest, address: &str) -> Result<(), Denial>;
 
     /// Decides which member a joining member replaces, if this member leads.
     fn place(&self, request: VacancyRequest) -> Vacancy;
@@ -127,6 +136,15 @@ pub trait PeerRequests: Send + Sync + 'static {
 
     /// Whether a downgrade is enabled, by a linearizable read.
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>>;
+}
+
+/// The sender of a forwarded request.
+pub struct PeerCaller {
+    /// The auth token of its client.
+    pub token: Option<String>,
+    pub address: String,
+    /// Whether it has presented a valid peer credential.
+    pub is_member: bool,
 }
 
 /// A member that has sent a request to its leader, and its term at that time. etcd members send no term.

@@ -18,17 +18,17 @@ use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
+use retcd_routes::PeerRoute;
 use retcd_state_machine::cluster::{Member, Vacancy};
 use tokio::time::timeout;
 
 use super::callbacks::LeaseError;
+use super::credentials::Credential;
 use super::ids::Ids;
-use super::joining::{ADMISSION, APPLICANT, Applicant, Denial, JoinRequest, PLACE};
+use super::joining::{Applicant, Denial, JoinRequest};
 use super::kept_connections::ConnectionPool;
 use super::pipeline::{self, PROTOBUF};
-use super::requests::{
-    HashAnswer, HashRequest, OVERVIEW, PROMOTE_UNKNOWN, PROMOTE_VOTER, REDUNDANCY, STATE,
-};
+use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER};
 use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
 use super::wire::own;
 
@@ -80,8 +80,10 @@ impl Client<'_> {
     }
 
     /// `GET /retcd/state`.
-    pub async fn state(&self) -> Result<MemberConditions, Error> {
-        let answer = self.call(Method::GET, STATE, None, Bytes::new()).await?;
+    pub async fn state(&self, credential: Credential) -> Result<MemberConditions, Error> {
+        let answer = self
+            .call(Method::GET, PeerRoute::State.path(), Some(credential.header()), Bytes::new())
+            .await?;
         let answer = self.expect_ok(answer)?;
         MemberConditions::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
     }
@@ -90,9 +92,10 @@ impl Client<'_> {
     pub async fn overview(
         &self,
         request: &OverviewRequest,
+        credential: Credential,
     ) -> Result<Option<MemberOverview>, Error> {
-        let answer =
-            self.call(Method::POST, OVERVIEW, None, request.encode_to_vec().into()).await?;
+        let (path, body) = (PeerRoute::Overview.path(), request.encode_to_vec().into());
+        let answer = self.call(Method::POST, path, Some(credential.header()), body).await?;
         if answer.status() == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -102,7 +105,8 @@ impl Client<'_> {
 
     /// The host at this URL, if it has no data and waits for a cluster.
     pub async fn applicant(&self) -> Result<Applicant, Error> {
-        let answer = self.call(Method::GET, APPLICANT, None, Bytes::new()).await?;
+        let answer =
+            self.call(Method::GET, PeerRoute::Applicant.path(), None, Bytes::new()).await?;
         self.parse(&self.expect_ok(answer)?)
     }
 
@@ -111,7 +115,7 @@ impl Client<'_> {
         &self,
         application: &JoinRequest,
     ) -> Result<Option<Result<(), Denial>>, Error> {
-        self.post_json(ADMISSION, application).await
+        self.post_json(PeerRoute::Join, None, application).await
     }
 
     /// Whether an etcd member says that authentication is enabled. This request goes to a client URL.
@@ -131,22 +135,27 @@ impl Client<'_> {
 
     /// Asks which member a joining member replaces. `None` if the peer does not support the request.
     pub async fn place(&self, request: VacancyRequest) -> Result<Option<Vacancy>, Error> {
-        self.post_json(PLACE, &request).await
+        self.post_json(PeerRoute::Vacancy, None, &request).await
     }
 
     /// The state of the voters. `None` if the peer does not support the request, and `Some(None)` if the member does not lead
     /// or cannot tell yet.
-    pub async fn redundancy(&self) -> Result<Option<Option<Redundancy>>, Error> {
-        self.post_json(REDUNDANCY, &()).await
+    pub async fn redundancy(
+        &self,
+        credential: Credential,
+    ) -> Result<Option<Option<Redundancy>>, Error> {
+        self.post_json(PeerRoute::Redundancy, Some(credential), &()).await
     }
 
     async fn post_json<T: serde::de::DeserializeOwned>(
         &self,
-        path: &str,
+        route: PeerRoute,
+        credential: Option<Credential>,
         request: &impl serde::Serialize,
     ) -> Result<Option<T>, Error> {
         let body = serde_json::to_vec(request).expect("plain data has a JSON form");
-        let answer = self.call(Method::POST, path, None, body.into()).await?;
+        let header = credential.map(Credential::header);
+        let answer = self.call(Method::POST, route.path(), header, body.into()).await?;
         if answer.status() == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -168,7 +177,12 @@ impl Client<'_> {
     ///
     /// # Errors
     /// [`Error::Rpc`] when the leader refuses.
-    pub async fn promote(&self, id: u64, token: Option<&str>) -> Result<Vec<Member>, Error> {
+    pub async fn promote(
+        &self,
+        id: u64,
+        token: Option<&str>,
+        credential: Credential,
+    ) -> Result<Vec<Member>, Error> {
         let token = token.map(|token| (AUTHORIZATION, HeaderValue::from_str(token)));
         let token = match token {
             Some((_, Err(_))) => return Err(RpcError::InvalidAuthToken.into()),
@@ -176,7 +190,8 @@ impl Client<'_> {
             None => None,
         };
         let path = format!("/members/promote/{id}");
-        let answer = self.call(Method::POST, &path, token, Bytes::new()).await?;
+        let headers = token.into_iter().chain([credential.header()]);
+        let answer = self.call(Method::POST, &path, headers, Bytes::new()).await?;
         let text = String::from_utf8_lossy(answer.body());
         let text = text.trim_end();
         match answer.status() {
@@ -200,11 +215,13 @@ impl Client<'_> {
         ids: Ids,
         term: u64,
         leases: &[i64],
+        credential: Credential,
         kept: &ConnectionPool,
     ) -> Result<Option<Vec<i64>>, Error> {
         let body = Bytes::from(own::Renewals { term, leases: leases.to_vec() }.encode_to_vec());
         let request = || {
-            let mut request = post(own::LEASES, body.clone());
+            let mut request = post(PeerRoute::RenewLeases.path(), body.clone());
+            request.headers_mut().extend([credential.clone().header()]);
             request.headers_mut().extend(Identity::new(ids.member, ids.cluster, &[]).headers());
             request
         };
@@ -319,13 +336,13 @@ impl Client<'_> {
         &self,
         method: Method,
         path: &str,
-        header: Option<(http::HeaderName, HeaderValue)>,
+        headers: impl IntoIterator<Item = (http::HeaderName, HeaderValue)>,
         body: Bytes,
     ) -> Result<Response<Bytes>, Error> {
         let mut request = Request::new(connection::full_body(body));
         *request.method_mut() = method;
         *request.uri_mut() = path.parse().expect("a path of plain characters");
-        request.headers_mut().extend(header.map(|(name, value)| (Some(name), value)));
+        request.headers_mut().extend(headers);
         self.send(request).await
     }
 

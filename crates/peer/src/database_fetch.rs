@@ -20,6 +20,7 @@ use http::{HeaderMap, Response, StatusCode};
 use retcd_api::raftpb::{Message, MessageType};
 use retcd_http_server::http_response::error;
 use retcd_net::url::Url;
+use retcd_routes::PeerRoute;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -45,6 +46,9 @@ const READS_MAX: usize = 3;
 const SOURCE_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retries stop after this long without a piece from any source; the leader then sends the database. In-flight requests are not aborted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a source gets to connect to a member that has just started, and issue its credential.
+/// A slower source is skipped; the leader's credential is in the offer.
+const CREDENTIAL_WAIT: Duration = Duration::from_secs(2);
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a fetch has failed on a damaged file, which the leader would offer again at once.
@@ -221,12 +225,18 @@ impl Task {
         };
         // The source flushes its applied changes to the file before it responds, so the timeout must allow for a disk write.
         let limit = self.shared.settings.request_timeout();
-        let answer = caller.call(&self.shared, (url, own::OPEN), &open, limit).await;
+        let answer = caller.call(&self.shared, (url, PeerRoute::DatabaseOpen), &open, limit).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
+        if answer.status() == StatusCode::UNAUTHORIZED && self.delivered.elapsed() < CREDENTIAL_WAIT
+        {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            return Box::pin(self.fetch_from(source, url, offered)).await;
+        }
         let own::Opened { id, bytes, snapshot, rows, key_id } =
             decoded(&answer).map_err(Failed::Source)?;
         drop(caller);
-        let message = Message { snapshot: Some(snapshot), ..offered.clone() };
+        let message =
+            Message { snapshot: Some(snapshot), context: Bytes::new(), ..offered.clone() };
         let index = snapshot_index(&message);
         if without_keys {
             if rows.is_empty() {
@@ -288,7 +298,8 @@ impl Task {
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let read = own::Read { id, offset, len };
                 let limit = shared.settings.request_timeout() + PIECE_TIMEOUT;
-                let answer = caller.call(&shared, (&url, own::READ), &read, limit).await;
+                let answer =
+                    caller.call(&shared, (&url, PeerRoute::DatabaseRead), &read, limit).await;
                 let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
                 match successful(&answer).map_err(Failed::Source)? {
                     piece if piece.len() == len as usize => Ok((caller, piece)),
@@ -318,7 +329,12 @@ impl Task {
             let close = own::Close { id };
             drop(
                 Caller::default()
-                    .call(&shared, (&url, own::CLOSE), &close, shared.settings.request_timeout())
+                    .call(
+                        &shared,
+                        (&url, PeerRoute::DatabaseClose),
+                        &close,
+                        shared.settings.request_timeout(),
+                    )
                     .await,
             );
         });

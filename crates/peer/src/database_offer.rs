@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use http::StatusCode;
 use retcd_api::raftpb::Message;
+use retcd_routes::PeerRoute;
 
 use super::callbacks::{DatabaseFiles, Encoding};
 use super::database_fetch::ANSWER_WAIT;
@@ -34,23 +36,27 @@ pub(crate) async fn offer(
     };
     let mut sources: Vec<_> = lead.followers().into_iter().filter_map(follower).collect();
     sources.push(own::Source { id: message.from, urls: shared.settings.peer_urls.clone() });
-    let offer = own::Offer { id: lead.id(), message: message.clone(), sources };
+    // An older release sends no credential of its own, but returns the message in its `Open`.
+    let context = Bytes::copy_from_slice(peer.credentials.issued.as_bytes());
+    let offer =
+        own::Offer { id: lead.id(), message: Message { context, ..message.clone() }, sources };
     let limit = ANSWER_WAIT + shared.settings.request_timeout();
     let mut caller = Caller::default();
     let mut answered: Option<Instant> = None;
     loop {
         let url = peer.urls.pick();
-        let answer = match caller.call(shared, (&url, own::OFFER), &offer, limit).await {
-            Ok(answer) => answer,
-            Err(error) => {
-                peer.urls.avoid(&url);
-                if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
-                    return Err(error.into());
+        let answer =
+            match caller.call(shared, (&url, PeerRoute::DatabaseOffer), &offer, limit).await {
+                Ok(answer) => answer,
+                Err(error) => {
+                    peer.urls.avoid(&url);
+                    if answered.is_none_or(|at| at.elapsed() > RETRY_TIMEOUT) || !lead.is_held() {
+                        return Err(error.into());
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
-                continue;
-            }
-        };
+            };
         answered = Some(Instant::now());
         if answer.status() == StatusCode::NOT_FOUND {
             return Ok(Some(Encoding::Bbolt));

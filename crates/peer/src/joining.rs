@@ -16,19 +16,13 @@ use retcd_http_server::http_response::error;
 use retcd_net::listener::Listener;
 use retcd_ports::connection_limit::AcceptFailures;
 use retcd_ports::listeners::TlsMode;
+use retcd_routes::PeerRoute;
 use retcd_state_machine::cluster::MemberKind;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::requests::json_line;
 use super::wire::headers::{self, CLUSTER_ID};
-
-/// `GET` → [`Applicant`]. A member answers 404.
-pub(crate) const APPLICANT: &str = "/retcd/applicant";
-/// `POST` [`JoinRequest`] → `Result<(), `[`Denial`]`>`
-pub(crate) const ADMISSION: &str = "/retcd/admission";
-/// `POST` [`VacancyRequest`](retcd_replica::VacancyRequest) → [`Vacancy`](retcd_state_machine::cluster::Vacancy)
-pub(crate) const PLACE: &str = "/retcd/place";
 
 /// Maximum number of concurrent connections while a host waits. Further connections stay in the listen backlog.
 const CONNECTIONS_MAX: usize = 64;
@@ -96,6 +90,11 @@ impl WaitingHost {
 pub struct JoinRequest {
     pub kind: MemberKind,
     pub token: Option<String>,
+    /// The name and the URLs are only for the audit log. Older releases send neither.
+    #[serde(default)]
+    pub name: String,
+    #[serde(default)]
+    pub peer_urls: Vec<String>,
 }
 
 /// Why a host may not join.
@@ -144,8 +143,8 @@ pub async fn serve_as(
                 if let Some(host) = &host {
                     host.note_request(request.headers());
                 }
-                let answer = match (request.uri().path(), &host) {
-                    (APPLICANT, Some(host)) => json_line(&host.applicant()),
+                let answer = match (PeerRoute::from_path(request.uri().path()), &host) {
+                    (Some(PeerRoute::Applicant), Some(host)) => json_line(&host.applicant()),
                     _ => error(StatusCode::SERVICE_UNAVAILABLE, "this machine is no member yet"),
                 };
                 std::future::ready(Ok::<_, Infallible>(answer.map(Full::new)))

@@ -38,6 +38,7 @@
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | retcd only: transfers of raw database files |
 //! | `read_notices` | retcd only: notices of reads, which trigger watch progress notifications on other members |
+//! | `credentials` | retcd only: proves membership at the routes that return data |
 //! | `histories` | retcd only: refuses members of another history, and fences a replaced one |
 //! | `callbacks` | the traits by which the transport calls the member |
 //! | `wire/` | formats |
@@ -46,6 +47,7 @@ mod body;
 mod callbacks;
 mod chunks;
 pub mod client;
+mod credentials;
 mod database_fetch;
 mod database_offer;
 mod foreign_calls;
@@ -78,10 +80,11 @@ mod tests;
 
 pub use callbacks::{
     BoxFuture, Callbacks, DatabaseFiles, Download, Encoding, Follower, Inbox, IncomingSnapshot,
-    Leadership, LeaseError, OutgoingSnapshot, PeerRequests, SnapshotReceiver, SnapshotSource,
-    Versions,
+    Leadership, LeaseError, OutgoingSnapshot, PeerCaller, PeerRequests, SnapshotReceiver,
+    SnapshotSource, Versions,
 };
 pub use chunks::{ChunkSender, Chunks, chunks};
+pub use credentials::Credential;
 pub use ids::Ids;
 pub use kept_connections::ConnectionPool;
 pub use minor_version::Minor;

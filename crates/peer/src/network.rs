@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use retcd_api::raftpb::Message;
 use retcd_config::logging;
-use retcd_net::Dialer;
+use retcd_net::{Dialer, Url};
 use retcd_ports::connection_limit::ConnectionLimit;
 use retcd_ports::listeners::TlsMode;
 use retcd_state_machine::history::HistoryRecord;
@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::callbacks::Callbacks;
+use super::credentials::{self, Credential};
 use super::foreign_calls::ForeignCalls;
 use super::outbox::{MessageKind, Waiting};
 use super::shared::{Settings, Shared};
@@ -261,6 +262,11 @@ impl Network {
         limit: ConnectionLimit,
     ) {
         server::accept(self.shared.clone(), listener, tls_mode, limit).await;
+    }
+
+    /// The credential for retcd's own routes at a member's peer URL.
+    pub fn credential(&self, url: &Url) -> Credential {
+        credentials::for_url(&self.shared, url)
     }
 
     /// The dialer for other members.

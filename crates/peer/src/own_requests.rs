@@ -7,9 +7,11 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use hyper::body::Incoming;
+use retcd_api::error::{Code, RpcError};
 use retcd_http_server::http_response::{error, not_found, respond};
 use retcd_net::http_connection::{self as connection, Connection};
 use retcd_net::url::Url;
+use retcd_routes::PeerRoute;
 use retcd_state_machine::watch::Topic;
 use tokio::time::timeout;
 
@@ -17,15 +19,12 @@ use super::callbacks::Follower;
 use super::pipeline::{self, PROTOBUF};
 use super::shared::Shared;
 use super::wire::{headers, own};
-use super::{body, database_fetch};
+use super::{body, credentials, database_fetch};
 
 /// Maximum size of a request body. The largest request has a snapshot message that lists all members.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of a database file in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
-
-pub(crate) const PATHS: [&str; 6] =
-    [own::READS, own::LEASES, own::OFFER, own::OPEN, own::READ, own::CLOSE];
 
 /// Sends sequential requests to one member over a persistent connection.
 #[derive(Default)]
@@ -36,7 +35,7 @@ impl Caller {
     pub(crate) async fn call(
         &mut self,
         shared: &Shared,
-        (url, path): (&Url, &'static str),
+        (url, route): (&Url, PeerRoute),
         request: &impl prost::Message,
         limit: Duration,
     ) -> Result<Response<Bytes>, connection::Error> {
@@ -50,7 +49,9 @@ impl Caller {
                     None => pipeline::dial(shared, url, limit).await?,
                 };
                 let body = connection::full_body(body.clone());
-                match connection.call(pipeline::post_request(shared, path, PROTOBUF, body)).await {
+                let mut request = pipeline::post_request(shared, route.path(), PROTOBUF, body);
+                request.headers_mut().extend([credentials::for_url(shared, url).header()]);
+                match connection.call(request).await {
                     // The peer may have closed the idle connection; retry.
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
@@ -80,14 +81,22 @@ pub(crate) fn successful(answer: &Response<Bytes>) -> Result<Bytes, String> {
     Err(format!("{}: {text}", answer.status()))
 }
 
-/// Answers a request to one of the [`PATHS`], from a member of this cluster.
-pub(crate) async fn answer(shared: &Arc<Shared>, head: &Parts, body: Incoming) -> Response<Bytes> {
+/// Answers a request whose headers name this cluster.
+pub(crate) async fn answer(
+    shared: &Arc<Shared>,
+    route: PeerRoute,
+    head: &Parts,
+    body: Incoming,
+    remote: &str,
+) -> Response<Bytes> {
     let sender = headers::sender(&head.headers).map_or(0, |(id, _)| id);
     if shared.inbox().is_removed(sender) {
         return error(StatusCode::GONE, "removed member");
     }
     let answer = match body::read(body, REQUEST_BYTES_MAX).await {
-        Ok(body) => serve(shared, head, sender, body).await.map_err(|reason| reason.to_string()),
+        Ok(body) => serve(shared, route, head, sender, body, remote)
+            .await
+            .map_err(|reason| reason.to_string()),
         Err(reason) => Err(reason.to_string()),
     };
     answer.unwrap_or_else(|reason| error(StatusCode::BAD_REQUEST, &reason))
@@ -95,35 +104,48 @@ pub(crate) async fn answer(shared: &Arc<Shared>, head: &Parts, body: Incoming) -
 
 async fn serve(
     shared: &Arc<Shared>,
+    route: PeerRoute,
     head: &Parts,
     sender: u64,
     body: Bytes,
+    remote: &str,
 ) -> Result<Response<Bytes>, prost::DecodeError> {
     use prost::Message as _;
-    let path = head.uri.path();
-    if path == own::READS {
+    if route == PeerRoute::ReadNotices {
         let own::Reads { topics, revisions } = own::Reads::decode(body)?;
         let reads: Vec<_> = topics.into_iter().map(Topic).zip(revisions).collect();
         let topics = shared.callbacks().requests.note_reads(&reads);
         return Ok(encoded(&own::Topics { topics: topics.iter().map(|topic| topic.0).collect() }));
     }
     let callbacks = shared.callbacks();
-    if path == own::LEASES {
+    if route == PeerRoute::RenewLeases {
         let own::Renewals { term, leases } = own::Renewals::decode(body)?;
         let secs = callbacks.requests.renew_leases(leases, Follower { id: sender, term }).await;
         return Ok(encoded(&own::Ttls { secs }));
     }
     let Some(files) = &callbacks.database_files else { return Ok(not_found()) };
     let refused = |reason: std::io::Error| error(StatusCode::CONFLICT, &reason.to_string());
-    Ok(match path {
-        own::OFFER => {
+    Ok(match route {
+        PeerRoute::DatabaseOffer => {
             database_fetch::answer(shared, &head.headers, own::Offer::decode(body)?).await
         }
-        own::OPEN => {
-            let opened = files.open(own::Open::decode(body)?).await;
+        PeerRoute::DatabaseOpen => {
+            let open = own::Open::decode(body)?;
+            let member = open.message.to;
+            let audit = |error: Option<RpcError>| {
+                callbacks.requests.audit_database_open(member, remote, error.as_ref());
+            };
+            if let Some(refusal) =
+                credentials::refuse(shared, route, &head.headers, &open.message.context)
+            {
+                audit(Some(RpcError::PermissionDenied));
+                return Ok(refusal);
+            }
+            let opened = files.open(open).await;
+            audit(opened.as_ref().err().map(|it| RpcError::other(Code::Aborted, it.to_string())));
             opened.map_or_else(refused, |opened| encoded(&opened))
         }
-        own::READ => {
+        PeerRoute::DatabaseRead => {
             let own::Read { id, offset, len } = own::Read::decode(body)?;
             let piece = files.read(id, offset, len.min(PIECE_BYTES) as usize).await;
             if let (Ok(piece), Some(peer)) = (&piece, shared.member(sender)) {
@@ -133,7 +155,7 @@ async fn serve(
                 respond(StatusCode::OK, "application/octet-stream", piece)
             })
         }
-        own::CLOSE => {
+        PeerRoute::DatabaseClose => {
             files.close(own::Close::decode(body)?.id);
             encoded(&())
         }

@@ -9,13 +9,13 @@ use retcd_go_format::time;
 use retcd_http_server::http_response::{TEXT, respond};
 use retcd_net::http_connection::{self as connection, Connection};
 use retcd_net::url::Url;
+use retcd_routes::PeerRoute;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::pipeline;
 use super::shared::{Peer, Shared};
 
-const PATH: &str = "/raft/probing";
 /// The probe interval. Shorter than the idle timeout, so that the connection is reused.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// How often the local status of the peer is checked before the first probe.
@@ -104,7 +104,7 @@ async fn probe(
     };
     let mut request = Request::new(connection::empty_body());
     *request.method_mut() = Method::GET;
-    *request.uri_mut() = http::Uri::from_static(PATH);
+    *request.uri_mut() = http::Uri::from_static(PeerRoute::Probing.path());
     let (sent_at, started) = (SystemTime::now(), Instant::now());
     let answer = connection.call(request).await?;
     let round_trip = started.elapsed();

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use retcd_routes::PeerRoute;
 use retcd_state_machine::watch::Topic;
 
 use super::own_requests::{Caller, decoded};
@@ -63,7 +64,12 @@ async fn send(shared: Arc<Shared>, peer: Arc<Peer>, mut caller: Caller) {
             waiting.iter().map(|(topic, revision)| (topic.0, *revision)).unzip();
         let reads = own::Reads { topics, revisions };
         let answer = caller
-            .call(&shared, (&peer.urls.pick(), own::READS), &reads, shared.settings.dial_timeout)
+            .call(
+                &shared,
+                (&peer.urls.pick(), PeerRoute::ReadNotices),
+                &reads,
+                shared.settings.dial_timeout,
+            )
             .await;
         let wanted = answer.ok().and_then(|answer| decoded::<own::Topics>(&answer).ok());
         peer.read_notices.lock().wanted =

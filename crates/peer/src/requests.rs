@@ -1,23 +1,23 @@
 //! Non-Raft requests between members: member list, versions, hashes, and lease renewals and promotions forwarded to the leader.
 //!
-//! This is the HTTP side: paths, parsing, statuses and bodies. The member answers through [`PeerRequests`].
+//! This is the HTTP side: parsing, statuses and bodies. The member answers through [`PeerRequests`].
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use prost::Message as _;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::leasepb;
 use retcd_api::retcdpb::OverviewRequest;
 use retcd_http_server::http_response;
+use retcd_routes::PeerRoute;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::body;
-use super::callbacks::{LeaseError, PeerRequests, Versions};
-use super::joining::{ADMISSION, PLACE};
+use super::callbacks::{LeaseError, PeerCaller, PeerRequests, Versions};
 use super::wire::headers::{self, CLUSTER_ID, KNOWS_KINDS, Mismatch};
 
 /// Lease requests carry an id and a flag.
@@ -25,65 +25,30 @@ pub const LEASE_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Other requests are small JSON objects.
 const JSON_REQUEST_BYTES_MAX: usize = 64 << 10;
 
-const PROMOTE: &str = "/members/promote/";
-/// A retcd extension; etcd members do not serve this path.
-pub const STATE: &str = "/retcd/state";
-/// `POST` an `OverviewRequest` → this member's `MemberOverview`, both as protobuf.
-pub(crate) const OVERVIEW: &str = "/retcd/overview";
-/// `POST` → the [`Redundancy`](retcd_replica::redundancy::Redundancy) as JSON; `null` if this member cannot tell.
-pub(crate) const REDUNDANCY: &str = "/retcd/redundancy";
-
-/// Serves a non-Raft request.
-pub async fn answer(
+pub(crate) async fn admit(
     requests: &dyn PeerRequests,
-    cluster_id: u64,
-    head: &Parts,
     body: hyper::body::Incoming,
+    remote: &str,
 ) -> Response<Bytes> {
-    let path = head.uri.path();
-    let Some(method) = method_of(path) else { return http_response::not_found() };
-    if head.method != method {
-        return http_response::method_not_allowed(&method);
-    }
-    match path {
-        "/members" => members(requests, cluster_id, head),
-        ADMISSION => json_request(body)
-            .await
-            .map_or_else(|refusal| refusal, |application| json_line(&requests.admit(&application))),
-        PLACE => json_request(body)
-            .await
-            .map_or_else(|refusal| refusal, |request| json_line(&requests.place(request))),
-        REDUNDANCY => json_line(&requests.redundancy()),
-        "/version" => version(requests),
-        "/leases" => renew_lease(requests, head, body).await,
-        "/leases/internal" => lease_time_to_live(requests, body).await,
-        "/members/hashkv" => hash_kv(requests, cluster_id, head, body).await,
-        "/downgrade/enabled" => downgrade_enabled(requests, cluster_id).await,
-        STATE => {
-            let state = requests.state().await.encode_to_vec();
-            http_response::respond(StatusCode::OK, "application/protobuf", state)
-        }
-        OVERVIEW => overview(requests, body).await,
-        _ => promote(requests, cluster_id, head, &path[PROMOTE.len()..]).await,
-    }
+    let request = json_request(body).await;
+    request.map_or_else(|refusal| refusal, |request| json_line(&requests.admit(&request, remote)))
 }
 
-fn method_of(path: &str) -> Option<Method> {
-    match path {
-        "/members" | "/version" | "/members/hashkv" | "/downgrade/enabled" | STATE => {
-            Some(Method::GET)
-        }
-        "/leases" | "/leases/internal" | ADMISSION | PLACE | REDUNDANCY | OVERVIEW => {
-            Some(Method::POST)
-        }
-        _ if path.starts_with(PROMOTE) => Some(Method::POST),
-        _ => None,
-    }
+pub(crate) async fn vacancy(
+    requests: &dyn PeerRequests,
+    body: hyper::body::Incoming,
+) -> Response<Bytes> {
+    let request = json_request(body).await;
+    request.map_or_else(|refusal| refusal, |request| json_line(&requests.place(request)))
 }
 
 /// Every member requests this list before it joins. A caller that does not know observers and arbiters is refused if the
 /// cluster has any.
-fn members(requests: &dyn PeerRequests, cluster_id: u64, head: &Parts) -> Response<Bytes> {
+pub(crate) fn members(
+    requests: &dyn PeerRequests,
+    cluster_id: u64,
+    head: &Parts,
+) -> Response<Bytes> {
     const REFUSAL: &str = "this cluster has observers or an arbiter: members of etcd and of older releases cannot join it";
     let members = requests.members();
     if members.iter().any(|member| !member.kind.is_full())
@@ -95,23 +60,26 @@ fn members(requests: &dyn PeerRequests, cluster_id: u64, head: &Parts) -> Respon
     headers::with_cluster_id(cluster_id, json_line(&members))
 }
 
-fn version(requests: &dyn PeerRequests) -> Response<Bytes> {
+pub(crate) fn version(requests: &dyn PeerRequests) -> Response<Bytes> {
     let Versions { held, cluster, storage } = requests.versions();
     let mut version = http_response::Version::new(cluster, storage);
     version.etcdserver = held.unwrap_or(version.etcdserver);
     version.respond()
 }
 
-async fn promote(
+pub(crate) async fn promote(
     requests: &dyn PeerRequests,
     cluster_id: u64,
     head: &Parts,
-    id: &str,
+    remote: &str,
+    is_member: bool,
 ) -> Response<Bytes> {
+    let id = &head.uri.path()[PeerRoute::ForwardedPromote.path().len()..];
     let answer = match id.parse() {
         Ok(number) => {
             let token = headers::text(&head.headers, &AUTHORIZATION).map(str::to_owned);
-            match requests.promote(number, token).await {
+            let caller = PeerCaller { token, address: remote.to_owned(), is_member };
+            match requests.promote(number, caller).await {
                 Ok(members) => json_line(&members),
                 Err(error) => promotion_refused(number, &error),
             }
@@ -146,7 +114,7 @@ fn promotion_refused(id: u64, error: &RpcError) -> Response<Bytes> {
     }
 }
 
-async fn renew_lease(
+pub(crate) async fn renew_lease(
     requests: &dyn PeerRequests,
     head: &Parts,
     body: hyper::body::Incoming,
@@ -164,7 +132,7 @@ async fn renew_lease(
     }
 }
 
-async fn lease_time_to_live(
+pub(crate) async fn lease_time_to_live(
     requests: &dyn PeerRequests,
     body: hyper::body::Incoming,
 ) -> Response<Bytes> {
@@ -250,7 +218,7 @@ fn is_zero_hash(number: &u32) -> bool {
     *number == 0
 }
 
-async fn hash_kv(
+pub(crate) async fn hash_kv(
     requests: &dyn PeerRequests,
     cluster_id: u64,
     head: &Parts,
@@ -300,7 +268,10 @@ async fn json_request<T: DeserializeOwned>(
     serde_json::from_slice(&bytes).map_err(|_| refused("error unmarshalling request"))
 }
 
-async fn overview(requests: &dyn PeerRequests, body: hyper::body::Incoming) -> Response<Bytes> {
+pub(crate) async fn overview(
+    requests: &dyn PeerRequests,
+    body: hyper::body::Incoming,
+) -> Response<Bytes> {
     let bytes = body::read(body, JSON_REQUEST_BYTES_MAX).await;
     let Some(request) = bytes.ok().and_then(|bytes| OverviewRequest::decode(bytes).ok()) else {
         return http_response::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
@@ -313,7 +284,10 @@ async fn overview(requests: &dyn PeerRequests, body: hyper::body::Incoming) -> R
     }
 }
 
-async fn downgrade_enabled(requests: &dyn PeerRequests, cluster_id: u64) -> Response<Bytes> {
+pub(crate) async fn downgrade_enabled(
+    requests: &dyn PeerRequests,
+    cluster_id: u64,
+) -> Response<Bytes> {
     let answer = match requests.downgrade_enabled().await {
         Ok(enabled) => http_response::respond(StatusCode::OK, "text/plain", enabled.to_string()),
         Err(error) => {

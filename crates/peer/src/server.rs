@@ -19,12 +19,13 @@ use prost::Message as _;
 use retcd_api::ETCD_VERSION;
 use retcd_api::raftpb::Message;
 use retcd_config::UrlKind;
-use retcd_http_server::http_response::{error, method_not_allowed, respond};
+use retcd_http_server::http_response::{error, method_not_allowed, not_found, respond};
 use retcd_net::Stream;
 use retcd_net::http_connection::WriteGuard;
 use retcd_net::listener::{Listener, Socket};
 use retcd_ports::connection_limit::{AcceptFailures, ConnectionLimit};
 use retcd_ports::listeners::TlsMode;
+use retcd_routes::PeerRoute;
 use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 
@@ -34,7 +35,7 @@ use super::stream_response::write_headers;
 use super::wire::frame::MESSAGE_BYTES_MAX;
 use super::wire::headers::{self, CLUSTER_ID, Mismatch, RAFT_TO, SERVER_VERSION, with_cluster_id};
 use super::wire::stream_kind::StreamKind;
-use super::{body, histories, own_requests, probe, requests, stream_writer, tasks};
+use super::{body, credentials, histories, own_requests, probe, requests, stream_writer, tasks};
 
 /// Timeout for reading a request's headers, including the idle time since the previous request. Far longer than any round trip.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -145,6 +146,7 @@ fn stream_head(shared: &Shared) -> Vec<u8> {
     let headers = response.headers_mut();
     histories::add_header(shared, headers);
     headers.insert(SERVER_VERSION, HeaderValue::from_static(ETCD_VERSION));
+    headers.insert(credentials::HEADER, credentials::SUPPORTED);
     headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     let date = HeaderValue::from_str(&httpdate::fmt_http_date(SystemTime::now()));
     headers.insert(DATE, date.expect("a date has plain characters"));
@@ -161,47 +163,76 @@ enum Answer {
 async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) -> Answer {
     let (head, body) = request.into_parts();
     let cluster = shared.identity.cluster;
-    let response = match head.uri.path() {
-        "/raft" => {
-            let response = match check_sender(shared, &head.method, &Method::POST, &head.headers) {
+    let Some(route) = PeerRoute::from_path(head.uri.path()) else {
+        return Answer::Response(not_found());
+    };
+    // The credential of an `Open` may be in its body, so its handler makes this check.
+    if route != PeerRoute::DatabaseOpen
+        && let Some(refusal) = credentials::refuse(shared, route, &head.headers, b"")
+    {
+        return Answer::Response(refusal);
+    }
+    let method = route.method().parse().expect("the table has valid methods");
+    let callbacks = shared.callbacks();
+    let member = &*callbacks.requests;
+    Answer::Response(match route {
+        PeerRoute::Message | PeerRoute::Snapshot => {
+            let response = match check_sender(shared, &head.method, &method, &head.headers) {
                 Some(refusal) => refusal,
-                None => message(shared, &head.headers, body, remote).await,
-            };
-            with_cluster_id(cluster, response)
-        }
-        "/raft/snapshot" => {
-            let response = match check_sender(shared, &head.method, &Method::POST, &head.headers) {
-                Some(refusal) => refusal,
+                None if route == PeerRoute::Message => {
+                    message(shared, &head.headers, body, remote).await
+                }
                 None => snapshot(shared, &head.headers, body, remote).await,
             };
             with_cluster_id(cluster, response)
         }
-        path if own_requests::PATHS.contains(&path) => {
-            match check_sender(shared, &head.method, &Method::POST, &head.headers) {
+        PeerRoute::Stream => return checked_stream(shared, &head, remote),
+        PeerRoute::Probing => probe::answer(),
+        PeerRoute::ReadNotices
+        | PeerRoute::RenewLeases
+        | PeerRoute::DatabaseOffer
+        | PeerRoute::DatabaseOpen
+        | PeerRoute::DatabaseRead
+        | PeerRoute::DatabaseClose => {
+            match check_sender(shared, &head.method, &method, &head.headers) {
                 Some(refusal) => refusal,
-                None => own_requests::answer(shared, &head, body).await,
+                None => own_requests::answer(shared, route, &head, body, remote).await,
             }
         }
-        "/raft/probing" => probe::answer(),
-        path if path.starts_with("/raft/stream/") => {
-            let answer = match check(shared, &head.method, &Method::GET, &head.headers) {
-                Some(_) if histories::is_fenced(shared, &head.headers) => {
-                    tracing::warn!(
-                        remote_address = remote,
-                        "fenced a member of the replaced cluster"
-                    );
-                    Answer::Response(error(StatusCode::GONE, histories::FENCED))
-                }
-                Some(refusal) => Answer::Response(refusal),
-                None => stream(shared, path, &head),
-            };
-            let Answer::Response(refusal) = answer else { return answer };
-            let mut response = with_cluster_id(cluster, refusal);
-            response.headers_mut().insert(SERVER_VERSION, HeaderValue::from_static(ETCD_VERSION));
-            response
+        // Only a host that waits for a cluster serves this route.
+        PeerRoute::Applicant => not_found(),
+        _ if head.method != method => method_not_allowed(&method),
+        PeerRoute::Version => requests::version(member),
+        PeerRoute::Members => requests::members(member, cluster, &head),
+        PeerRoute::HashKv => requests::hash_kv(member, cluster, &head, body).await,
+        PeerRoute::ForwardedPromote => {
+            let is_member = credentials::is_from_member(shared, &head.headers);
+            requests::promote(member, cluster, &head, remote, is_member).await
         }
-        _ => requests::answer(&*shared.callbacks().requests, cluster, &head, body).await,
+        PeerRoute::RenewLease => requests::renew_lease(member, &head, body).await,
+        PeerRoute::LeaseTimeToLive => requests::lease_time_to_live(member, body).await,
+        PeerRoute::Downgrade => requests::downgrade_enabled(member, cluster).await,
+        PeerRoute::Join => requests::admit(member, body, remote).await,
+        PeerRoute::Vacancy => requests::vacancy(member, body).await,
+        PeerRoute::Overview => requests::overview(member, body).await,
+        PeerRoute::State => own_requests::encoded(&member.state().await),
+        PeerRoute::Redundancy => requests::json_line(&member.redundancy()),
+    })
+}
+
+/// Returns the stream to serve, or a refusal with the headers that etcd expects.
+fn checked_stream(shared: &Arc<Shared>, head: &Parts, remote: &str) -> Answer {
+    let answer = match check(shared, &head.method, &Method::GET, &head.headers) {
+        Some(_) if histories::is_fenced(shared, &head.headers) => {
+            tracing::warn!(remote_address = remote, "fenced a member of the replaced cluster");
+            Answer::Response(error(StatusCode::GONE, histories::FENCED))
+        }
+        Some(refusal) => Answer::Response(refusal),
+        None => stream(shared, head.uri.path(), head),
     };
+    let Answer::Response(refusal) = answer else { return answer };
+    let mut response = with_cluster_id(shared.identity.cluster, refusal);
+    response.headers_mut().insert(SERVER_VERSION, HeaderValue::from_static(ETCD_VERSION));
     Answer::Response(response)
 }
 
@@ -384,5 +415,6 @@ fn stream(shared: &Arc<Shared>, path: &str, head: &Parts) -> Answer {
         // Chunked transfer encoding requires HTTP/1.1.
         return refusal(StatusCode::HTTP_VERSION_NOT_SUPPORTED, "HTTP Version Not Supported");
     }
+    credentials::receive(&peer, headers);
     Answer::Stream(StreamRequest { peer, kind, history: histories::of_sender(headers) })
 }

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::callbacks::{Callbacks, Inbox};
+use super::credentials::Exchange;
 use super::database_fetch::Fetch;
 use super::foreign_calls::ForeignCalls;
 use super::metrics::{PeerMetrics, StatusMetrics};
@@ -104,6 +105,7 @@ pub(crate) struct Peer {
     pub outbox: Outbox,
     pub status: Status,
     pub metrics: PeerMetrics,
+    pub credentials: Exchange,
     pub read_notices: Mutex<ReadNotices>,
     /// Its record, if it has refused the last stream request for this member's history.
     pub foreign_history: Mutex<Option<HistoryRecord>>,
@@ -203,6 +205,7 @@ impl Shared {
             outbox: Outbox::new(),
             status: Status::new(id, Arc::new(status)),
             metrics: PeerMetrics::new(&self.metrics, id),
+            credentials: Exchange::new(),
             read_notices: Mutex::default(),
             foreign_history: Mutex::default(),
             stop: self.stop.child_token(),

@@ -7,6 +7,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -16,13 +17,13 @@ use retcd_net::url::Url;
 use retcd_state_machine::history::HistoryRecord;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use super::histories;
 use super::shared::{Peer, Shared};
 use super::stream_response::StreamResponse;
 use super::wire::append;
 use super::wire::frame::{self, Item, MESSAGE_BYTES_MAX};
 use super::wire::headers::{self, Mismatch, RAFT_TO, Removed};
 use super::wire::stream_kind::StreamKind;
+use super::{credentials, histories};
 
 /// Pause after an attempt to dial has failed, however long that took.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
@@ -133,6 +134,7 @@ impl Reader<'_> {
         let path = format!("{}/{:x}", self.kind.path(), identity.member);
         let mut headers = identity.headers();
         headers.insert(RAFT_TO, headers::id_value(self.peer.id));
+        headers.insert(credentials::HEADER, self.peer.credentials.issued.clone());
         histories::add_header(self.shared, &mut headers);
         let mut answer = StreamResponse::get(socket, url, &path, &headers).await?;
         match answer.status {
@@ -162,6 +164,7 @@ impl Reader<'_> {
         if let Some(release) = stream.release {
             self.shared.callbacks().inbox.report_etcd_release(release);
         }
+        self.peer.credentials.is_supported.store(stream.has_credentials, Ordering::Relaxed);
         self.peer.status.activate();
         self.peer.status.stream_opened();
         tracing::info!(

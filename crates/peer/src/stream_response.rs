@@ -14,9 +14,9 @@ use retcd_state_machine::EtcdRelease;
 use retcd_state_machine::history::HistoryRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::histories;
 use super::wire::chunked::InPlace;
 use super::wire::headers::SERVER_VERSION;
+use super::{credentials, histories};
 
 /// The buffer space for each read from the socket.
 const READ_BYTES: usize = 32 << 10;
@@ -34,6 +34,7 @@ pub(crate) struct StreamResponse {
     pub status: StatusCode,
     pub history: Option<HistoryRecord>,
     pub release: Option<EtcdRelease>,
+    pub has_credentials: bool,
     socket: Stream,
     body: InPlace,
     /// The body is not chunked and has no `Content-Length`.
@@ -58,11 +59,21 @@ impl StreamResponse {
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Err(ended("connection closed before message completed"));
             }
-            if let Some(Head { status, body, history, release }) = take_head(&mut buffer)? {
+            if let Some(Head { status, body, history, release, has_credentials }) =
+                take_head(&mut buffer)?
+            {
                 let ends_at_close = body.is_none();
                 let body = InPlace::new(body.unwrap_or(Decoder::Length(u64::MAX)));
-                let mut response =
-                    Self { status, history, release, socket, body, ends_at_close, buffer };
+                let mut response = Self {
+                    status,
+                    history,
+                    release,
+                    has_credentials,
+                    socket,
+                    body,
+                    ends_at_close,
+                    buffer,
+                };
                 response.decode(0)?;
                 return Ok(response);
             }
@@ -146,6 +157,7 @@ struct Head {
     body: Option<Decoder>,
     history: Option<HistoryRecord>,
     release: Option<EtcdRelease>,
+    has_credentials: bool,
 }
 
 /// Takes the head of a response off the buffer; `None` while it is incomplete.
@@ -178,8 +190,9 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
     };
     let history = value(&histories::HEADER).and_then(|it| HistoryRecord::from_json(it.as_bytes()));
     let release = value(&SERVER_VERSION).and_then(|it| EtcdRelease::parse(&it));
+    let has_credentials = value(&credentials::HEADER).is_some();
     buffer.advance(len);
-    Ok(Some(Head { status, body, history, release }))
+    Ok(Some(Head { status, body, history, release, has_credentials }))
 }
 
 #[cfg(test)]

@@ -34,6 +34,10 @@ impl UrlPicker {
         self.state.lock().0.len()
     }
 
+    pub(crate) fn contains(&self, url: &Url) -> bool {
+        self.state.lock().0.contains(url)
+    }
+
     pub(crate) fn to_strings(&self) -> Vec<String> {
         self.state.lock().0.iter().map(Url::to_string).collect()
     }

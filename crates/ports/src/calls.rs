@@ -15,8 +15,8 @@ use retcd_http_server::grpc::{MessageLengths, MessageReader, MessageStream, Meta
 use retcd_http_server::http2::RequestBody;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_http_server::received_message::ReceivedMemory;
+use retcd_routes::{Rpc, RpcType};
 use retcd_telemetry::metrics::{Metrics, RequestKind, is_read_only_txn};
-use retcd_telemetry::rpc::{Rpc, RpcType};
 use retcd_telemetry::traces::TracedCall;
 
 /// The clock of a call starts a moment after the one that ends it at its deadline.

@@ -46,7 +46,9 @@ use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
 use crate::replacement;
 use crate::services::peer_requests::PeerService;
-use crate::services::{Services, conditions, inspection, limits, migration, required_auth};
+use crate::services::{
+    Services, admission, conditions, inspection, limits, migration, required_auth,
+};
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -77,7 +79,7 @@ pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
         }
     });
     drop(runtime);
-    member.services.calls.access_log.iter().for_each(AccessLog::finish);
+    member.services.calls.access_log.as_deref().into_iter().for_each(AccessLog::finish);
     drop(member);
     node.membership.network().release();
     if let Some(failed) = node.failures.failed() {
@@ -165,6 +167,7 @@ impl Member {
         let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
         tasks.spawn_on(measure_load, &threads.handles()[0]);
         tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
+        tasks.spawn(self.until_stop(admission::warn_about_open_port(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
         tasks.spawn(self.until_stop(migration::track_free_space(self.services.clone())));
         tasks.spawn(self.until_stop(conditions::probe_reads(self.services.clone())));

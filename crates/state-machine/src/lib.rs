@@ -57,6 +57,7 @@ pub mod entry;
 mod etcd_release;
 mod flush;
 pub mod history;
+pub mod inventory;
 pub mod lease;
 pub mod limits;
 pub mod machine;

@@ -26,6 +26,7 @@ use crate::cluster::{Downgrade, Member};
 use crate::etcd_release::EtcdRelease;
 use crate::flush::Flush;
 use crate::history::HistoryRecord;
+use crate::inventory::Inventory;
 use crate::lease::Lessor;
 use crate::machine::Response;
 use crate::mvcc::cost;
@@ -532,6 +533,18 @@ impl Reader {
         self.shared.gauges.metadata_version.load(Ordering::Relaxed)
     }
 
+    /// Its parts belong to one index only if no entry is applied meanwhile.
+    pub fn inventory(&self) -> Inventory {
+        let limits = self.limits().clone();
+        let Metadata { cluster, auth, .. } = &*self.metadata();
+        Inventory {
+            index: self.applied_index(),
+            cluster: cluster.clone(),
+            auth: auth.clone(),
+            limits,
+        }
+    }
+
     /// Sorted by id.
     pub fn members(&self) -> Vec<Member> {
         self.metadata().cluster.members().cloned().collect()
@@ -559,6 +572,11 @@ impl Reader {
     /// The members that the database lists although they are not in Raft's configuration.
     pub fn stray_members(&self) -> Vec<u64> {
         self.metadata().cluster.strays().collect()
+    }
+
+    /// Whether a member has published a feature level, which etcd never does.
+    pub fn is_retcd(&self, member: u64) -> bool {
+        self.metadata().cluster.levels().of(member).is_some()
     }
 
     /// Whether a member has run that is not known to be retcd.

@@ -28,7 +28,7 @@ use retcd_config::DistributedTracing;
 
 use crate::metrics::Metrics;
 use crate::metrics::timeline::HopInterval;
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// Limit of finished spans in the queue: the default of OpenTelemetry's SDKs. Further ones are dropped.
 const QUEUE_MAX: usize = 2048;

@@ -42,6 +42,13 @@ impl Tokens {
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 const TOKEN_LETTERS: usize = 16;
 
+/// An ID that cannot be guessed.
+pub fn random_id() -> u64 {
+    let mut bytes = [0; 8];
+    SystemRandom::new().fill(&mut bytes).expect("the system has random numbers");
+    u64::from_le_bytes(bytes)
+}
+
 /// The random part of a simple token.
 pub fn random_letters() -> String {
     let random = SystemRandom::new();

@@ -44,10 +44,10 @@ fn user_pages(tree: &Tree) -> impl Iterator<Item = &TextFile> {
     })
 }
 
-/// Counts as `wc -w` does, including code and tables.
+/// Counts as `wc -w` does, including tables but not code blocks.
 fn words(page: &TextFile) -> usize {
     let end = GENERATED.iter().find_map(|mark| page.text.find(mark)).unwrap_or(page.text.len());
-    page.text[..end].split_whitespace().count()
+    page.text[..end].split("```").step_by(2).flat_map(str::split_whitespace).count()
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     fn tree() -> Tree {
         Tree::of(&[
             ("docs/README.md", "[a](start/a.md) [c](internals/c.md)"),
-            ("docs/start/a.md", "one two\nthree"),
+            ("docs/start/a.md", "one two\n```sh\nls\n```\nthree"),
             ("docs/reference/b.md", "one <!-- the rest is written by a test --> two three"),
             ("docs/internals/c.md", "one two three"),
         ])

@@ -1755,6 +1755,9 @@ pub struct HostSettings {
     /// Whether --join is set.
     #[prost(bool, tag = "4")]
     pub joins: bool,
+    /// Authentication is on, but the peer port requires no client certificate.
+    #[prost(bool, tag = "5")]
+    pub has_open_peer_port: bool,
 }
 impl ::prost::Name for HostSettings {
     const NAME: &'static str = "HostSettings";

@@ -13,13 +13,15 @@ mod output;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use retcd_health::facts::{Facts, MemberFacts, Scope};
+use retcd_api::etcdserverpb::AuthStatusRequest;
+use retcd_health::facts::{Facts, MemberFacts, Missing, Scope};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::bundle::save_bundle;
 pub(crate) use self::hashes::add_hashes;
 pub(crate) use self::output::text;
 use crate::connector::Connector;
+use crate::diagnosis::Denial;
 use crate::survey::{Surveyor, endpoint};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,7 +36,28 @@ pub(crate) async fn collect(connector: &Connector, lost: &[u64]) -> Facts {
     let committed = current.filter_map(|it| Some(it.status()?.raft_index)).min().unwrap_or(0);
     join_all(facts.members.iter_mut().map(|it| measure_lag(connector, it, committed))).await;
     facts.chains = certificates::collect(connector, &facts).await;
+    facts.has_authentication = has_authentication(connector, &facts).await;
     facts
+}
+
+/// `AuthStatus` appends to the log, so it is called only if a finding depends on it.
+async fn has_authentication(connector: &Connector, facts: &Facts) -> bool {
+    let members = || facts.members.iter();
+    if members().any(|it| it.reports_open_peer_port() || it.seen.status == Err(Missing::Login)) {
+        return true;
+    }
+    let may_have_users = |member: &&MemberFacts| {
+        member.serves_reads()
+            && !member.member.is_learner
+            && member.metric("etcd_debugging_auth_revision").is_none_or(|revision| revision > 1)
+    };
+    let is_needed = members().any(MemberFacts::shows_open_peer_port);
+    let Some(member) = members().find(may_have_users).filter(|_| is_needed) else { return false };
+    let client = endpoint::client(connector, &member.seen.endpoint, connector.command_timeout);
+    match async { client?.auth_status(AuthStatusRequest {}).await }.await {
+        Ok(status) => status.enabled,
+        Err(error) => Denial::of(&error).is_some(),
+    }
 }
 
 /// Waits until a member has applied `committed`. A difference of indexes alone means nothing under

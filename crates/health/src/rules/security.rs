@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use retcd_go_format::time::DateTime;
 
-use crate::facts::{Chain, ChainSource, Facts, Missing};
+use crate::facts::{Chain, ChainSource, Facts, MemberFacts, Missing, names};
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -59,6 +59,7 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
     if facts.chains.is_empty() {
         check.skip("TLS is not in use");
     }
+    peer_ports(facts, check);
     let mut authorities = BTreeSet::new();
     for Chain { source, periods } in &facts.chains {
         if let Err(reason) = periods {
@@ -86,6 +87,24 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
             check.report(id, severity, message, Remedy::Now(renew(source, is_ca)));
         }
     }
+}
+
+fn peer_ports(facts: &Facts, check: &mut Check) {
+    let is_open = |member: &&MemberFacts| {
+        member.reports_open_peer_port() || facts.has_authentication && member.shows_open_peer_port()
+    };
+    let open: Vec<_> = facts.members.iter().filter(is_open).collect();
+    if open.is_empty() {
+        return;
+    }
+    let message = format!(
+        "Authentication is enabled, but the peer port of {} requires no client certificate. Any \
+         host that reaches it can read and change all data.",
+        names(open)
+    );
+    let advice = "Let only members reach the peer ports, and enable peer mTLS: see \"TLS and mTLS\" \
+                  in the manual.";
+    check.report("peer-port-open", Warning, message, Remedy::WhenHealthy(Step::advice(advice, [])));
 }
 
 fn renew(source: &ChainSource, is_ca: bool) -> Step {

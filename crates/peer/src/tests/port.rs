@@ -206,11 +206,23 @@ fn calls_between_members_are_answered() {
             client::Error::Rpc(error) => error,
             other => panic!("{other}"),
         };
-        assert_eq!(rpc(client.promote(1, None).await.unwrap_err()), RpcError::MemberNotFound);
-        assert_eq!(rpc(client.promote(2, None).await.unwrap_err()), RpcError::MemberNotLearner);
-        assert_eq!(rpc(client.promote(3, None).await.unwrap_err()), RpcError::LearnerNotReady);
-        assert_eq!(client.promote(4, Some("secret")).await.unwrap().len(), 2);
-        let refused = client.promote(4, None).await.unwrap_err();
+        assert_eq!(
+            rpc(client.promote(1, None, crate::Credential::PENDING).await.unwrap_err()),
+            RpcError::MemberNotFound
+        );
+        assert_eq!(
+            rpc(client.promote(2, None, crate::Credential::PENDING).await.unwrap_err()),
+            RpcError::MemberNotLearner
+        );
+        assert_eq!(
+            rpc(client.promote(3, None, crate::Credential::PENDING).await.unwrap_err()),
+            RpcError::LearnerNotReady
+        );
+        assert_eq!(
+            client.promote(4, Some("secret"), crate::Credential::PENDING).await.unwrap().len(),
+            2
+        );
+        let refused = client.promote(4, None, crate::Credential::PENDING).await.unwrap_err();
         let client::Error::Status { status, text, .. } = refused else { panic!("{refused}") };
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
         assert_eq!(text, r#"{"message":"Internal Server Error"}"#);
@@ -222,11 +234,20 @@ fn calls_between_members_are_answered() {
         let kept = ConnectionPool::default();
         let ids = crate::Ids { cluster: CLUSTER, member: 2 };
         assert_eq!(
-            client.renew_leases(ids, 3, &[7, -8], &kept).await.unwrap().unwrap(),
+            client
+                .renew_leases(ids, 3, &[7, -8], crate::Credential::PENDING, &kept)
+                .await
+                .unwrap()
+                .unwrap(),
             [723, -777]
         );
         let stranger = crate::Ids { cluster: CLUSTER + 1, ..ids };
-        assert!(client.renew_leases(stranger, 3, &[7], &kept).await.is_err());
+        assert!(
+            client
+                .renew_leases(stranger, 3, &[7], crate::Credential::PENDING, &kept)
+                .await
+                .is_err()
+        );
         assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 70);
         let of_older_release = "POST /leases HTTP/1.1\nX-Server-From: 2\nX-Raft-Term: 3";
         assert_eq!(exchange(&a, of_older_release, b"\x08\x07").await.2, "\x10\x07\x18\x49");

@@ -183,7 +183,17 @@ impl SnapshotReceiver for Receiver {
 }
 
 impl PeerRequests for Recorder {
-    fn admit(&self, _: &JoinRequest) -> Result<(), Denial> {
+    fn requires_authentication(&self) -> bool {
+        false
+    }
+
+    fn is_retcd(&self, _: u64) -> bool {
+        false
+    }
+
+    fn audit_database_open(&self, _: u64, _: &str, _: Option<&RpcError>) {}
+
+    fn admit(&self, _: &JoinRequest, _: &str) -> Result<(), Denial> {
         Err(Denial::NeedsToken)
     }
 
@@ -224,7 +234,7 @@ impl PeerRequests for Recorder {
     fn promote(
         &self,
         id: u64,
-        token: Option<String>,
+        crate::PeerCaller { token, .. }: crate::PeerCaller,
     ) -> BoxFuture<Result<Vec<ClusterMember>, RpcError>> {
         let members = self.members();
         Box::pin(async move {

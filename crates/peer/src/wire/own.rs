@@ -1,19 +1,15 @@
 //! retcd's extensions of the peer protocol: POSTs with protobuf requests and responses. etcd members answer 404.
+//!
+//! | [route](retcd_routes::PeerRoute) | request | response |
+//! |---|---|---|
+//! | `ReadNotices` | [`Reads`] | [`Topics`] |
+//! | `RenewLeases` | [`Renewals`] | [`Ttls`] |
+//! | `DatabaseOffer` | [`Offer`] | [`Progress`] |
+//! | `DatabaseOpen` | [`Open`] | [`Opened`] |
+//! | `DatabaseRead` | [`Read`] | raw bytes |
+//! | `DatabaseClose` | [`Close`] | empty |
 
 use retcd_api::raftpb;
-
-/// [`Reads`] → [`Topics`]
-pub const READS: &str = "/retcd/reads";
-/// [`Renewals`] → [`Ttls`]
-pub const LEASES: &str = "/retcd/leases";
-/// [`Offer`] → [`Progress`]
-pub const OFFER: &str = "/retcd/database/offer";
-/// [`Open`] → [`Opened`]
-pub const OPEN: &str = "/retcd/database/open";
-/// [`Read`] → raw bytes
-pub const READ: &str = "/retcd/database/read";
-/// [`Close`] → nothing
-pub const CLOSE: &str = "/retcd/database/close";
 
 /// Linearizable reads that the sender has answered.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -55,7 +51,7 @@ pub struct Offer {
     /// Stays the same when the offer is resent.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Raft's snapshot message, without a database.
+    /// Raft's snapshot message, without a database. Its context is the receiver's credential.
     #[prost(message, required, tag = "2")]
     pub message: raftpb::Message,
     /// The members that may have the database, in order of preference.
@@ -115,7 +111,7 @@ pub struct Open {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Opened {
-    /// A file with the same id has the same content.
+    /// Random, because it permits reading the file. A file with the same ID has the same content.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(uint64, tag = "2")]

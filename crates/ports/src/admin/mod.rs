@@ -22,6 +22,7 @@ pub use self::debug::RaftVars;
 use self::gzip::{accepts_gzip, gzip};
 pub use self::health::{Alarm, HealthSource, report};
 use retcd_http_server::http_response::{Version, method_not_allowed, not_found, respond};
+use retcd_routes::AdminRoute;
 use retcd_telemetry::metrics::Metrics;
 
 use self::health::{checks_of, health, probe};
@@ -37,47 +38,39 @@ pub async fn handle<B>(
     source: &impl HealthSource,
 ) -> Response<Bytes> {
     let path = request.uri().path();
-    if path == "/metrics" {
-        return metrics(request.headers(), source.metrics(), || source.render_metrics());
-    }
-    let checks = checks_of(path);
-    let is_for_clients = scope != Scope::Metrics;
-    let profile = path.strip_prefix(profiles::PREFIX).filter(|_| source.is_pprof_enabled());
-    let is_known = match path {
-        "/health" => true,
-        "/version" | "/openapi.json" | "/debug/vars" => is_for_clients,
-        _ => checks.is_some() || is_for_clients && profile.is_some(),
-    };
-    if !is_known {
-        return not_found();
-    }
-    if request.method() != Method::GET {
-        return method_not_allowed(&Method::GET);
-    }
+    let is_served = |route: &AdminRoute| scope != Scope::Metrics || route.is_on_metrics_port();
+    let Some(route) = AdminRoute::from_path(path).filter(is_served) else { return not_found() };
     let query = Query(request.uri().query().unwrap_or_default());
-    match checks {
-        Some((kind, checks)) => {
-            let is_root = path[1..] == *kind.name();
-            probe(kind, checks, is_root, &query, source).await
+    match (route, checks_of(path)) {
+        // As in etcd, with any method.
+        (AdminRoute::Metrics, _) => {
+            metrics(request.headers(), source.metrics(), || source.render_metrics())
         }
-        None => match (path, profile) {
-            (_, Some(name)) => profiles::answer(name, &query).await,
-            ("/health", _) => health(&query, source).await,
-            ("/openapi.json", _) => {
-                respond(StatusCode::OK, "application/json", retcd_gateway::openapi())
-            }
-            ("/debug/vars", _) => {
-                let vars = debug::vars(&source.raft_vars());
-                respond(StatusCode::OK, "application/json; charset=utf-8", vars)
-            }
-            _ => Version::new(source.cluster_version(), source.storage_version()).respond(),
-        },
+        // The caller has answered for a console that is enabled.
+        (AdminRoute::Console, _) | (AdminRoute::Livez | AdminRoute::Readyz, None) => not_found(),
+        (AdminRoute::Profiles, _) if !source.is_pprof_enabled() => not_found(),
+        _ if request.method() != route.method() => method_not_allowed(&Method::GET),
+        (AdminRoute::Livez | AdminRoute::Readyz, Some((kind, checks))) => {
+            probe(kind, checks, path == route.path(), &query, source).await
+        }
+        (AdminRoute::Profiles, _) => profiles::answer(&path[route.path().len()..], &query).await,
+        (AdminRoute::Health, _) => health(&query, source).await,
+        (AdminRoute::OpenApi, _) => {
+            respond(StatusCode::OK, "application/json", retcd_gateway::openapi())
+        }
+        (AdminRoute::Vars, _) => {
+            let vars = debug::vars(&source.raft_vars());
+            respond(StatusCode::OK, "application/json; charset=utf-8", vars)
+        }
+        (AdminRoute::Version, _) => {
+            Version::new(source.cluster_version(), source.storage_version()).respond()
+        }
     }
 }
 
 /// Answers `/debug/pprof/` and what is below it. `None` for other paths.
 pub async fn profile<B>(request: &Request<B>) -> Option<Response<Bytes>> {
-    let name = request.uri().path().strip_prefix(profiles::PREFIX)?;
+    let name = request.uri().path().strip_prefix(AdminRoute::Profiles.path())?;
     Some(profiles::answer(name, &Query(request.uri().query().unwrap_or_default())).await)
 }
 

@@ -9,8 +9,6 @@ use retcd_http_server::http_response::{TEXT, error, respond};
 
 use super::query::Query;
 
-pub(super) const PREFIX: &str = "/debug/pprof/";
-
 const INDEX: &str = "<html><head><title>/debug/pprof/</title></head><body>\n\
     <p><a href=\"profile\">profile</a>: CPU for <tt>?seconds=30</tt></p>\n\
     <p><a href=\"cmdline\">cmdline</a>: the command line</p>\n</body></html>\n";

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::grpc::{Body, Metadata};
 use retcd_http_server::memory_budget::MemoryBudget;
+use retcd_routes::Rpc;
 use retcd_telemetry::metrics::Metrics;
-use retcd_telemetry::rpc::Rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::settings::{Client, Settings};

@@ -11,7 +11,7 @@ use retcd_http_server::grpc::{Body, MessageReader, Metadata};
 use retcd_http_server::http_response;
 use retcd_http_server::http2::{Call, Fields, Input, Reading, RequestBody, Response, Service};
 use retcd_http_server::received_message::{OnlyMessage, ReceivedMessage};
-use retcd_telemetry::rpc::{self, Rpc, RpcType};
+use retcd_routes::{Rpc, RpcType, unknown_method};
 
 use super::backend::{Backend, UpgradeSlot};
 use super::grpc_calls;
@@ -75,7 +75,7 @@ impl<B: Backend> Service for ClientService<B> {
             return failed(RpcError::other(Code::Internal, "gRPC calls are POST requests"));
         }
         let path = String::from_utf8_lossy(path);
-        let Some(rpc) = Rpc::from_path(&path) else { return failed(rpc::unknown_method(&path)) };
+        let Some(rpc) = Rpc::from_path(&path) else { return failed(unknown_method(&path)) };
         let mut metadata = match Metadata::new(fields.iter(), client.common_name.clone()) {
             Ok(metadata) => metadata,
             Err(error) => return failed(error),

@@ -10,8 +10,8 @@ use retcd_http_server::grpc::{Body, MessageStream, Metadata};
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_ports::calls::{Call, Requests};
 use retcd_ports::client_port::{Backend, Client, Settings, UpgradeSlot};
+use retcd_routes::Rpc;
 use retcd_telemetry::metrics::Metrics;
-use retcd_telemetry::rpc::Rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Proxy;

@@ -9,7 +9,7 @@ use retcd_api::etcdserverpb::{
     RangeRequest, RequestOp, TxnRequest,
 };
 use retcd_client::{Client, Error};
-use retcd_telemetry::rpc::Rpc;
+use retcd_routes::Rpc;
 
 use super::errors;
 use super::own_writes::OwnWrites;

@@ -8,7 +8,7 @@ use retcd_api::error::RpcError;
 use retcd_api::json::Method;
 use retcd_http_server::grpc::{MessageReader, MessageStream};
 use retcd_ports::calls::{MessageSource, Requests};
-use retcd_telemetry::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// `remote`: the client's address, where it is known.
 pub(super) fn request(rpc: Rpc, remote: Option<SocketAddr>, message: &Bytes) {

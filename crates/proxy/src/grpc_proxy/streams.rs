@@ -7,7 +7,7 @@ use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_client::{Client, EncodedStream, Error};
 use retcd_http_server::grpc::MessageStream;
-use retcd_telemetry::rpc::Rpc;
+use retcd_routes::Rpc;
 
 use super::errors;
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
+use retcd_audit_log::AccessLog;
+use retcd_routes::Rpc;
 use retcd_state_machine::Reader;
 use tokio_util::sync::CancellationToken;
 
@@ -111,6 +113,7 @@ impl Compactor {
         status: Arc<Status>,
         proposer: Arc<Proposer>,
         reader: Reader,
+        access_log: Option<Arc<AccessLog>>,
         stop: CancellationToken,
     ) {
         let mut interval = tokio::time::interval(self.step());
@@ -135,7 +138,12 @@ impl Compactor {
             let is_done = matches!(outcome, Ok(()) | Err(RpcError::Compacted));
             self.finished(revision, is_done);
             match outcome {
-                Ok(()) => tracing::info!(revision, "completed auto compaction"),
+                Ok(()) => {
+                    tracing::info!(revision, "completed auto compaction");
+                    if let Some(log) = &access_log {
+                        log.note_own_change("--auto-compaction-retention", Rpc::Compact, &request);
+                    }
+                }
                 Err(error) => tracing::warn!(revision, %error, "failed auto compaction"),
             }
         }

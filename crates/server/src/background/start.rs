@@ -121,6 +121,7 @@ pub(crate) fn start(
             node.status.clone(),
             node.proposer.clone(),
             reader.clone(),
+            node.local.access_log().cloned(),
             stop.clone(),
         ));
     }

@@ -7,8 +7,8 @@ use retcd_api::error::RpcError;
 use retcd_api::retcdpb::SlowRequest;
 use retcd_audit_log::Subject;
 use retcd_http_server::grpc::Metadata;
+use retcd_routes::{Effect, Rpc};
 use retcd_telemetry::metrics::is_read_only_txn;
-use retcd_telemetry::rpc::{Effect, Rpc};
 
 use super::guard::known_user;
 use super::{Answer, CallContext};

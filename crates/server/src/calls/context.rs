@@ -20,6 +20,6 @@ pub(crate) struct CallContext {
     pub(crate) reads: Arc<Reads>,
     pub(crate) reader: Reader,
     pub(crate) tokens: Tokens,
-    pub(crate) access_log: Option<AccessLog>,
+    pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) load: Arc<Load>,
 }

@@ -12,9 +12,9 @@ use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::stamp::Kind;
 use retcd_http_server::grpc::{Body, Credentials, MessageStream, Metadata, Origin};
+use retcd_routes::{Effect, LimitedMember, Rpc};
 use retcd_state_machine::auth::{Action, Identity};
 use retcd_state_machine::stamps::Author;
-use retcd_telemetry::rpc::{Effect, LimitedMember, Rpc};
 use retcd_tokens::{Signer, Tokens};
 use sha2::{Digest, Sha256};
 
@@ -215,7 +215,7 @@ pub(crate) fn known_user(calls: &CallContext, metadata: &Metadata) -> Option<Str
     user_of_token(calls, &metadata.token()?)
 }
 
-fn user_of_token(calls: &CallContext, token: &str) -> Option<String> {
+pub(crate) fn user_of_token(calls: &CallContext, token: &str) -> Option<String> {
     let found = match &calls.tokens {
         _ if !calls.reader.auth_is_enabled() => None,
         Tokens::None => None,

@@ -8,15 +8,14 @@ use bytes::Bytes;
 use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::WatchCreateRequest;
-use retcd_audit_log::{Line, Subject, prefetch};
+use retcd_audit_log::{Details, KEYS_BYTES_MAX, Line, Subject, prefetch};
 use retcd_http_server::grpc::{Body, MessageStream, Metadata};
-use retcd_telemetry::rpc::Rpc;
+use retcd_routes::{PeerRoute, Rpc};
 
 use super::guard::known_user;
 use super::{Answer, CallContext, HeaderKind};
 
-/// The maximum key bytes per line, before escaping. The limit is lower for failed calls, which unauthenticated clients can cause.
-const KEYS_BYTES_MAX: usize = 32 << 10;
+/// Lower than [`KEYS_BYTES_MAX`], because unauthenticated clients can cause failed calls.
 const FAILED_KEYS_BYTES_MAX: usize = 1 << 10;
 
 /// A call to be logged. If dropped before [`end`](Self::end), it is logged as cancelled, although its write may still be applied.
@@ -57,11 +56,13 @@ impl<'a> LoggedCall<'a> {
         self.is_ended = true;
         let Some(log) = &self.calls.access_log else { return };
         let answer = outcome.ok().flatten();
-        let mut subject = Subject::of(self.rpc, self.request, answer.map(|answer| &*answer.body));
+        let body = answer.map(|answer| &*answer.body);
+        let mut subject = Subject::of(self.rpc, self.request, body);
         if !subject.concerns(&log.settings.prefixes) {
             return;
         }
-        subject.truncate(if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX });
+        let bytes_max = if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX };
+        subject.truncate(bytes_max, &log.settings.prefixes);
         // A new token may have reached this member only during the call.
         let user = self.user.take().or_else(|| known_user(self.calls, self.metadata));
         let origin = self.metadata.origin.as_deref();
@@ -71,8 +72,9 @@ impl<'a> LoggedCall<'a> {
             took,
             user: user.as_bytes(),
             address: origin.map_or("", |origin| &origin.address).as_bytes(),
-            rpc: self.rpc,
+            method: self.rpc.method(),
             subject: &subject,
+            details: Details::of_call(self.rpc, self.request, body).as_bytes(),
             revision: match answer.map(|answer| answer.header) {
                 Some(HeaderKind::Full { revision }) => revision,
                 _ => 0,
@@ -88,6 +90,23 @@ impl Drop for LoggedCall<'_> {
             self.end(Err(&RpcError::ContextCanceled), self.started.elapsed());
         }
     }
+}
+
+/// Logs a request at the peer port.
+pub(crate) fn note_peer_request(
+    calls: &CallContext,
+    route: PeerRoute,
+    (user, address): (&str, &str),
+    details: &Details,
+    error: Option<&RpcError>,
+) {
+    let Some(log) = &calls.access_log else { return };
+    log.queue.push(&Line {
+        user: user.as_bytes(),
+        address: address.as_bytes(),
+        error: error.map(|error| (error.code(), error.message().as_bytes())),
+        ..Line::event(route.name(), details)
+    });
 }
 
 /// Logs the creation of a watcher.

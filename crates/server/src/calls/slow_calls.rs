@@ -13,7 +13,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::compare::TargetUnion;
 use retcd_api::etcdserverpb::request_op::Request as Op;
 use retcd_config::logging;
-use retcd_telemetry::rpc::Rpc;
+use retcd_routes::Rpc;
 
 use super::Answer;
 

@@ -116,7 +116,7 @@ impl MemberFiles {
             file.map_err(|error| io::Error::other(error.to_string()))?.map_err(io::Error::other)?;
         let snapshot = file.with_state(snapshot_of).map_err(io::Error::other)?;
         let snapshot = snapshot.ok_or_else(|| io::Error::other("the database is empty"))?;
-        let id = self.node.channels.new_request_id();
+        let id = retcd_tokens::random_id();
         let mut export = Export { id, file: Arc::new(file), snapshot, used: Instant::now() };
         let opened = self.describe(&mut export, &open)?;
         self.pinned.lock().insert(receiver, export);

@@ -155,8 +155,8 @@ fn float(count: u64) -> f64 {
 mod tests {
     use std::time::Duration;
 
+    use retcd_routes::Rpc;
     use retcd_telemetry::metrics::RequestKind;
-    use retcd_telemetry::rpc::Rpc;
 
     use super::*;
 

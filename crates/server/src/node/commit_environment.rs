@@ -38,6 +38,12 @@ impl ServerEnvironment<Node> {
         let answers = node.channels.mailboxes.iter().map(|_| Vec::new()).collect();
         ServerEnvironment { node, answers }
     }
+
+    fn audit_state(&self) {
+        if let Some(log) = self.node.local.access_log() {
+            log.note_state(&self.node.reader);
+        }
+    }
 }
 
 impl CommitEnvironment for ServerEnvironment<Node> {
@@ -138,6 +144,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
         if let Some(backup) = backup {
             backup.push(entries, reader.revision(), writer::now_ms());
         }
+        self.audit_state();
         let new = entries.iter().zip(results).filter(|(_, result)| !result.is_skipped);
         metrics.entries_applied(new.map(|(entry, result)| (entry, result.outcome.is_ok())), took);
         metrics.timeline.record(Hop::Apply, took, results.iter().map(|result| result.request_id));
@@ -197,6 +204,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
             if is_done { "applied snapshot" } else { "applying snapshot" }
         );
         if is_done {
+            self.audit_state();
             self.node.status.database_installed.notify_waiters();
             self.node.membership.note_publication();
         }

@@ -57,7 +57,7 @@ impl LeaderRequests {
                     url,
                     limit: self.local.peer_timeout(),
                 };
-                match client.redundancy().await {
+                match client.redundancy(self.membership.network().credential(url)).await {
                     Ok(Some(Some(redundancy))) => return Ok(redundancy),
                     Ok(Some(None)) => break,
                     Ok(None) => return Err(Unknown::Unsupported),

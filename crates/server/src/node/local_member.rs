@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use retcd_audit_log::AccessLog;
 use retcd_http_server::memory_budget::MemoryBudget;
 use retcd_peer::Ids;
 use retcd_startup::member_profile::MemberProfile;
@@ -16,6 +17,7 @@ pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
     pub(crate) directories: Directories,
     pub(crate) shadow: Option<Arc<Shadow>>,
+    pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
     /// See [`Config::peer_timeout`](retcd_config::Config::peer_timeout).
@@ -63,6 +65,10 @@ impl LocalMember {
     /// The findings of this member, if it is a shadow.
     pub(crate) fn shadow(&self) -> Option<&Arc<Shadow>> {
         self.settings.shadow.as_ref()
+    }
+
+    pub(crate) fn access_log(&self) -> Option<&Arc<AccessLog>> {
+        self.settings.access_log.as_ref()
     }
 
     pub(crate) fn metrics(&self) -> &Arc<Metrics> {

@@ -12,8 +12,8 @@ use retcd_gateway::{Answers, Message, Requests};
 use retcd_http_server::grpc::{Body, MessageReader, MessageStream, Metadata};
 use retcd_http_server::memory_budget::Use;
 use retcd_ports::client_port::Client;
+use retcd_routes::{Rpc, unknown_method};
 use retcd_telemetry::metrics::Metrics;
-use retcd_telemetry::rpc::{Rpc, unknown_method};
 use retcd_telemetry::traces::Tracer;
 
 use crate::services::Services;

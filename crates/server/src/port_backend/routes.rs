@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use retcd_http_server::grpc::Body;
 use retcd_http_server::http_response;
+use retcd_routes::AdminRoute;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::gateway::InProcessServices;
@@ -40,7 +41,9 @@ where
         return refusal.map(Body::Plain);
     }
     // No CORS headers: scripts of other origins must not read the console.
-    if let Some(page) = retcd_console::answer(&request, &config.console) {
+    if AdminRoute::from_path(request.uri().path()) == Some(AdminRoute::Console)
+        && let Some(page) = retcd_console::answer(&request, &config.console)
+    {
         return page.map(Body::Plain);
     }
     let mut allowed = HeaderMap::new();
@@ -62,7 +65,7 @@ async fn admin_endpoint<B>(
     settings: &Settings,
     services: &Services,
 ) -> Response<Body> {
-    if request.uri().path() == "/metrics" {
+    if request.uri().path() == AdminRoute::Metrics.path() {
         services.node.database.storage().measure().await;
     }
     admin::handle(settings.scope, request, services).await.map(Body::Plain)

@@ -113,7 +113,12 @@ impl Member {
         let metrics = Arc::new(Metrics::new(config.extensive_metrics, &config.feature_gates));
         let tracer = config.tracing.clone();
         let tracer = tracer.map(|settings| Arc::new(Tracer::new(settings, metrics.clone())));
+        let access_log = access_log.map(|log| Arc::new(log.with_first_index(raft.commit_index())));
+        if let Some(log) = &access_log {
+            log.note_state(&reader);
+        }
         let settings = NodeSettings {
+            access_log: access_log.clone(),
             profile: profile.clone(),
             directories: directories.clone(),
             shadow: is_shadow.then(|| {
@@ -227,16 +232,9 @@ impl Member {
             tokens,
             status,
             encryption,
-            access_log,
         ));
         threads.start(committer.clone(), storage_loop).map_err(Error::Thread)?;
-        services
-            .calls
-            .access_log
-            .as_ref()
-            .map(AccessLog::start)
-            .transpose()
-            .map_err(Error::Thread)?;
+        access_log.as_deref().map(AccessLog::start).transpose().map_err(Error::Thread)?;
         Ok(Member {
             config,
             services,

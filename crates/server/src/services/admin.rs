@@ -109,7 +109,7 @@ impl Sources for Services {
         super::limits::sample(self, metrics);
         metrics
             .access_log_dropped_total
-            .copy_from(self.calls.access_log.as_ref().map_or(0, AccessLog::dropped));
+            .copy_from(self.calls.access_log.as_deref().map_or(0, AccessLog::dropped));
         metrics.cluster_version_held.set_bool(self.config.holds_cluster_version);
         if let Some(shadow) = self.node.local.shadow() {
             shadow.sample(&self.reader, metrics);

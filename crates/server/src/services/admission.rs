@@ -4,12 +4,14 @@
 //! so a cluster with authentication enabled requires a join token that root has requested.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::retcdpb as pb;
+use retcd_config::{Security, logging};
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::joining::{Denial, JoinRequest};
 use sha2::{Digest, Sha256};
@@ -58,12 +60,38 @@ pub(super) async fn join_token(
     Ok(Answer::message(HeaderKind::WithoutRevision, &pb::JoinTokenResponse { header: None, token }))
 }
 
+/// Whether authentication is on, or about to be enabled by `--auth-file`.
+pub(super) fn requires_authentication(services: &Services) -> bool {
+    services.reader.auth_is_enabled() || services.config.auth_file.is_some()
+}
+
+/// Whether clients must authenticate, although the peer port accepts any host.
+pub(super) fn has_open_peer_port(services: &Services) -> bool {
+    let config = &services.config;
+    let Security { tls, is_automatic } = &config.peer_security;
+    // `--peer-auto-tls` ignores the flags for client certificates.
+    let is_self_signed = *is_automatic && tls.is_empty();
+    let requires_certificates = config.listen_peer_urls.iter().all(retcd_net::Url::is_tls)
+        && !is_self_signed
+        && tls.requires_client_certificates();
+    requires_authentication(services) && !requires_certificates
+}
+
+/// Warns once: at the start, or when authentication is enabled later.
+pub(crate) async fn warn_about_open_port(services: Arc<Services>) {
+    while !has_open_peer_port(&services) {
+        tokio::time::sleep(services.config.election_timeout).await;
+    }
+    tracing::warn!(
+        listen_peer_urls = %logging::strings(&services.config.listen_peer_urls.to_strings()),
+        "authentication is enabled, but the peer port requires no client certificate, so any host \
+         that reaches it can read and change all data; use peer mTLS: https peer URLs with \
+         --peer-client-cert-auth and --peer-trusted-ca-file"
+    );
+}
+
 pub(super) fn admit(services: &Services, application: &JoinRequest) -> Result<(), Denial> {
-    let peer = &services.config.peer_security.tls;
-    let has_certificate = services.config.listen_peer_urls.iter().all(retcd_net::Url::is_tls)
-        && (peer.client_cert_auth || !peer.trusted_ca_file.as_os_str().is_empty());
-    let has_users = services.reader.auth_is_enabled() || services.config.auth_file.is_some();
-    if has_users && !has_certificate {
+    if has_open_peer_port(services) {
         let token = application.token.as_ref().ok_or(Denial::NeedsToken)?;
         let end = services.join_tokens.0.lock().get(&hash(token)).copied();
         end.filter(|end| *end > services.node.local.now()).ok_or(Denial::InvalidToken)?;

@@ -10,9 +10,9 @@ use prost::Message;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_http_server::grpc::Metadata;
+use retcd_routes::Rpc;
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::{EtcdRelease, Rejection, check};
-use retcd_telemetry::rpc::Rpc;
 use retcd_tokens::{Tokens, random_letters};
 
 use super::Services;
@@ -113,8 +113,9 @@ impl Call<'_> {
     }
 
     async fn user_add(&self, mut request: pb::AuthUserAddRequest) -> Result<Answer, RpcError> {
+        let password = std::mem::take(&mut request.password);
         if !request.options.is_some_and(|options| options.no_password) {
-            request.hashed_password = self.hash(std::mem::take(&mut request.password)).await?;
+            request.hashed_password = self.hash(password).await?;
         }
         self.checked_change(Request::AuthUserAdd, &request, || check_name(&request.name)).await
     }

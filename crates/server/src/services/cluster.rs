@@ -147,7 +147,7 @@ pub(super) async fn promote(services: &Services, id: u64) -> Result<Vec<Member>,
     Ok(services.reader.members())
 }
 
-/// Asks the leader to promote a learner. The client's token is forwarded, and the leader authorizes it.
+/// Asks the leader to promote a learner. An etcd leader authorizes the client's token again.
 async fn forward_promotion(
     services: &Services,
     metadata: &Metadata,
@@ -161,7 +161,8 @@ async fn forward_promotion(
             let limit = deadline.saturating_sub(node.local.now());
             let client =
                 client::Client { dialer: node.membership.network().dialer(), url: &url, limit };
-            match client.promote(id, token.as_deref()).await {
+            let credential = node.membership.network().credential(&url);
+            match client.promote(id, token.as_deref(), credential).await {
                 Ok(members) => return Ok(members),
                 Err(client::Error::Rpc(error)) => return Err(error),
                 Err(error) => tracing::debug!(%error, "could not forward a promotion"),

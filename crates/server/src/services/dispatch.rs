@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::grpc::{Body, Metadata};
 use retcd_ports::calls::{Call, Requests};
+use retcd_routes::Rpc;
 use retcd_telemetry::metrics::{Metrics, timeline};
-use retcd_telemetry::rpc::Rpc;
 
 use super::{
     Services, admission, auth, cluster, cluster_health, election, health, inspection, kv, lease,

@@ -149,7 +149,7 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
         let state = member_states::fetch(
-            services.node.membership.network().dialer(),
+            services.node.membership.network(),
             &member.peer_urls,
             services.config.peer_timeout(),
         )

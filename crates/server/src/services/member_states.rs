@@ -6,8 +6,8 @@ use http::StatusCode;
 use retcd_api::etcdserverpb::Member;
 use retcd_api::retcdpb::{MemberConditions, MemberReport, MemberState, RoundTrip, VoterState};
 use retcd_load::ETCD_MEMBER;
-use retcd_net::{Dialer, Url};
-use retcd_peer::client;
+use retcd_net::Url;
+use retcd_peer::{Network, client};
 use retcd_replica::redundancy::{Progress, Redundancy};
 use tokio::task::JoinSet;
 
@@ -41,10 +41,10 @@ pub(super) async fn of_others(services: &Services, limit: Duration) -> Vec<Membe
     let (node, mut requests) = (&services.node, JoinSet::new());
     for member in services.reader.members().into_iter().filter(|it| it.id != node.local.member_id())
     {
-        let dialer = node.membership.network().dialer().clone();
+        let network = node.membership.network().clone();
         requests.spawn(async move {
             let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
-            let mut state = fetch(&dialer, &member.peer_urls, limit / urls.max(1)).await;
+            let mut state = fetch(&network, &member.peer_urls, limit / urls.max(1)).await;
             if state.member.as_ref().is_some_and(|it| it.id != member.id) {
                 state = failed("another member answers at its peer URL".to_owned());
             }
@@ -56,11 +56,11 @@ pub(super) async fn of_others(services: &Services, limit: Duration) -> Vec<Membe
 }
 
 /// A failure is returned in the `error` field. `limit` is the timeout per URL.
-pub(super) async fn fetch(dialer: &Dialer, urls: &[String], limit: Duration) -> MemberConditions {
+pub(super) async fn fetch(network: &Network, urls: &[String], limit: Duration) -> MemberConditions {
     let mut error = NO_PEER_URL.to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = client::Client { dialer, url: &url, limit };
-        match client.state().await {
+        let client = client::Client { dialer: network.dialer(), url: &url, limit };
+        match client.state(network.credential(&url)).await {
             Ok(state) => return state,
             Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
                 return failed(format!("{ETCD_MEMBER} tells its state only to clients"));

@@ -5,7 +5,7 @@
 //! a [`MessageStream`](retcd_http_server::grpc::MessageStream), which the connection polls. [`dispatch`] maps methods to functions.
 
 pub(crate) mod admin;
-mod admission;
+pub(crate) mod admission;
 mod auth;
 mod cluster;
 mod cluster_health;
@@ -37,7 +37,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
-use retcd_audit_log::AccessLog;
 use retcd_config::Config;
 use retcd_startup::replacement::History;
 use retcd_state_machine::Reader;
@@ -91,7 +90,6 @@ impl Services {
         tokens: Tokens,
         backup: Option<backup::BackupStatus>,
         encryption: Arc<Encryption>,
-        access_log: Option<AccessLog>,
     ) -> Self {
         let headers = Headers::new(node.local.cluster_id(), node.local.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
@@ -108,7 +106,7 @@ impl Services {
             reads: node.reads.clone(),
             reader: reader.clone(),
             tokens,
-            access_log,
+            access_log: node.local.access_log().cloned(),
             load: Arc::new(Load::new()),
         });
         Services {

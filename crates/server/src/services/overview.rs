@@ -7,7 +7,8 @@ use retcd_api::RETCD_VERSION;
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_http_server::grpc::Metadata;
-use retcd_net::{Dialer, Url};
+use retcd_net::Url;
+use retcd_peer::Network;
 use retcd_peer::client::Client;
 
 use super::{Services, cluster, member_states};
@@ -37,11 +38,10 @@ pub(super) async fn overview(
         services.reader.members().into_iter().filter(|it| !request.local && it.id != own_id);
     let mut requests = tokio::task::JoinSet::new();
     for member in listed {
-        let (dialer, request) =
-            (services.node.membership.network().dialer().clone(), forwarded.clone());
+        let (network, request) = (services.node.membership.network().clone(), forwarded.clone());
         let limit = services.config.peer_timeout().min(services.config.election_timeout * 2);
         requests.spawn(async move {
-            let mut overview = fetch(&dialer, &member.peer_urls, &request, limit).await;
+            let mut overview = fetch(&network, &member.peer_urls, &request, limit).await;
             overview.state.get_or_insert_default().member = Some(cluster::to_inspected(member));
             overview
         });
@@ -93,7 +93,7 @@ async fn off_thread<T: Send + 'static>(
 
 /// Another member's overview. A failure is returned in the `error` of its state.
 async fn fetch(
-    dialer: &Dialer,
+    network: &Network,
     urls: &[String],
     request: &OverviewRequest,
     limit: Duration,
@@ -101,12 +101,12 @@ async fn fetch(
     let mut overview = MemberOverview::default();
     let mut error = member_states::NO_PEER_URL.to_owned();
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = Client { dialer, url: &url, limit };
-        match client.overview(request).await {
+        let client = Client { dialer: network.dialer(), url: &url, limit };
+        match client.overview(request, network.credential(&url)).await {
             Ok(Some(overview)) => return overview,
             Ok(None) => {
                 let urls = [url.to_string()];
-                let state = member_states::fetch(dialer, &urls, limit);
+                let state = member_states::fetch(network, &urls, limit);
                 let (state, version) = tokio::join!(state, client.version());
                 if state.status.is_some() {
                     overview.release = retcd_load::OLDER_RETCD.into();

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::{MemberConditions, MemberOverview, OverviewRequest};
+use retcd_audit_log::Details;
 use retcd_http_server::grpc::Credentials;
 use retcd_peer::joining::{Denial, JoinRequest};
-use retcd_peer::{BoxFuture, Follower, LeaseError, Minor, PeerRequests, Versions};
+use retcd_peer::{BoxFuture, Follower, LeaseError, Minor, PeerCaller, PeerRequests, Versions};
 use retcd_replica::VacancyRequest;
 use retcd_replica::redundancy::Redundancy;
+use retcd_routes::PeerRoute;
 use retcd_state_machine::auth::Action;
 use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
@@ -19,6 +21,7 @@ use retcd_state_machine::watch::Topic;
 use super::{Services, admission, cluster, lease, member_states, overview};
 use crate::background::held_version;
 use crate::calls::guard;
+use crate::calls::logged_calls::note_peer_request;
 use crate::node::mailbox::Mailbox;
 
 /// Serves requests of other members with the functions that serve clients.
@@ -46,20 +49,53 @@ impl PeerRequests for PeerService {
         node.channels.mailboxes().iter().flat_map(Mailbox::topics).collect()
     }
 
-    fn promote(&self, id: u64, token: Option<String>) -> BoxFuture<Result<Vec<Member>, RpcError>> {
-        let services = self.services.clone();
+    fn requires_authentication(&self) -> bool {
+        admission::requires_authentication(&self.services)
+    }
+
+    fn is_retcd(&self, member: u64) -> bool {
+        self.services.reader.is_retcd(member)
+    }
+
+    fn audit_database_open(&self, member: u64, address: &str, error: Option<&RpcError>) {
+        let (route, details) = (PeerRoute::DatabaseOpen, Details::default().id("member", member));
+        note_peer_request(&self.services.calls, route, ("", address), &details, error);
+    }
+
+    fn promote(&self, id: u64, caller: PeerCaller) -> BoxFuture<Result<Vec<Member>, RpcError>> {
+        let (services, PeerCaller { token, address, is_member }) = (self.services.clone(), caller);
         Box::pin(async move {
             if !services.node.status.is_leader() {
                 return Err(RpcError::NotLeader);
             }
-            let credentials = token.map_or(Credentials::None, Credentials::Token);
-            guard::authorize_with(&services.calls, &credentials, Action::Administer).await?;
-            cluster::promote(&services, id).await
+            let calls = &services.calls;
+            let credentials = token.clone().map_or(Credentials::None, Credentials::Token);
+            let promotion = async {
+                if !is_member {
+                    guard::authorize_with(calls, &credentials, Action::Administer).await?;
+                }
+                cluster::promote(&services, id).await
+            };
+            let outcome = promotion.await;
+            let user = token.and_then(|it| guard::user_of_token(calls, &it)).unwrap_or_default();
+            let (route, details) =
+                (PeerRoute::ForwardedPromote, Details::default().id("member", id));
+            note_peer_request(calls, route, (&user, &address), &details, outcome.as_ref().err());
+            outcome
         })
     }
 
-    fn admit(&self, application: &JoinRequest) -> Result<(), Denial> {
-        admission::admit(&self.services, application)
+    fn admit(&self, application: &JoinRequest, address: &str) -> Result<(), Denial> {
+        let outcome = admission::admit(&self.services, application);
+        let details = Details::default()
+            .list("names", &[&application.name])
+            .list("peer_urls", &application.peer_urls)
+            .kind(application.kind, false);
+        let denial = outcome.as_ref().err();
+        let error = denial.map(|it| RpcError::other(Code::PermissionDenied, it.to_string()));
+        let calls = &self.services.calls;
+        note_peer_request(calls, PeerRoute::Join, ("", address), &details, error.as_ref());
+        outcome
     }
 
     fn place(&self, request: VacancyRequest) -> Vacancy {

@@ -10,6 +10,7 @@ use prost::Message;
 use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
+use retcd_routes::Rpc;
 use retcd_startup::auth_file;
 use retcd_state_machine::auth::{Identity, ROOT};
 use retcd_telemetry::reminder::Reminder;
@@ -145,7 +146,11 @@ impl Proposer<'_> {
             Err(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | PermissionNotGranted) => {
                 Ok(())
             }
-            outcome => outcome,
+            outcome => outcome.inspect(|()| {
+                if let Some(log) = &self.services.calls.access_log {
+                    log.note_own_change("--auth-file", method_of(request), message);
+                }
+            }),
         }
     }
 
@@ -157,5 +162,21 @@ impl Proposer<'_> {
         let node = &self.services.node;
         let response = node.proposer.propose(request, message, self.caller.as_ref())?.await?;
         decode(response.body.into())
+    }
+}
+
+/// The call that makes the same change.
+fn method_of(request: Request) -> Rpc {
+    match request {
+        Request::AuthEnable => Rpc::AuthEnable,
+        Request::AuthUserAdd => Rpc::UserAdd,
+        Request::AuthUserDelete => Rpc::UserDelete,
+        Request::AuthUserChangePassword => Rpc::UserChangePassword,
+        Request::AuthUserGrantRole => Rpc::UserGrantRole,
+        Request::AuthUserRevokeRole => Rpc::UserRevokeRole,
+        Request::AuthRoleAdd => Rpc::RoleAdd,
+        Request::AuthRoleGrantPermission => Rpc::RoleGrantPermission,
+        Request::AuthRoleRevokePermission => Rpc::RoleRevokePermission,
+        other => unreachable!("a file of users causes no {other:?}"),
     }
 }

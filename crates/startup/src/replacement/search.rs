@@ -193,7 +193,7 @@ impl<'a> Search<'a> {
         let issuer = token.as_deref().and_then(|token| token.split_once('.'));
         let issuer = issuer.and_then(|(id, _)| u64::from_str_radix(id, 16).ok());
         let issuer = others.iter().find(|member| Some(member.id) == issuer);
-        let application = JoinRequest { kind, token };
+        let application = JoinRequest { kind, token, name: own.name, peer_urls: own.peer_urls };
         for url in issuer.map(|member| urls_of(member)).unwrap_or_default().iter().chain([url]) {
             let client =
                 Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };

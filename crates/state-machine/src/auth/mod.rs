@@ -24,9 +24,11 @@
 //! | `empty_ranges` | etcd's verdict on a range without keys |
 //! | `action` | the permission check of a request |
 //! | `requests` | log entries about authentication |
+//! | `diff` | the difference of two states |
 //! | `token` | simple tokens and their users |
 
 mod action;
+mod diff;
 mod empty_ranges;
 mod permission;
 mod requests;

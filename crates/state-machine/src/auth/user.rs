@@ -151,7 +151,7 @@ impl Auth {
     }
 }
 
-fn has_no_password(user: &authpb::User) -> bool {
+pub(super) fn has_no_password(user: &authpb::User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::registry::{Counter, Family, Histogram, Metric, label_text};
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// Names of the status codes, by number.
 const CODES: [&str; 17] = [

@@ -9,7 +9,7 @@ use retcd_api::error::{Code, RpcError};
 
 use super::registry::{Histogram, exponential};
 use super::{Metrics, success_label};
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// The kind of a request in the metrics. As in etcd, a read-only transaction has a kind of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::registry::exponential;
 use super::*;
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// etcd v3.7.4's metrics: name, type, labels, and buckets as start/factor/count or as a list.
 const EXPECTED: &str = "\

@@ -6,7 +6,7 @@ use retcd_api::etcdserverpb as pb;
 use retcd_api::etcdserverpb::request_op::Request;
 
 use crate::metrics::is_read_only_txn;
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 /// An attribute of a span.
 #[derive(Debug, Clone, PartialEq)]

@@ -10,7 +10,7 @@ use super::attributes::Value;
 use super::otlp::Any;
 use super::*;
 use crate::metrics::Hop;
-use crate::rpc::Rpc;
+use retcd_routes::Rpc;
 
 fn tracer(samples_per_million: u32) -> Arc<Tracer> {
     let settings = DistributedTracing {

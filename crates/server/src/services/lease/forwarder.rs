@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt, stream};
+use http::StatusCode;
 use parking_lot::Mutex;
 use retcd_api::etcdserverpb as pb;
 use retcd_net::{Url, descriptors};
@@ -147,12 +148,15 @@ async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let term = node.replica.raft().term();
     for url in node.membership.leader_urls() {
         if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
+            let credential = node.membership.network().credential(&url);
             match client_of(&node.local, &node.membership, &url)
-                .renew_leases(ids, term, leases, &forwarder.connections)
+                .renew_leases(ids, term, leases, credential, &forwarder.connections)
                 .await
             {
                 Ok(Some(ttls)) => return Some(ttls),
                 Ok(None) => forwarder.single_lease_term.store(term, Ordering::Relaxed),
+                // The leader has not connected to this member yet.
+                Err(client::Error::Status { status: StatusCode::UNAUTHORIZED, .. }) => {}
                 Err(error) => {
                     tracing::debug!(%error, "could not renew leases at the leader");
                     continue;

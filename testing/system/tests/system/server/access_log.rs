@@ -4,10 +4,10 @@ use std::path::Path;
 
 use retcd_client::{Delete, Get, Put, Txn};
 use retcd_testkit::fixture::{client_of, enable_auth, etcdctl_of};
-use retcd_testkit::{Cluster, Plan, http, skip};
+use retcd_testkit::{Cluster, Plan, TIMEOUT, http, skip};
 use serde_json::{Value, json};
 
-use crate::fixture::is_ours;
+use crate::fixture::{audit_lines, is_ours};
 
 async fn start(log: &Path, flags: &[&str]) -> Cluster {
     let plan = Plan::new(1).with_args(&[&format!("--access-log={}", log.display())]);
@@ -89,6 +89,28 @@ async fn calls_go_on_when_nothing_can_be_written() {
         http::get(&it.endpoint(0), "/metrics").body.contains("retcd_access_log_dropped_total 2\n")
     };
     cluster.until("dropped lines are counted", is_counted).await;
+}
+
+#[tokio::test]
+async fn the_state_is_listed_again_after_lines_were_lost() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (logs, log) = (dir.path().join("logs"), dir.path().join("logs/access.log"));
+    let mut cluster = start(&log, &[]).await;
+    let has_name =
+        |it: &Cluster| audit_lines(&log).iter().any(|line| line["names"][0] == it.name(0));
+    cluster.until("the lines of the start", async |it| has_name(it)).await;
+    let full = logs.join("full");
+    std::os::unix::fs::symlink("/dev/full", &full).unwrap();
+    std::fs::rename(&full, &log).unwrap();
+    etcdctl_of(&cluster, 0).expect(&["role", "add", "unlogged"]);
+    cluster.process(0).expect("the access log cannot be written", TIMEOUT);
+    std::fs::remove_file(&log).unwrap();
+    let line = r#""object":"role","names":["unlogged"]"#;
+    let is_listed = || std::fs::read_to_string(&log).is_ok_and(|text| text.contains(line));
+    cluster.until("the role is listed", async |_| is_listed()).await;
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 mod access_log;
 mod arbiters;
+mod audit_replay;
 mod auth;
 mod auth_file;
 mod bad_input;
@@ -41,6 +42,7 @@ mod observers;
 mod paused_members;
 mod refusals;
 mod rollback;
+mod routes;
 mod shadows;
 pub(crate) mod slow_disks;
 mod slow_transactions;

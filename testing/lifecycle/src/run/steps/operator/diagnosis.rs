@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 /// Findings that are true of the setup or of a busy machine.
-const TOLERATED: &[&str] = &["slow-disk", "slow-link", "mixed-versions", "version-not-held"];
+const TOLERATED: &[&str] =
+    &["slow-disk", "slow-link", "mixed-versions", "version-not-held", "peer-port-open"];
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Diagnosis {

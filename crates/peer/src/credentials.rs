@@ -1,0 +1,125 @@
+//! Peer credentials: how a member proves its membership at retcd's own routes.
+//!
+//! IDs are public, and a peer certificate may be missing or come from the clients' CA. So a member
+//! is whoever receives requests at a member's peer URL:
+//!
+//! ```text
+//!   A ── GET /raft/stream/…, with a random credential for B ──► B's peer URL, from the member list
+//!   A ◄── POST /retcd/…, with that credential ───────────────── B
+//! ```
+//!
+//! A restart of either member reopens the streams, so nothing is stored. A credential is valid only
+//! at its issuer, and ends with the removal of its holder.
+//! See `docs/internals/decisions/030-routes-and-peer-credentials.md`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use parking_lot::Mutex;
+use retcd_http_server::http_response::error;
+use retcd_net::Url;
+use retcd_routes::{PeerRoute, Permission};
+use sha2::{Digest, Sha256};
+
+use crate::shared::{Peer, Shared};
+
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-retcd-credential");
+/// The header's value in the response to a stream request.
+pub(crate) const SUPPORTED: HeaderValue = HeaderValue::from_static("supported");
+
+/// The value that proves this member's membership at one peer.
+#[derive(Clone)]
+pub struct Credential(HeaderValue);
+
+impl Credential {
+    /// Sent in place of a credential that has not arrived yet.
+    pub(crate) const PENDING: Self = Credential(HeaderValue::from_static("pending"));
+
+    pub(crate) fn header(self) -> (HeaderName, HeaderValue) {
+        (HEADER, self.0)
+    }
+}
+
+/// The credentials that this member and one peer have exchanged.
+pub(crate) struct Exchange {
+    pub(crate) issued: HeaderValue,
+    received: Mutex<Option<(HeaderValue, Instant)>>,
+    /// Taken from the response at the peer's URL, because anyone can send a request in its name.
+    pub(crate) is_supported: AtomicBool,
+}
+
+impl Exchange {
+    pub(crate) fn new() -> Self {
+        let issued = HeaderValue::try_from(retcd_tokens::random_letters());
+        Exchange {
+            issued: issued.expect("letters are valid"),
+            received: Mutex::default(),
+            is_supported: AtomicBool::new(true),
+        }
+    }
+}
+
+/// Stores the credential in a peer's stream request. etcd and older releases send none.
+pub(crate) fn receive(peer: &Peer, request: &HeaderMap) {
+    *peer.credentials.received.lock() = request.get(HEADER).cloned().zip(Some(Instant::now()));
+}
+
+/// The credential for a request to `url`.
+pub(crate) fn for_url(shared: &Shared, url: &Url) -> Credential {
+    let peers = shared.peers.read();
+    let issuers = peers.members.values().filter(|peer| peer.urls.contains(url));
+    let received = issuers.filter_map(|peer| peer.credentials.received.lock().clone());
+    // A replaced member and its successor have the same URL.
+    let latest = received.max_by_key(|(_, time)| *time);
+    latest.map_or(Credential::PENDING, |(value, _)| Credential(value))
+}
+
+pub(crate) fn is_from_member(shared: &Shared, request: &HeaderMap) -> bool {
+    request.get(HEADER).is_some_and(|credential| is_valid(shared, credential.as_bytes()))
+}
+
+fn is_valid(shared: &Shared, credential: &[u8]) -> bool {
+    // The time to compare digests reveals nothing about a credential.
+    let digest = Sha256::digest(credential);
+    let peers = shared.peers.read();
+    peers.members.values().any(|peer| Sha256::digest(&peer.credentials.issued) == digest)
+}
+
+/// Refuses a request if its route is for members, and the caller is not one.
+///
+/// `echoed` is the credential in a database offer, which older releases return unchanged.
+pub(crate) fn refuse(
+    shared: &Shared,
+    route: PeerRoute,
+    request: &HeaderMap,
+    echoed: &[u8],
+) -> Option<Response<Bytes>> {
+    let permission = route.policy().permission;
+    let requests = &shared.callbacks().requests;
+    if !matches!(permission, Permission::Member | Permission::MemberUnlessUpgrading)
+        || !requests.requires_authentication()
+    {
+        return None;
+    }
+    let is_older_release = |peer: &Peer| {
+        permission == Permission::MemberUnlessUpgrading
+            && peer.status.streams() > 0
+            && !peer.credentials.is_supported.load(Ordering::Relaxed)
+            && requests.is_retcd(peer.id)
+    };
+    let members: Vec<_> = shared.peers.read().members.values().cloned().collect();
+    if is_from_member(shared, request)
+        || is_valid(shared, echoed)
+        || members.iter().any(|peer| is_older_release(peer))
+    {
+        return None;
+    }
+    // After a 404, older releases fall back to the requests that etcd serves.
+    let status =
+        if request.contains_key(HEADER) { StatusCode::UNAUTHORIZED } else { StatusCode::NOT_FOUND };
+    let text = "authentication is enabled, so this route serves only members that this member \
+                reaches at their peer URLs";
+    Some(error(status, text))
+}
