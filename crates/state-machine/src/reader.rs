@@ -8,6 +8,7 @@ mod limits;
 mod locks;
 mod search;
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{MutexGuard, RwLockReadGuard};
+use retcd_api::authpb;
 use retcd_api::etcdserverpb as pb;
 use retcd_api::raftpb::ConfChange;
 use retcd_mutants::{Mutant, is_on};
@@ -702,6 +704,16 @@ impl Reader {
     /// The identity under which the member itself changes data.
     pub fn own_identity(&self) -> Option<Identity> {
         self.metadata().auth.own_identity()
+    }
+
+    /// A copy of all users, with their password hashes.
+    pub fn users(&self) -> BTreeMap<String, authpb::User> {
+        self.metadata().auth.users()
+    }
+
+    /// A copy of all roles.
+    pub fn roles(&self) -> BTreeMap<String, authpb::Role> {
+        self.metadata().auth.roles()
     }
 
     /// Whether a user exists that was created without a password, and therefore cannot get one.

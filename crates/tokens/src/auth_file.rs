@@ -1,12 +1,15 @@
 //! The file of `etcdctl auth apply` and `etcd --auth-file`: users and roles as they should be. All of it is checked, and all passwords
 //! are read, before the first change.
 
+mod plan;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use retcd_api::authpb::{Permission, permission};
 use serde::Deserialize;
 
+pub use self::plan::{GrantRule, Step, describe};
 use crate::password_hasher::PASSWORD_BYTES_MAX;
 
 const ROOT: &str = "root";

@@ -6,6 +6,8 @@
 //! Several members may do this at once. Each step can be repeated, and moves the state towards the file. The proposals have no user, so
 //! those that are applied after authentication was enabled are rejected: a slow member cannot undo what an administrator does later.
 
+mod comparison;
+
 use prost::Message;
 use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::error::RpcError;
@@ -14,18 +16,22 @@ use retcd_routes::Rpc;
 use retcd_startup::auth_file;
 use retcd_state_machine::auth::{Identity, ROOT};
 use retcd_telemetry::reminder::Reminder;
-use retcd_tokens::auth_file::{AuthFile, Role, User};
+use retcd_tokens::auth_file::{AuthFile, GrantRule, Role, Step, User};
 
 use super::{Services, auth};
 use crate::calls::decode;
 use crate::node::Request;
 
 /// Enables authentication again if it was disabled through a member without the flag. Runs until it is dropped.
+/// Also reports once how the stored users differ from the file.
 pub(crate) async fn keep_enabled(services: &Services) {
-    while services.config.auth_file.is_some() {
-        tokio::time::sleep(services.config.election_timeout).await;
-        enable(services).await;
-    }
+    let Some(path) = &services.config.auth_file else { return };
+    tokio::join!(comparison::report(services, path), async {
+        loop {
+            tokio::time::sleep(services.config.election_timeout).await;
+            enable(services).await;
+        }
+    });
 }
 
 /// Returns when authentication is on, or at once if it is not required.
@@ -75,18 +81,42 @@ impl Proposer<'_> {
         self.change(Request::AuthRoleAdd, &pb::AuthRoleAddRequest { name: name() }).await?;
         let held: pb::AuthRoleGetResponse =
             self.propose(Request::AuthRoleGet, &pb::AuthRoleGetRequest { role: name() }).await?;
-        for wanted in role.permissions.iter().filter(|wanted| !held.perm.contains(wanted)) {
-            let grant =
-                pb::AuthRoleGrantPermissionRequest { name: name(), perm: Some(wanted.clone()) };
-            self.change(Request::AuthRoleGrantPermission, &grant).await?;
-        }
-        for Permission { key, range_end, .. } in held.perm {
-            if !role.permissions.iter().any(|it| it.key == key && it.range_end == range_end) {
-                let revoke = pb::AuthRoleRevokePermissionRequest { role: name(), key, range_end };
-                self.change(Request::AuthRoleRevokePermission, &revoke).await?;
+        let rule = GrantRule::at_level(self.services.reader.rules_level());
+        for step in role.steps(&held.perm, rule) {
+            match step {
+                Step::Grant(wanted) => self.grant(role, &wanted).await?,
+                Step::Replace(wanted) => {
+                    self.revoke(role, &wanted).await?;
+                    // Another member may enable authentication now, so root grants it again.
+                    loop {
+                        match self.as_root().grant(role, &wanted).await {
+                            Err(RpcError::AuthOldRevision) => {}
+                            granted => break granted?,
+                        }
+                    }
+                }
+                Step::Revoke(held) => self.revoke(role, &held).await?,
             }
         }
         Ok(())
+    }
+
+    async fn grant(&self, role: &Role, permission: &Permission) -> Result<(), RpcError> {
+        let (name, perm) = (role.name.clone(), Some(permission.clone()));
+        let grant = pb::AuthRoleGrantPermissionRequest { name, perm };
+        self.change(Request::AuthRoleGrantPermission, &grant).await
+    }
+
+    async fn revoke(&self, role: &Role, permission: &Permission) -> Result<(), RpcError> {
+        let Permission { key, range_end, .. } = permission.clone();
+        let revoke =
+            pb::AuthRoleRevokePermissionRequest { role: role.name.clone(), key, range_end };
+        self.change(Request::AuthRoleRevokePermission, &revoke).await
+    }
+
+    fn as_root(&self) -> Self {
+        let root = Identity { user: ROOT.into(), revision: self.services.reader.auth_revision() };
+        Proposer { services: self.services, caller: Some(root) }
     }
 
     async fn set_user(&self, user: &User) -> Result<(), RpcError> {
@@ -99,9 +129,7 @@ impl Proposer<'_> {
             // Such a user ignores a new password. Another member may enable authentication right after the deletion, so root adds it again.
             self.change(Request::AuthUserDelete, &pb::AuthUserDeleteRequest { name: name() })
                 .await?;
-            let root =
-                Identity { user: ROOT.into(), revision: self.services.reader.auth_revision() };
-            Proposer { services: self.services, caller: Some(root) }.add_user(user, hash).await?;
+            self.as_root().add_user(user, hash).await?;
         } else {
             self.add_user(user, hash.clone()).await?;
             if let Some(hashed_password) = hash {

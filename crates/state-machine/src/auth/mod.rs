@@ -30,6 +30,8 @@
 mod action;
 mod diff;
 mod empty_ranges;
+#[cfg(test)]
+mod file_tests;
 mod permission;
 mod requests;
 mod role;
@@ -95,6 +97,14 @@ impl Auth {
 
     pub(crate) fn revision(&self) -> u64 {
         self.revision
+    }
+
+    pub(crate) fn users(&self) -> BTreeMap<String, authpb::User> {
+        self.users.iter().map(|(name, user)| (name.to_string(), user.stored.clone())).collect()
+    }
+
+    pub(crate) fn roles(&self) -> BTreeMap<String, authpb::Role> {
+        self.roles.iter().map(|(name, role)| (name.to_string(), role.as_ref().clone())).collect()
     }
 
     pub(crate) fn stored_bytes(&self) -> u64 {

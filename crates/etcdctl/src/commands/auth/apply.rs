@@ -7,18 +7,18 @@ use std::path::Path;
 use retcd_api::authpb::{Permission, UserAddOptions};
 use retcd_api::etcdserverpb as pb;
 use retcd_client::{Client, Error, RpcError};
-use retcd_command_line::{Action, Command, Failure, Invocation};
-use retcd_tokens::auth_file::{AuthFile, Role, User};
+use retcd_command_line::{Action, Command, Exit, Failure, Invocation};
+use retcd_tokens::auth_file::{AuthFile, GrantRule, Role, Step, User, describe};
 
 use super::{ROOT, enable_with_role};
-use crate::failure;
 use crate::print::write_out;
 use crate::session::Session;
+use crate::{connector, failure};
 
 pub(super) const COMMAND: Command = Command {
     operands: "<file>",
     short: "Applies users and roles from a file",
-    long: r#"Brings users and roles in line with a JSON file, and prints each change.
+    long: r#"Brings users and roles in line with a JSON file, and prints each change. Fails if the result differs.
 
   {"enabled": true,
    "roles": [{"name": "app", "permissions": [
@@ -49,16 +49,32 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if let Some((user, role)) = plan.missing_role(&roles) {
         return Err(Failure::bad_args(format!("user {user:?}: there is no role {role:?}")));
     }
-    let mut applier = Applier { client, report: String::new() };
+    let connector = session.connector();
+    let logins = connector::build(&connector.config, connector.tls.as_ref());
+    let mut logins = logins.map_err(|error| failure::request(&error))?;
+    if session.is_timeout_given() {
+        logins = logins.with_timeout(session.command_timeout());
+    }
+    let mut applier = Applier { client, logins, report: String::new(), differences: Vec::new() };
     let applied = session.block_on(applier.apply(&plan, &roles));
     write_out(applier.report.as_bytes())?;
-    applied.map_err(|error| failure::request(&error))
+    applied.map_err(|error| failure::request(&error))?;
+    if applier.differences.is_empty() {
+        return Ok(());
+    }
+    let differences = applier.differences.join("; ");
+    Err(Failure::new(Exit::Error, format!("the result differs from the file: {differences}")))
 }
 
 struct Applier {
     client: Client,
+    /// Tests passwords without the caller's own, which may have changed.
+    logins: Client,
     /// A line for each change so far.
     report: String,
+    /// What was read back and is not as in the file. Each part is read right after its changes,
+    /// because later ones may end the caller's permission to read it.
+    differences: Vec<String>,
 }
 
 impl Applier {
@@ -72,8 +88,14 @@ impl Applier {
                 self.client.role_add(pb::AuthRoleAddRequest { name: name.to_owned() }).await;
             self.note(added, &format!("Role {name} created"))?;
         }
+        // etcd lacks this call. The steps for level 0 are correct at every level.
+        let level = self.client.inspection().rules().await.map_or(0, |rules| rules.level);
         for role in &plan.roles {
-            self.set_permissions(role).await?;
+            self.set_permissions(role, GrantRule::at_level(level)).await?;
+        }
+        for role in &plan.roles {
+            let stored = self.permissions(role).await?;
+            self.differences.extend(role.differences(&stored));
         }
         let users = self.client.user_list(pb::AuthUserListRequest {}).await?.users;
         for user in &plan.users {
@@ -82,10 +104,12 @@ impl Applier {
                 self.note(added, &format!("User {} created", user.name))?;
             }
             self.set_roles(user).await?;
+            self.verify_roles(user).await?;
         }
         if is_enabled && plan.is_enabled == Some(false) {
             let disabled = self.client.auth_disable(pb::AuthDisableRequest {}).await;
             self.note(disabled, "Authentication Disabled")?;
+            self.verify_status(false).await?;
             is_enabled = false;
         }
         for user in plan.users.iter().filter(|user| users.contains(&user.name)) {
@@ -94,35 +118,54 @@ impl Applier {
         if !is_enabled && plan.is_enabled == Some(true) {
             let enabled = enable_with_role(&self.client).await;
             self.note(enabled, "Authentication Enabled")?;
+            is_enabled = self.verify_status(true).await?;
+        }
+        if is_enabled {
+            for user in &plan.users {
+                self.verify_password(user).await?;
+            }
         }
         Ok(())
     }
 
-    /// Grants before it revokes: clients keep the access that they have before and after.
-    async fn set_permissions(&mut self, role: &Role) -> Result<(), Error> {
+    async fn permissions(&self, role: &Role) -> Result<Vec<Permission>, Error> {
+        Ok(self.client.role_get(pb::AuthRoleGetRequest { role: role.name.clone() }).await?.perm)
+    }
+
+    async fn set_permissions(&mut self, role: &Role, rule: GrantRule) -> Result<(), Error> {
         let name = &role.name;
-        let present =
-            self.client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?.perm;
-        for wanted in role.permissions.iter().filter(|wanted| !present.contains(wanted)) {
-            let request = pb::AuthRoleGrantPermissionRequest {
-                name: name.clone(),
-                perm: Some(wanted.clone()),
-            };
-            let granted = self.client.role_grant_permission(request).await;
-            self.note(granted, &format!("Role {name} gets {}", describe(wanted)))?;
-        }
-        for held in &present {
-            let is_same_range =
-                |wanted: &Permission| wanted.key == held.key && wanted.range_end == held.range_end;
-            if !role.permissions.iter().any(is_same_range) {
-                let (key, range_end) = (held.key.clone(), held.range_end.clone());
-                let request =
-                    pb::AuthRoleRevokePermissionRequest { role: name.clone(), key, range_end };
-                let revoked = self.client.role_revoke_permission(request).await;
-                self.note(revoked, &format!("Role {name} loses {}", describe(held)))?;
+        for step in role.steps(&self.permissions(role).await?, rule) {
+            match step {
+                Step::Grant(wanted) => self.grant(name, wanted).await?,
+                Step::Replace(wanted) => {
+                    match self.revoke(name, &wanted).await {
+                        Err(Error::Rpc(RpcError::PermissionNotGranted)) => {}
+                        revoked => revoked?,
+                    }
+                    let loss = format!("Role {name} may lack {}\n", describe(&wanted));
+                    self.grant(name, wanted).await.inspect_err(|_| self.report.push_str(&loss))?;
+                }
+                Step::Revoke(held) => {
+                    let revoked = self.revoke(name, &held).await;
+                    self.note(revoked, &format!("Role {name} loses {}", describe(&held)))?;
+                }
             }
         }
         Ok(())
+    }
+
+    async fn grant(&mut self, role: &str, permission: Permission) -> Result<(), Error> {
+        let line = format!("Role {role} gets {}", describe(&permission));
+        let request =
+            pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(permission) };
+        let granted = self.client.role_grant_permission(request).await;
+        self.note(granted, &line)
+    }
+
+    async fn revoke(&self, role: &str, permission: &Permission) -> Result<(), Error> {
+        let Permission { key, range_end, .. } = permission.clone();
+        let request = pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
+        self.client.role_revoke_permission(request).await.map(drop)
     }
 
     async fn add_user(&self, user: &User) -> Result<(), Error> {
@@ -160,7 +203,8 @@ impl Applier {
         let line = format!("Password of user {name} updated");
         if !is_enabled {
             let created = self.create_again(user).await;
-            return self.note(created, &line);
+            self.note(created, &line)?;
+            return self.verify_roles(user).await;
         }
         let login = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         match self.client.authenticate(login).await {
@@ -191,6 +235,43 @@ impl Applier {
         Ok(())
     }
 
+    async fn verify_roles(&mut self, user: &User) -> Result<(), Error> {
+        let stored =
+            self.client.user_get(pb::AuthUserGetRequest { name: user.name.clone() }).await?;
+        self.differences.extend(user.differences(&stored.roles));
+        Ok(())
+    }
+
+    /// Only a login can test a password, so authentication must be on.
+    async fn verify_password(&mut self, user: &User) -> Result<(), Error> {
+        let Some(password) = user.password.clone() else { return Ok(()) };
+        let login = pb::AuthenticateRequest { name: user.name.clone(), password };
+        match self.logins.authenticate(login).await {
+            Err(Error::Rpc(RpcError::AuthFailed | RpcError::NoPasswordUser)) => {
+                self.differences.push(format!("user {:?} has another password", user.name));
+                Ok(())
+            }
+            answer => answer.map(drop),
+        }
+    }
+
+    /// Returns whether authentication is on.
+    async fn verify_status(&mut self, should_be_enabled: bool) -> Result<bool, Error> {
+        use RpcError::{AuthFailed, NoPasswordUser, PermissionDenied, UserEmpty, UserNotFound};
+        let is_enabled = match self.client.auth_status(pb::AuthStatusRequest {}).await {
+            // Some releases answer only administrators once it is on.
+            Err(Error::Rpc(
+                AuthFailed | NoPasswordUser | PermissionDenied | UserEmpty | UserNotFound,
+            )) => true,
+            status => status?.enabled,
+        };
+        if is_enabled != should_be_enabled {
+            let state = if is_enabled { "on" } else { "off" };
+            self.differences.push(format!("authentication is {state}"));
+        }
+        Ok(is_enabled)
+    }
+
     /// Reports a change. That another run has made it meanwhile is no error.
     fn note<T>(&mut self, outcome: Result<T, Error>, line: &str) -> Result<(), Error> {
         use RpcError::{PermissionNotGranted, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist};
@@ -202,15 +283,5 @@ impl Applier {
             Err(error) => return Err(error),
         }
         Ok(())
-    }
-}
-
-fn describe(permission: &Permission) -> String {
-    let kind = permission.perm_type().as_str_name().to_lowercase();
-    let (key, end) = (permission.key.escape_ascii(), permission.range_end.escape_ascii());
-    if permission.range_end.is_empty() {
-        format!("{kind} on {key}")
-    } else {
-        format!("{kind} on [{key}, {end})")
     }
 }

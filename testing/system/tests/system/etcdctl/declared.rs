@@ -94,6 +94,14 @@ fn a_password_that_is_reported_works() {
 }
 
 #[test]
+fn a_result_that_differs_from_the_file_is_an_error() {
+    let setting = Setting::new();
+    let content = r#"{"roles": [{"name": "root", "permissions": [{"type": "read", "key": "a"}]}]}"#;
+    let error = refusal(&setting.tool(), &["auth", "apply", &setting.write("users.json", content)]);
+    assert!(error.contains("the result differs from the file: role \"root\""), "{error}");
+}
+
+#[test]
 fn a_wrong_file_changes_nothing() {
     let setting = Setting::new();
     let tool = setting.tool();

@@ -38,7 +38,7 @@ fn expect_users_of_the_file(anonymous: &Tool) {
 
 #[test]
 fn a_member_has_its_users_from_the_first_call_on_and_keeps_later_changes() {
-    let (_dir, flag) = auth_file(USERS);
+    let (dir, flag) = auth_file(USERS);
     let mut member = Member::start(&binary("etcd"), &[&flag, "--log-level=debug"]);
     let anonymous = Tool::new(&binary("etcdctl"), &member.endpoint());
     expect_users_of_the_file(&anonymous);
@@ -48,7 +48,13 @@ fn a_member_has_its_users_from_the_first_call_on_and_keeps_later_changes() {
     assert!(files_with(&member.data_dir(), &["web-secret"]).is_empty());
 
     root.expect(&["user", "delete", "web"]);
+    root.expect(&["role", "grant-permission", "app", "read", "other"]);
+    std::fs::write(dir.path().join("root"), "new-secret").unwrap();
     member.crash_and_restart();
+    member.process().expect("has another password", TIMEOUT);
+    let log = member.process().lines_after(0).concat();
+    assert!(log.contains("is missing") && log.contains("has read on other"), "{log}");
+    assert!(!log.contains("-secret"), "{log}");
     assert_eq!(root.expect(&["user", "list"]), "root\n");
 }
 
