@@ -28,6 +28,9 @@ const NAMES_MAX: usize = 10_000;
 const NAMES_SLICE: usize = 32;
 /// The names or values of one answer take about this much, if it is more than one.
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
+/// Only longer names count towards the size of a usage answer, so that a few huge names cannot
+/// displace all others.
+const SHORT_NAME_BYTES: usize = 128;
 
 /// # Inspection
 impl Reader {
@@ -257,8 +260,8 @@ impl<'a> Names<'a> {
 
 fn find(text: &[u8], pattern: &[u8]) -> Option<usize> {
     match pattern {
-        [byte] => text.iter().position(|other| other == byte),
-        _ => text.windows(pattern.len()).position(|window| window == pattern),
+        [byte] => memchr::memchr(*byte, text),
+        _ => memchr::memmem::find(text, pattern),
     }
 }
 
@@ -432,7 +435,7 @@ struct Top {
     limit: usize,
     measure: fn(&Usage) -> i64,
     names: Vec<NameUsage>,
-    /// Of the names.
+    /// Of the long names that were added since the last [`Top::shorten`].
     bytes: usize,
     /// Names with no more than this are not among the highest.
     floor: i64,
@@ -448,10 +451,10 @@ impl Top {
             return;
         }
         self.names.push(NameUsage { name: name.to_vec().into(), usage: Some(*usage) });
-        self.bytes += name.len();
-        if self.names.len() >= 2 * self.limit || self.bytes >= 2 * ANSWER_BYTES {
+        self.bytes += if name.len() > SHORT_NAME_BYTES { name.len() } else { 0 };
+        if self.names.len() >= 2 * self.limit || self.bytes >= ANSWER_BYTES {
             self.shorten();
-            self.floor = self.names.last().map_or(0, |last| self.measured(last));
+            self.floor = self.names.get(self.limit - 1).map_or(0, |last| self.measured(last));
         }
     }
 
@@ -463,15 +466,16 @@ impl Top {
     fn shorten(&mut self) {
         let mut names = std::mem::take(&mut self.names);
         names.sort_by_key(|name| std::cmp::Reverse(self.measured(name)));
-        self.bytes = 0;
-        for name in names.into_iter().take(self.limit) {
-            self.bytes += name.name.len();
-            if !self.names.is_empty() && self.bytes > ANSWER_BYTES {
-                self.bytes -= name.name.len();
-                break;
+        let mut long_bytes = 0;
+        names.retain(|NameUsage { name, .. }| {
+            if name.len() <= SHORT_NAME_BYTES {
+                return true;
             }
-            self.names.push(name);
-        }
+            long_bytes += name.len();
+            long_bytes <= ANSWER_BYTES.max(name.len())
+        });
+        names.truncate(self.limit);
+        (self.names, self.bytes) = (names, 0);
     }
 
     fn finish(mut self) -> Vec<NameUsage> {
