@@ -1,6 +1,5 @@
 //! How a command fails: the text on stderr and the exit code.
 
-use std::io::Write;
 use std::process::ExitCode;
 
 /// The exit codes of etcd's tools.
@@ -121,8 +120,7 @@ impl Failure {
         let parts = [self.log_line, message, self.usage];
         let text: String =
             parts.into_iter().flatten().flat_map(|part| [part, "\n".to_owned()]).collect();
-        // There is nobody to tell if this fails.
-        let _ = std::io::stderr().write_all(text.as_bytes());
+        crate::write_err(text.as_bytes());
         ExitCode::from(self.exit.code())
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::suggest::{closest, did_you_mean};
 use retcd_go_format::number::{parse_bool, parse_int, parse_uint};
+use retcd_go_format::stray;
 use retcd_go_format::{duration, quote::quote};
 
 /// What a flag holds.
@@ -151,9 +152,11 @@ pub(crate) fn parse_with<'a>(
 ) -> Result<Parsed, String> {
     let mut flags = Flags::defaults(declared);
     let (mut plain, mut dash) = (Vec::new(), None);
-    let mut rest = args.into_iter();
+    let args: Vec<_> = args.into_iter().collect();
+    let mut rest = args.iter().copied();
     while let Some(arg) = rest.next() {
         let text = String::from_utf8_lossy(arg);
+        let before = &args[..args.len() - rest.len() - 1];
         if takes_other_flags && text != "--" && !flags.declares(&text) {
             plain.push(arg.clone());
         } else if let Some(long) = text.strip_prefix("--") {
@@ -161,10 +164,10 @@ pub(crate) fn parse_with<'a>(
                 dash = Some(plain.len());
                 plain.extend(rest.by_ref().cloned());
             } else {
-                flags.read_long(long, &mut rest)?;
+                flags.read_long(long, before, &mut rest)?;
             }
         } else if text.len() > 1 && text.starts_with('-') {
-            flags.read_short(&text[1..], &mut rest)?;
+            flags.read_short(&text[1..], before, &mut rest)?;
         } else {
             plain.push(arg.clone());
         }
@@ -186,17 +189,19 @@ impl Flags {
     fn read_long<'a>(
         &mut self,
         text: &str,
+        before: &[&Vec<u8>],
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), String> {
+        let shown = || stray::shown(before, &format!("--{text}"));
         if text.starts_with(['-', '=']) {
-            return Err(format!("bad flag syntax: --{text}"));
+            return Err(format!("bad flag syntax: {}", shown()));
         }
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (text, None),
         };
         let Some(flag) = self.find(|flag| flag.name == name) else {
-            return Err(self.unknown(name));
+            return Err(self.unknown(name, &shown()));
         };
         let value = match value {
             Some(value) => value,
@@ -212,12 +217,15 @@ impl Flags {
     fn read_short<'a>(
         &mut self,
         cluster: &str,
+        before: &[&Vec<u8>],
         rest: &mut impl Iterator<Item = &'a Vec<u8>>,
     ) -> Result<(), String> {
         let mut letters = cluster.chars();
         while let Some(letter) = letters.next() {
             let Some(flag) = self.find(|flag| flag.short == Some(letter)) else {
-                return Err(format!("unknown shorthand flag: '{letter}' in -{cluster}"));
+                let shown = stray::shown(before, &format!("-{cluster}"));
+                let letter = if shown == stray::HIDDEN { '?' } else { letter };
+                return Err(format!("unknown shorthand flag: '{letter}' in {shown}"));
             };
             let glued = letters.as_str();
             if let Some(value) = glued.strip_prefix('=') {
@@ -250,10 +258,11 @@ impl Flags {
     }
 
     /// The error for a flag that is not declared, with similar ones.
-    fn unknown(&self, name: &str) -> String {
+    fn unknown(&self, name: &str, shown: &str) -> String {
         let known = self.entries.iter().map(|entry| entry.flag.name);
         let close: Vec<String> = closest(name, known).map(|name| format!("--{name}")).collect();
-        format!("unknown flag: --{name}{}", did_you_mean(&close))
+        let shown = shown.split('=').next().unwrap_or_default();
+        format!("unknown flag: {shown}{}", did_you_mean(&close))
     }
 
     fn find(&self, is_wanted: impl Fn(&Flag) -> bool) -> Option<&'static Flag> {
@@ -266,6 +275,9 @@ impl Flags {
     /// The value is not of the flag's kind; in pflag's words.
     pub fn set(&mut self, flag: &'static Flag, value: &str) -> Result<(), String> {
         let checked = flag.check(value).map_err(|error| {
+            let value = stray::shown_value(value);
+            // The reason repeats the value.
+            let error = flag.check(&value).err().unwrap_or(error);
             let short = flag.short.map_or(String::new(), |short| format!("-{short}, "));
             format!(
                 "invalid argument {} for \"{short}--{}\" flag: {error}",

@@ -28,7 +28,11 @@ pub mod table;
 pub mod units;
 pub mod window;
 
-use std::io::{ErrorKind, Write};
+use std::borrow::Cow;
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::sync::LazyLock;
+
+use retcd_go_format::bidi;
 
 pub use command::{Action, Command, EXTRA, Invocation};
 pub use complete::answer;
@@ -38,13 +42,41 @@ pub use help::{WIDTH, about, default, flag_usages, kind, synopsis, text};
 pub use resolve::resolve;
 pub use run::run;
 
+/// Whether stdout is a terminal.
+pub fn is_terminal() -> bool {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+    *IS_TERMINAL
+}
+
+/// Output as stdout gets it: with bidirectional controls escaped on a terminal, otherwise exact.
+pub fn for_stdout(bytes: &[u8]) -> Cow<'_, [u8]> {
+    if is_terminal() { bidi::escape_bytes(bytes) } else { bytes.into() }
+}
+
+/// As [`for_stdout`], for text whose width is measured before it is written.
+pub fn text_for_stdout(text: &str) -> Cow<'_, str> {
+    if is_terminal() { bidi::escape(text) } else { text.into() }
+}
+
+/// Writes to stderr in one piece, with bidirectional controls escaped on a terminal.
+pub fn write_err(bytes: &[u8]) {
+    let mut stderr = std::io::stderr();
+    let is_escaped = !bytes.is_ascii() && stderr.is_terminal();
+    let bytes = if is_escaped { bidi::escape_bytes(bytes) } else { bytes.into() };
+    // An error on stderr cannot be reported.
+    let _ = stderr.write_all(&bytes);
+}
+
 /// Writes to stdout.
 ///
 /// # Errors
 /// See [`write_failure`].
 pub fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
-    stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| write_failure(&error))
+    stdout
+        .write_all(&for_stdout(bytes))
+        .and_then(|()| stdout.flush())
+        .map_err(|error| write_failure(&error))
 }
 
 /// The failure of a write to stdout. A closed pipe is not reported: its reader may have read enough, as `head` does.

@@ -1,5 +1,7 @@
 //! Finds the command that a command line names.
 
+use retcd_go_format::stray;
+
 use crate::command::{Command, EXTRA, declared};
 use crate::failure::{Exit, Failure};
 use crate::flags::{Flag, FlagType};
@@ -24,7 +26,7 @@ pub fn resolve(
                 path.push(subcommand);
                 rest.remove(position);
             }
-            None if path.len() == 1 => return Err(unknown_command(root, &word)),
+            None if path.len() == 1 => return Err(unknown_command(root, &rest[..position], &word)),
             None => return Ok((path, rest)),
         }
     }
@@ -77,8 +79,9 @@ fn find(command: &'static Command, word: &str) -> Option<&'static Command> {
     first.filter(|_| second.is_none())
 }
 
-fn unknown_command(root: &'static Command, word: &str) -> Failure {
-    let mut message = format!("unknown command {word:?} for {:?}", root.name);
+fn unknown_command(root: &'static Command, before: &[Vec<u8>], word: &str) -> Failure {
+    let shown = stray::shown(before, word);
+    let mut message = format!("unknown command {shown:?} for {:?}", root.name);
     let names = root.subcommands.iter().map(|command| command.name);
     let close: Vec<&str> = closest(word, names).collect();
     message.push_str(&did_you_mean(&close));

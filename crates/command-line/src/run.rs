@@ -1,5 +1,8 @@
 //! Runs a command line.
 
+use retcd_go_format::quote::quote;
+use retcd_go_format::stray;
+
 use crate::command::{Action, Command, Invocation, declared};
 use crate::failure::{Exit, Failure};
 use crate::flags::{HELP, Parsed, parse_with};
@@ -10,8 +13,8 @@ use crate::{complete, help, write_out};
 ///
 /// # Errors
 /// The command line cannot be read, or the command fails.
-pub fn run(root: &'static Command, args: &[Vec<u8>]) -> Result<(), Failure> {
-    let (path, rest) = resolve(root, args)?;
+pub fn run(root: &'static Command, line: &[Vec<u8>]) -> Result<(), Failure> {
+    let (path, rest) = resolve(root, line)?;
     let command = *path.last().expect("a path begins with the program");
     if matches!(command.action, Action::Complete) {
         // An unfinished line must not be checked.
@@ -27,19 +30,47 @@ pub fn run(root: &'static Command, args: &[Vec<u8>]) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Error, missing).with_usage(help::usage(&path)));
     }
     match command.action {
-        Action::Run(run) => run(&Invocation { path, flags, args, dash }),
-        Action::Help => print_help(root, &args),
+        Action::Run(run) => {
+            let invocation = Invocation { path, flags, args, dash };
+            run(&invocation).map_err(|failure| {
+                failure.in_words(|message| without_passwords(message, line, &invocation.args))
+            })
+        }
+        Action::Help => print_help(root, line, &args),
         Action::Group | Action::Complete => write_out(help::text(&path).as_bytes()),
     }
 }
 
-fn print_help(root: &'static Command, topic: &[Vec<u8>]) -> Result<(), Failure> {
+/// Hides the operands that a message cites, if they stand where a password is missing.
+fn without_passwords(message: &str, line: &[Vec<u8>], operands: &[Vec<u8>]) -> String {
+    let mut message = message.to_owned();
+    for (at, word) in line.iter().enumerate() {
+        if word.is_empty() || !stray::lacks_password(&line[..at]) || !operands.contains(word) {
+            continue;
+        }
+        let text = String::from_utf8_lossy(word);
+        for quoted in [quote(word), format!("{text:?}"), format!("`{text}`")] {
+            message = message.replace(&quoted, stray::HIDDEN);
+        }
+        // Without quotes only next to a colon: the operand may be a common word.
+        if let Some(start) = message.strip_suffix(&format!(": {text}")) {
+            message = format!("{start}: {}", stray::HIDDEN);
+        }
+        if let Some(end) = message.strip_prefix(&format!("{text}: ")) {
+            message = format!("{}: {end}", stray::HIDDEN);
+        }
+    }
+    message
+}
+
+fn print_help(root: &'static Command, line: &[Vec<u8>], topic: &[Vec<u8>]) -> Result<(), Failure> {
     match resolve(root, topic) {
         Ok((path, rest)) if rest.is_empty() => write_out(help::text(&path).as_bytes()),
         _ => {
             let words: Vec<String> =
                 topic.iter().map(|word| format!("`{}`", String::from_utf8_lossy(word))).collect();
-            eprintln!("Unknown help topic [{}]\n{}", words.join(" "), help::usage(&[root]));
+            let words = without_passwords(&words.join(" "), line, topic);
+            eprintln!("Unknown help topic [{words}]\n{}", help::usage(&[root]));
             Ok(())
         }
     }

@@ -1,10 +1,22 @@
 //! Tables: `-w table`.
 
+/// `format!` panics if it has to pad to more. A wider cell sticks out of its column.
+const WIDTH_MAX: usize = u16::MAX as usize;
+
 /// Draws a box of light lines: header centred, cells to the right.
 pub fn draw(header: &[&str], rows: &[impl AsRef<[String]>]) -> String {
+    let rows: Vec<Vec<_>> = rows
+        .iter()
+        .map(|row| row.as_ref().iter().map(|cell| crate::text_for_stdout(cell)).collect())
+        .collect();
     let width = |column: usize| {
-        let cells = rows.iter().map(|row| row.as_ref()[column].as_str());
-        cells.chain([header[column]]).map(|cell| cell.chars().count()).max().unwrap_or(0)
+        let cells = rows.iter().map(|row| &*row[column]);
+        cells
+            .chain([header[column]])
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or(0)
+            .min(WIDTH_MAX)
     };
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let rule = |left: &str, middle: &str, right: &str| {
@@ -17,8 +29,8 @@ pub fn draw(header: &[&str], rows: &[impl AsRef<[String]>]) -> String {
     let mut table = rule("┌", "┬", "┐");
     table += &line(&|column| format!("{:^1$}", header[column], widths[column]));
     table += &rule("├", "┼", "┤");
-    for row in rows {
-        table += &line(&|column| format!("{:>1$}", row.as_ref()[column], widths[column]));
+    for row in &rows {
+        table += &line(&|column| format!("{:>1$}", row[column], widths[column]));
     }
     table + &rule("└", "┴", "┘")
 }

@@ -3,6 +3,8 @@
 //! One or two dashes; the value follows `=` or is the next argument; a boolean without `=` is true and never takes
 //! the next argument. An argument that is not a flag, or that follows `--`, is an error.
 
+use retcd_go_format::stray;
+
 use super::error::Error;
 use super::flags::Known;
 use super::value::ValueType;
@@ -19,20 +21,23 @@ pub(super) fn read(
     arguments: impl IntoIterator<Item = String>,
     errors: &mut Vec<Error>,
 ) -> CommandLine {
-    let mut arguments = arguments.into_iter().peekable();
+    let all: Vec<String> = arguments.into_iter().collect();
+    let shown = |at: usize| stray::shown(&all[..at], &all[at]);
+    let mut arguments = all.iter().cloned().peekable();
     let mut read = CommandLine::default();
     while let Some(argument) = arguments.next() {
+        let at = all.len() - arguments.len() - 1;
         if argument == "--" {
-            errors.extend(arguments.next().map(Error::UnexpectedArgument));
+            errors.extend(arguments.next().map(|_| Error::UnexpectedArgument(shown(at + 1))));
             break;
         }
         let Some(flag) = argument.strip_prefix('-').filter(|flag| !flag.is_empty()) else {
-            errors.push(Error::UnexpectedArgument(argument));
+            errors.push(Error::UnexpectedArgument(shown(at)));
             continue;
         };
         let flag = flag.strip_prefix('-').unwrap_or(flag);
         if flag.starts_with(['-', '=']) {
-            errors.push(Error::FlagSyntax(argument));
+            errors.push(Error::FlagSyntax(shown(at)));
             continue;
         }
         let (name, value) = match flag.split_once('=') {
@@ -44,6 +49,8 @@ pub(super) fn read(
                 read.wants_help = true;
                 break;
             }
+            let shown = shown(at);
+            let name = shown.trim_start_matches('-').split('=').next().unwrap_or_default();
             errors.push(Error::UnknownFlag(name.to_owned()));
             // Skip the flag's value, if it seems to have one.
             arguments.next_if(|next| value.is_none() && !next.starts_with('-'));
@@ -95,6 +102,9 @@ mod tests {
             ("---name a", "bad flag syntax: ---name"),
             ("--=a", "bad flag syntax: --=a"),
             ("--name", "flag needs an argument: -name"),
+            ("--join-token= x", "\"(hidden)\" is not a valid flag"),
+            ("---join-token=x", "bad flag syntax: ---join-token=(hidden)"),
+            ("-psecret", "flag provided but not defined: -p(hidden)"),
             ("serve", "\"serve\" is not a valid flag"),
             ("- --name a", "\"-\" is not a valid flag"),
             ("-- x", "\"x\" is not a valid flag"),

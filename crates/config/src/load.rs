@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use retcd_go_format::stray;
+
 use super::check::{self, Origin};
 use super::error::Error;
 use super::flags::{Flag, Known};
@@ -112,9 +114,13 @@ fn file_path(settings: &Settings, sources: &Sources<'_>) -> Option<PathBuf> {
 }
 
 fn wrong_flag(known: Known, value: &str, refusal: Refusal) -> Error {
-    let (flag, value) = (known.name(), value.to_owned());
+    let (flag, given, value) = (known.name(), value, stray::shown_value(value));
     match refusal {
         Refusal::Removed(error) => error,
+        // The reason may repeat the value.
+        Refusal::Invalid(_) if value != given => {
+            Error::FlagValue { flag, value, reason: "parse error".to_owned() }
+        }
         Refusal::Invalid(reason) if known.kind() == ValueType::Bool => {
             Error::BooleanFlagValue { flag, value, reason }
         }

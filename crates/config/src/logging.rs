@@ -24,6 +24,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use retcd_go_format::bidi;
 use retcd_go_format::local_time::LocalTime;
 use retcd_go_format::os_error;
 use tracing::field::{Field, Visit};
@@ -408,7 +409,7 @@ fn format_event(line: &mut String, format: Format, now: SystemTime, event: &Even
             let _ = write!(line, "\t{level}\t");
             push_caller(line, file, number);
             line.push('\t');
-            line.push_str(&fields.message);
+            line.push_str(&bidi::escape(&fields.message));
             if !fields.json.is_empty() {
                 let _ = write!(line, "\t{{{}}}", fields.json);
             }
@@ -562,7 +563,9 @@ fn push_escaped(json: &mut String, text: &str, map: impl Fn(char) -> char) {
             '\n' => json.push_str("\\n"),
             '\r' => json.push_str("\\r"),
             '\t' => json.push_str("\\t"),
-            c if c < ' ' => push(json, format_args!("\\u{:04x}", u32::from(c))),
+            c if c < ' ' || bidi::is_control(c) => {
+                push(json, format_args!("\\u{:04x}", u32::from(c)))
+            }
             c => json.push(c),
         }
     }

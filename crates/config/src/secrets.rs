@@ -1,8 +1,8 @@
 //! Hides the values of [secret](crate::flags::Flag::is_secret) flags.
 
-use crate::flags::FLAGS;
+use retcd_go_format::stray::HIDDEN;
 
-const HIDDEN: &str = "(hidden)";
+use crate::flags::FLAGS;
 
 /// The value of a flag for the log.
 pub(super) fn shown(flag: &str, value: &str) -> String {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use retcd_config::{Value, ValueType};
+use retcd_go_format::stray::shown_value;
 use retcd_go_format::{duration, number};
 use retcd_proxy::tcp_proxy::{self, Error, Settings};
 
@@ -181,7 +182,7 @@ impl<'a> Argument<'a> {
         }
         if let Some(flag) = argument.strip_prefix("--") {
             if flag.starts_with(['-', '=']) {
-                return Self::Invalid(format!("bad flag syntax: {argument}"));
+                return Self::Invalid(format!("bad flag syntax: {}", shown_value(argument)));
             }
             return match flag.split_once('=') {
                 Some((name, value)) => Self::Flag(name, Some(value)),
@@ -190,9 +191,10 @@ impl<'a> Argument<'a> {
         }
         match argument.strip_prefix('-').and_then(|letters| letters.chars().next()) {
             Some('h') => Self::Flag("help", None),
-            Some(letter) => {
-                Self::Invalid(format!("unknown shorthand flag: {letter:?} in {argument}"))
-            }
+            Some(letter) => Self::Invalid(format!(
+                "unknown shorthand flag: {letter:?} in {}",
+                shown_value(argument)
+            )),
             None => Self::Other,
         }
     }

@@ -1,13 +1,15 @@
 //! Keys and values for `--decode`, `--diff` and `history`.
 
 use retcd_api::mvccpb::KeyValue;
+use retcd_go_format::bidi;
 use retcd_values::{Format, Options, Readable};
 
 /// The value of a key in readable form, without a newline at the end. Why it cannot be decoded goes to stderr.
 pub(crate) fn text(kv: &KeyValue, shows_managed_fields: bool) -> (String, Format) {
     let value = Readable::new(&kv.value);
     if value.format() == Format::Binary && !value.summary().is_empty() {
-        eprintln!("the value of {} is {}", crate::print::printable(&kv.key), value.summary());
+        let key = crate::print::printable(&kv.key);
+        eprintln!("the value of {} is {}", bidi::escape(&key), value.summary());
     }
     let options = Options { revision: kv.mod_revision, shows_managed_fields, hides_secrets: false };
     (value.text(options), value.format())

@@ -14,6 +14,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 use crate::terminal::{self, Raw};
 use retcd_command_line::window;
 use retcd_command_line::{Exit, Failure};
+use retcd_go_format::bidi;
 
 /// How to draw the line that is being edited; `None` while there is none. Locked by every write to stdout.
 static EDITED: Mutex<Option<String>> = Mutex::new(None);
@@ -55,6 +56,7 @@ impl Lines {
 
 /// Writes to stdout; above the line that is being edited, if there is one.
 pub(crate) fn print_above(bytes: &[u8]) -> std::io::Result<()> {
+    let bytes = &*retcd_command_line::for_stdout(bytes);
     let edited = EDITED.lock().unwrap_or_else(PoisonError::into_inner);
     let mut stdout = std::io::stdout().lock();
     match &*edited {
@@ -341,8 +343,10 @@ impl<'a> Line<'a> {
             to -= 1;
         }
         // A tab moves by a number of columns that depends on the terminal.
-        let shown: String =
-            self.text[from..to].iter().map(|c| if c.is_control() { ' ' } else { *c }).collect();
+        let shown: String = self.text[from..to]
+            .iter()
+            .map(|c| if c.is_control() || bidi::is_control(*c) { ' ' } else { *c })
+            .collect();
         let behind = shown.width() - width(&self.text[from..self.cursor]);
         let back = if behind > 0 { format!("\x1b[{behind}D") } else { String::new() };
         format!("{ERASE_LINE}{shown}{back}")

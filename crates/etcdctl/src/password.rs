@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 
 use crate::terminal::{END, INTERRUPT, Raw};
 use retcd_command_line::{Exit, Failure};
+use retcd_go_format::stray::HIDDEN;
 
 const CLEAR: u8 = 0x15; // Ctrl-U
 const BACKSPACES: [u8; 2] = [0x08, 0x7f];
@@ -25,6 +26,8 @@ pub(crate) fn prompt(text: &str) -> Result<String, Failure> {
 
 /// Prompts twice for the new password of a user.
 pub(crate) fn prompt_for_new(user: &str) -> Result<String, Failure> {
+    // Unlike `user add`, `user passwd` takes all of `name:password` as the name.
+    let user = user.split_once(':').map_or(user.to_owned(), |(name, _)| format!("{name}:{HIDDEN}"));
     let refused = |failure: Failure| {
         let words = |error: &str| format!("failed to ask password: {error}");
         failure.in_words(words).with_exit(Exit::BadArgs)

@@ -51,6 +51,27 @@ fn similar_names_are_suggested() {
     );
 }
 
+#[test]
+fn a_stray_password_is_not_echoed() {
+    for line in [
+        "--user root s3cret get a",
+        "--password= s3cret get a",
+        "--endpoints --password s3cret get a",
+        "get a --pasword=s3cret",
+        "get a -ps3cret",
+        "get a ---password=s3cret",
+        "get a --user root --s3cret",
+        "get a --rev --password=s3cret",
+        "user add name s3cret",
+        "user passwd name s3cret",
+        "lease revoke --password= s3cret",
+    ] {
+        let args: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
+        let failure = retcd_command_line::run(&ROOT, &args).unwrap_err();
+        assert!(!format!("{failure:?}").contains("3cret"), "{line}: {failure:?}");
+    }
+}
+
 fn completed(line: &str) -> Vec<String> {
     let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     let answer = answer(&ROOT, &words);

@@ -24,5 +24,5 @@ fn line(level: &str, message: &str, fields: &[(&str, &str)]) {
     let fields: Vec<String> = fields.iter().map(field).collect();
     let suffix =
         if fields.is_empty() { String::new() } else { format!("\t{{{}}}", fields.join(", ")) };
-    eprintln!("{now}\t{level}\t{message}{suffix}");
+    retcd_command_line::write_err(format!("{now}\t{level}\t{message}{suffix}\n").as_bytes());
 }

@@ -3,12 +3,14 @@
 //! Whatever of them a user can see or type goes through here: flags, log lines, the output of the tools. There is no IO
 //! and next to no dependency, because etcdctl starts with it.
 
+pub mod bidi;
 pub mod duration;
 pub mod json;
 pub mod local_time;
 pub mod number;
 pub mod quote;
 pub mod size;
+pub mod stray;
 pub mod time;
 
 /// An error of the operating system in Go's spelling, such as `no such file or directory`: in lower case and without

@@ -233,7 +233,9 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
     let all: Vec<_> = all.collect();
     session.print(&Reply::EndpointStatus(&all))?;
     if matches!(session.printer.format, Format::Simple { .. } | Format::Table) {
-        eprint!("{}", migration::notes(&all, std::io::stdout().is_terminal()));
+        retcd_command_line::write_err(
+            migration::notes(&all, std::io::stdout().is_terminal()).as_bytes(),
+        );
     }
     // Each failure has been reported. Only a cause adds something.
     let explained =

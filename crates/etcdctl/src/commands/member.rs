@@ -176,7 +176,9 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
             // The cluster has accepted them.
             let peer_urls = parsed_urls(invocation, &PEER_URLS).unwrap_or_default();
             if client_urls.is_empty() {
-                eprint!("{}", settings::suggestion(&peer_urls, &reply.members));
+                retcd_command_line::write_err(
+                    settings::suggestion(&peer_urls, &reply.members).as_bytes(),
+                );
                 return Ok(());
             }
             write_out(settings::addresses(&peer_urls, &client_urls).as_bytes())

@@ -14,6 +14,7 @@ mod denial;
 use std::sync::{Mutex, PoisonError};
 
 use retcd_command_line::Failure;
+use retcd_go_format::bidi;
 use retcd_health::facts::Facts;
 use retcd_health::notes;
 
@@ -86,7 +87,7 @@ pub(crate) async fn report_delay(connector: Connector, is_waiting: impl Fn() -> 
     let facts = survey::quick(&connector).await.facts;
     if let Some(cause) = notes::cause(&facts).filter(|_| is_waiting()) {
         for line in all_notes(&facts) {
-            eprintln!("{line}");
+            eprintln!("{}", bidi::escape(&line));
         }
         eprintln!("Still waiting: {cause}");
     }
