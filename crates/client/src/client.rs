@@ -366,6 +366,13 @@ impl Client {
         Client { needs_leader: true, ..self.clone() }
     }
 
+    /// The same client, which also refuses responses above `bytes`. For etcdctl; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_response_limit(&self, bytes: usize) -> Self {
+        Client { response_bytes_max: self.response_bytes_max.min(bytes), ..self.clone() }
+    }
+
     /// Whether a stream is opened again after this error.
     pub(crate) fn reopens_after(&self, error: &Error) -> bool {
         error.is_transient() && !(self.needs_leader && *error == Error::Rpc(RpcError::NoLeader))

@@ -18,6 +18,7 @@
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
+//!   pages.rs       ranges in pages of bounded size
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!
@@ -43,6 +44,7 @@ mod log;
 #[cfg(test)]
 mod manual;
 mod overview;
+mod pages;
 mod password;
 mod print;
 mod security;

@@ -2,20 +2,19 @@
 
 mod restore;
 
-use std::io::IsTerminal;
-
 use retcd_api::mvccpb::event::EventType;
 use retcd_api::mvccpb::{Event, KeyValue};
 use retcd_api::retcdpb::stamp::Kind;
 use retcd_api::retcdpb::{HistoryRequest, HistoryResponse, Stamp};
-use retcd_client::{Code, Error, Inspection};
+use retcd_client::{Code, Error};
 use retcd_go_format::time::DateTime;
 
 use crate::print::color::{self, Style};
-use crate::print::{printable, size};
+use crate::print::history::Encoder;
+use crate::print::{Batched, Format, printable, size};
 use crate::session::Session;
 use crate::{decode, failure};
-use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation};
+use retcd_command_line::{Action, Command, EXTRA, Exit, Failure, Flag, Invocation, is_terminal};
 
 pub(super) const COMMAND: Command = Command {
     operands: "[options] <key>",
@@ -61,69 +60,93 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     let before_revision = flags.int("before").max(0);
     let request = HistoryRequest { key: key.clone().into(), before_revision, ..Default::default() };
-    // One more than is shown, to tell what the last one changed.
-    let reading = read(session.client().inspection(), request, limit.saturating_add(1));
-    let mut history = session.block_on(reading).map_err(|error| explained(&error))?;
-    let is_cut = history.versions.len() > limit;
-    let cut = if is_cut { history.versions.pop() } else { None };
-    history.more |= is_cut;
-    let oldest = history.versions.last().map_or(0, revision_of);
-    history.stamps.retain(|stamp| stamp.revision >= oldest);
-    session.printer.print_history(&history, || {
-        let lines = shown(&history, cut.as_ref(), flags.bool("values"));
-        rendered(&lines, std::io::stdout().is_terminal(), color::is_enabled())
-    })
+    let mut versions = Versions::open(&session, request, limit)?;
+    if matches!(session.printer.format, Format::Json | Format::Protobuf) {
+        return print_encoded(&mut versions, session.printer.format);
+    }
+    session.printer.simple_only()?;
+    print_text(&mut versions, flags.bool("values"))
+}
+
+fn print_encoded(versions: &mut Versions<'_>, format: Format) -> Result<(), Failure> {
+    let (mut encoder, mut last_revision) = (Encoder::start(format, versions.page.header)?, 0);
+    while let Some((event, stamp)) = versions.next()? {
+        // The versions of one revision share a stamp.
+        let stamp = stamp.filter(|stamp| stamp.revision != last_revision);
+        last_revision = revision_of(&event);
+        encoder.version(event, stamp.as_ref())?;
+    }
+    encoder.finish(versions.peek().is_some(), versions.page.compact_revision)
+}
+
+fn print_text(versions: &mut Versions<'_>, shows_values: bool) -> Result<(), Failure> {
+    let (mut out, is_colored) = (Batched::default(), color::is_enabled());
+    let mut line = |style, text: &str| out.write(rendered(style, text, is_terminal(), is_colored));
+    if versions.peek().is_none() {
+        line(Style::Plain, "no version of this key is stored")?;
+    }
+    while let Some((event, stamp)) = versions.next()? {
+        let stamp = stamp.as_ref().map(stamp_text).unwrap_or_default();
+        describe(&event, &stamp, versions.peek(), shows_values, &mut line)?;
+    }
+    if versions.peek().is_some() {
+        line(Style::Remark, "(older versions: --limit 0)")?;
+    }
+    out.flush()
 }
 
 /// Values keep their tabs. A pipe also gets their other control characters.
-fn rendered(lines: &[(Style, String)], is_terminal: bool, is_colored: bool) -> String {
+fn rendered(style: Style, text: &str, is_terminal: bool, is_colored: bool) -> String {
     let is_unsafe = |c: char| is_terminal && c.is_control() && c != '\t';
-    let line = |(style, text): &(Style, String)| {
-        style.paint(&text.replace(is_unsafe, "\u{fffd}"), is_colored) + "\n"
-    };
-    lines.iter().map(line).collect()
+    style.paint(&text.replace(is_unsafe, "\u{fffd}"), is_colored) + "\n"
 }
 
-/// The lines of all versions. `cut` is the one before the last one that is shown.
-fn shown(
-    history: &HistoryResponse,
-    cut: Option<&Event>,
-    shows_values: bool,
-) -> Vec<(Style, String)> {
-    let before = history.versions.iter().skip(1).map(Some).chain([cut]);
-    let mut lines: Vec<_> = history
-        .versions
-        .iter()
-        .zip(before)
-        .flat_map(|(event, before)| {
-            describe(event, &stamp_text(&history.stamps, revision_of(event)), before, shows_values)
-        })
-        .collect();
-    if history.versions.is_empty() {
-        lines.push((Style::Plain, "no version of this key is stored".to_owned()));
-    } else if history.more {
-        lines.push((Style::Remark, "(older versions: --limit 0)".to_owned()));
+/// The versions of a key, newest first. One page is in memory at a time.
+struct Versions<'a> {
+    session: &'a Session,
+    request: HistoryRequest,
+    /// Has the versions that were not returned yet, oldest first.
+    page: HistoryResponse,
+    /// How many more may be returned.
+    remaining: usize,
+}
+
+impl<'a> Versions<'a> {
+    fn open(session: &'a Session, request: HistoryRequest, limit: usize) -> Result<Self, Failure> {
+        let mut versions =
+            Versions { session, request, page: HistoryResponse::default(), remaining: limit };
+        versions.read_page()?;
+        Ok(versions)
     }
-    lines
-}
 
-/// Reads page by page.
-async fn read(
-    inspection: Inspection,
-    mut request: HistoryRequest,
-    count: usize,
-) -> Result<HistoryResponse, Error> {
-    let mut all = HistoryResponse::default();
-    loop {
-        request.limit = i64::try_from(count - all.versions.len()).unwrap_or(i64::MAX);
-        let page = inspection.history(request.clone()).await?;
-        all.versions.extend(page.versions);
-        all.stamps.extend(page.stamps);
-        all = HistoryResponse { versions: all.versions, stamps: all.stamps, ..page };
-        if !all.more || all.versions.len() >= count {
-            return Ok(all);
+    fn next(&mut self) -> Result<Option<(Event, Option<Stamp>)>, Failure> {
+        let Some(event) = self.page.versions.pop_if(|_| self.remaining > 0) else {
+            return Ok(None);
+        };
+        self.remaining -= 1;
+        let (revision, stamps) = (revision_of(&event), &self.page.stamps);
+        let found = stamps.binary_search_by(|stamp| revision.cmp(&stamp.revision));
+        let stamp = found.ok().map(|at| stamps[at].clone());
+        if self.page.versions.is_empty() && self.page.more {
+            self.request.before_revision = revision;
+            self.read_page()?;
         }
-        request.before_revision = all.versions.last().map_or(0, revision_of);
+        Ok(Some((event, stamp)))
+    }
+
+    /// The next older version, even beyond the limit.
+    fn peek(&self) -> Option<&Event> {
+        self.page.versions.last()
+    }
+
+    fn read_page(&mut self) -> Result<(), Failure> {
+        // One more than is shown, to tell what the last one changed.
+        self.request.limit = i64::try_from(self.remaining.saturating_add(1)).unwrap_or(i64::MAX);
+        let inspection = self.session.client().inspection();
+        let page = self.session.block_on(inspection.history(self.request.clone()));
+        self.page = page.map_err(|error| explained(&error))?;
+        self.page.versions.reverse();
+        Ok(())
     }
 }
 
@@ -141,12 +164,9 @@ fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// When and by whom a revision was written, as the end of its line. `stamps`: the newest first.
-fn stamp_text(stamps: &[Stamp], revision: i64) -> String {
-    let Ok(at) = stamps.binary_search_by(|stamp| revision.cmp(&stamp.revision)) else {
-        return String::new();
-    };
-    let (stamp, name) = (&stamps[at], printable(stamps[at].name.as_bytes()));
+/// When and by whom a revision was written, as the end of its line.
+fn stamp_text(stamp: &Stamp) -> String {
+    let name = printable(stamp.name.as_bytes());
     let when = match stamp.time_ms {
         0 => String::new(),
         time => format!(
@@ -171,31 +191,34 @@ fn describe(
     stamp: &str,
     before: Option<&Event>,
     shows_values: bool,
-) -> Vec<(Style, String)> {
+    line: &mut impl FnMut(Style, &str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let empty = KeyValue::default();
     let kv = event.kv.as_ref().unwrap_or(&empty);
     if event.r#type() == EventType::Delete {
-        return vec![(Style::Critical, format!("{}  deleted{stamp}", kv.mod_revision))];
+        return line(Style::Critical, &format!("{}  deleted{stamp}", kv.mod_revision));
     }
     let bytes = size(i64::try_from(kv.value.len()).unwrap_or(i64::MAX));
     let lease = if kv.lease == 0 { String::new() } else { format!(", lease {:x}", kv.lease) };
     let heading = format!("{}  version {}, {bytes}{lease}{stamp}", kv.mod_revision, kv.version);
+    line(Style::Heading, &heading)?;
+    if shows_values {
+        let (value, _) = decode::text(kv, false);
+        return value.lines().try_for_each(|text| line(Style::Plain, &format!("    {text}")));
+    }
     let old =
         before.filter(|event| event.r#type() == EventType::Put).and_then(|event| event.kv.as_ref());
     let lines = match old {
-        _ if shows_values => decode::text(kv, false).0.lines().map(str::to_owned).collect(),
         None if kv.version > 1 => vec!["(the version before is compacted)".to_owned()],
         old => decode::changes(old, kv),
     };
     let style = |line: &str| match line.chars().next() {
-        _ if shows_values => Style::Plain,
         Some('+') => Style::Added,
         Some('-') => Style::Removed,
         Some('~') => Style::Changed,
         _ => Style::Plain,
     };
-    let lines = lines.iter().map(|line| (style(line), format!("    {line}")));
-    std::iter::once((Style::Heading, heading)).chain(lines).collect()
+    lines.iter().try_for_each(|text| line(style(text), &format!("    {text}")))
 }
 
 #[cfg(test)]
@@ -204,9 +227,9 @@ mod tests {
 
     #[test]
     fn values_cannot_control_the_terminal() {
-        let lines = [(Style::Added, "+ a\tb\r\x1b[2J\u{9b}".to_owned())];
+        let text = "+ a\tb\r\x1b[2J\u{9b}";
         let colored = "\x1b[32m+ a\tb\u{fffd}\u{fffd}[2J\u{fffd}\x1b[0m\n";
-        assert_eq!(rendered(&lines, true, true), colored);
-        assert_eq!(rendered(&lines, false, false), "+ a\tb\r\x1b[2J\u{9b}\n");
+        assert_eq!(rendered(Style::Added, text, true, true), colored);
+        assert_eq!(rendered(Style::Added, text, false, false), "+ a\tb\r\x1b[2J\u{9b}\n");
     }
 }

@@ -14,6 +14,7 @@
 
 mod keys;
 mod members;
+mod names;
 mod notes;
 mod screen;
 mod split;
@@ -132,7 +133,7 @@ async fn show(
         let frame = view::frame(members, &limits, prefixes.as_ref(), screen.size());
         screen.show(&frame.lines)?;
         for note in &frame.stderr {
-            eprintln!("{}", note.render(false));
+            retcd_command_line::write_err((note.render(false) + "\n").as_bytes());
         }
         shown += 1;
         if frames == Some(shown) {

@@ -10,7 +10,7 @@ use retcd_api::etcdserverpb::{
     RangeResponse, ResponseHeader, TxnResponse, WatchResponse, response_op::Response,
 };
 use retcd_api::mvccpb::{Event, KeyValue};
-use retcd_api::retcdpb::{Amounts, HistoryResponse, LimitUse, LimitsResponse, ShadowReport, Stamp};
+use retcd_api::retcdpb::{Amounts, LimitUse, LimitsResponse, ShadowReport, Stamp};
 
 use super::{EndpointStatus, FromEndpoint, Health, Kinds, Output, Reply};
 use retcd_go_format::duration;
@@ -80,7 +80,7 @@ fn array_or_null<T>(items: &[T], to_json: impl Fn(&T) -> String) -> String {
     if items.is_empty() { "null".to_owned() } else { array(items.iter().map(to_json)) }
 }
 
-fn header(fields: &mut Fields, header: Option<&ResponseHeader>) {
+pub(super) fn header(fields: &mut Fields, header: Option<&ResponseHeader>) {
     if header.is_some() {
         fields.json("header", object(|fields| header_fields(fields, header)));
     }
@@ -160,19 +160,7 @@ fn txn(reply: &TxnResponse) -> String {
     })
 }
 
-pub(super) fn history(reply: &HistoryResponse) -> String {
-    object(|fields| {
-        header(fields, reply.header.as_ref());
-        fields.json("versions", array(reply.versions.iter().map(event)));
-        fields.true_only("more", reply.more);
-        fields.number_unless_zero("compact_revision", reply.compact_revision);
-        if !reply.stamps.is_empty() {
-            fields.json("stamps", array(reply.stamps.iter().map(stamp)));
-        }
-    })
-}
-
-fn stamp(stamp: &Stamp) -> String {
+pub(super) fn stamp(stamp: &Stamp) -> String {
     object(|fields| {
         fields.json("revision", stamp.revision);
         fields.number_unless_zero("time_ms", stamp.time_ms);
@@ -215,7 +203,7 @@ pub(super) fn limits(reply: &LimitsResponse) -> String {
     })
 }
 
-fn event(event: &Event) -> String {
+pub(super) fn event(event: &Event) -> String {
     object(|fields| {
         fields.number_unless_zero("type", event.r#type);
         if let Some(kv) = &event.kv {

@@ -5,6 +5,7 @@
 
 pub(crate) mod color;
 mod fields;
+pub(crate) mod history;
 mod json;
 pub(crate) mod limits;
 pub(crate) mod migration;
@@ -12,7 +13,6 @@ mod protobuf;
 mod simple;
 mod table;
 
-use std::io::Write;
 use std::time::Duration;
 
 use prost::Message;
@@ -24,12 +24,11 @@ use retcd_api::etcdserverpb::{
     PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 
-use retcd_api::retcdpb::{
-    HistoryResponse, KindsResponse, LimitsResponse, MigrationResponse, RollbackState,
-};
+use retcd_api::retcdpb::{KindsResponse, LimitsResponse, MigrationResponse, RollbackState};
 
 use crate::input;
-use retcd_command_line::{Exit, Failure};
+use retcd_command_line::{Exit, Failure, is_terminal, write_err};
+use retcd_go_format::bidi;
 use retcd_go_format::quote::quote;
 
 pub(crate) use retcd_command_line::units::size;
@@ -211,8 +210,7 @@ impl Printer {
         let is_binary = self.format == Format::Protobuf;
         let output =
             if is_binary { simple::render(reply, self.hex, false) } else { self.render(reply)? };
-        // An error on stderr cannot be reported.
-        let _ = std::io::stderr().write_all(&output.out);
+        write_err(&output.out);
         Ok(())
     }
 
@@ -220,24 +218,8 @@ impl Printer {
     pub(crate) fn print(self, reply: &Reply<'_>) -> Result<(), Failure> {
         let Output { out, err } = self.render(reply)?;
         write_out(&out)?;
-        // An error on stderr cannot be reported.
-        let _ = std::io::stderr().write_all(&err);
+        write_err(&err);
         Ok(())
-    }
-
-    /// Writes the versions of a key, which in the simple format are `text`.
-    pub(crate) fn print_history(
-        self,
-        reply: &HistoryResponse,
-        text: impl FnOnce() -> String,
-    ) -> Result<(), Failure> {
-        match self.format {
-            Format::Simple { .. } => write_out(text().as_bytes()),
-            Format::Json => write_out((json::history(reply) + "\n").as_bytes()),
-            Format::Protobuf => write_out(&reply.encode_to_vec()),
-            Format::Fields => Err(unsupported("fields")),
-            Format::Table => Err(unsupported("table")),
-        }
     }
 
     pub(crate) fn print_limits(self, reply: &LimitsResponse) -> Result<(), Failure> {
@@ -271,17 +253,35 @@ pub(crate) fn write_out(bytes: &[u8]) -> Result<(), Failure> {
     input::print_above(bytes).map_err(|error| retcd_command_line::write_failure(&error))
 }
 
+/// Stdout for output of any length, which is written in batches.
+#[derive(Default)]
+pub(crate) struct Batched(Vec<u8>);
+
+impl Batched {
+    const BYTES: usize = 64 << 10;
+
+    pub(crate) fn write(&mut self, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+        self.0.extend_from_slice(bytes.as_ref());
+        if self.0.len() < Self::BYTES { Ok(()) } else { self.flush() }
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
+        write_out(&std::mem::take(&mut self.0))
+    }
+}
+
 /// A key, or a part of one, within a line: quoted if it has control characters or is no UTF-8.
 pub(crate) fn printable(key: &[u8]) -> String {
+    let is_unsafe = |c: char| c.is_control() || bidi::is_control(c) && is_terminal();
     match std::str::from_utf8(key) {
-        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        Ok(text) if !text.contains(is_unsafe) => text.to_owned(),
         Ok(_) | Err(_) => quote(key),
     }
 }
 
 /// Text from a member must not control the terminal or add lines.
 pub(crate) fn without_controls(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
+    bidi::escape(text).replace(char::is_control, "\u{fffd}")
 }
 
 fn unsupported(format: &str) -> Failure {

@@ -13,9 +13,11 @@ use retcd_client::{Client, Code, Error, Get, Watch, cancellation};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use super::names::{bounded, prune};
 use super::split::Split;
 use super::usage::{Groups, Meter};
 use crate::diagnosis::Denial;
+use crate::pages::Pages;
 
 /// Keys per request.
 const PAGE: i64 = 500;
@@ -159,7 +161,7 @@ impl Statistics {
         self.sizes.clear();
         for (name, usage) in groups {
             if usage.changes > 0 {
-                *self.changes.entry(name.clone()).or_default() += usage.changes.unsigned_abs();
+                self.count(name.clone(), usage.changes.unsigned_abs());
             }
             if usage.keys > 0 && usage.bytes > 0 {
                 let size =
@@ -173,6 +175,11 @@ impl Statistics {
         }
         self.is_complete = true;
         self.record(None);
+    }
+
+    fn count(&mut self, name: Vec<u8>, changes: u64) {
+        *self.changes.entry(name).or_default() += changes;
+        prune(&mut self.changes, |_, changes| *changes);
     }
 
     /// Records the outcome of a request for sizes.
@@ -225,7 +232,7 @@ async fn count_changes(client: &Client, split: &Split, statistics: &Mutex<Statis
         while let Ok(reply) = watcher.next().await {
             let mut statistics = lock(statistics);
             for kv in reply.events.iter().filter_map(|event| event.kv.as_ref()) {
-                *statistics.changes.entry(split.prefix(&kv.key).to_vec()).or_default() += 1;
+                statistics.count(bounded(split.prefix(&kv.key)), 1);
             }
             if cancellation(&reply).is_some() {
                 break;
@@ -271,12 +278,19 @@ async fn read_all(
     mut after_page: impl FnMut(&Sizes),
 ) -> Result<(), Error> {
     // Any member may answer: sizes that are a little old do no harm.
-    let mut pages = client.range_pages(Get::all().limit(PAGE).serializable()).at_newest_revisions();
+    let mut pages = Pages::new(client, Get::all().serializable(), PAGE);
+    let mut is_first = true;
     while let Some(page) = pages.next().await? {
         for kv in &page.kvs {
-            let size = sizes.entry(split.prefix(&kv.key).to_vec()).or_default();
+            let size = sizes.entry(bounded(split.prefix(&kv.key))).or_default();
             size.keys += 1;
             size.bytes += kv.encoded_len() as u64;
+            // The prefixes of this key may still grow.
+            prune(sizes, |name, size| (kv.key.starts_with(name), size.bytes));
+        }
+        // The first page is too small to be worth a frame.
+        if std::mem::take(&mut is_first) && page.more {
+            continue;
         }
         after_page(sizes);
         if page.more {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use retcd_api::retcdpb::{ChildrenRequest, NameUsage, Usage, UsageRequest, UsageResponse};
 use retcd_client::{Error, Inspection};
 
+use super::names::{bounded, prune};
 use super::split::Split;
 
 /// Names per reply of `Usage`.
@@ -26,6 +27,10 @@ const CHILDREN: i64 = 10_000;
 const SUBPREFIXES_MAX: usize = 50;
 /// Bounds the calls of one round.
 const PREFIXES_MAX: usize = 300;
+/// The names of the prefixes that one round descends into. Further ones are measured as a whole.
+const DESCENT_BYTES_MAX: usize = 4 << 20;
+/// The subprefixes of all cached listings.
+const LISTED_BYTES_MAX: usize = 8 << 20;
 /// A member rests so many times as long as its answers took.
 const REST: u32 = 20;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -42,7 +47,7 @@ pub(super) struct Meter {
     split: Split,
     /// The revision of the last round, after which changes are counted.
     since: i64,
-    listings: BTreeMap<Bytes, Listing>,
+    listings: BTreeMap<Vec<u8>, Listing>,
     /// The time of this round's `Usage` calls.
     busy: Duration,
 }
@@ -52,6 +57,8 @@ pub(super) struct Meter {
 struct Listing {
     /// At most one more than can be listed and measured.
     subprefixes: Vec<Bytes>,
+    /// Whether subprefixes are missing because their names are too long.
+    is_cut: bool,
     keys: i64,
     bytes: i64,
     expires: Instant,
@@ -73,7 +80,9 @@ impl Meter {
         self.listings.retain(|_, listing| listing.expires > Instant::now());
         let (mut groups, mut revision) = (Groups::new(), None);
         let mut pending = VecDeque::from([(Bytes::new(), self.split.depth)]);
+        let mut descent_bytes = 0;
         for _ in 0..PREFIXES_MAX {
+            prune_groups(&mut groups);
             let Some((prefix, depth)) = pending.pop_front() else { break };
             let reply = self.usage(&prefix, depth).await?;
             revision.get_or_insert_with(|| reply.header.unwrap_or_default().revision);
@@ -88,8 +97,16 @@ impl Meter {
             let subprefixes = self.add_level(&prefix, level, &mut groups).await?;
             if depth == 1 {
                 groups.extend(self.folded(&subprefixes));
-            } else {
-                pending.extend(most_used(subprefixes).into_iter().map(|name| (name, depth - 1)));
+                continue;
+            }
+            for name in most_used(subprefixes.clone()) {
+                if descent_bytes + name.len() > DESCENT_BYTES_MAX {
+                    groups.extend(self.folded(subprefixes.iter().filter(|it| it.name == name)));
+                } else {
+                    descent_bytes += name.len();
+                    // A copy, so that the reply is freed.
+                    pending.push_back((Bytes::copy_from_slice(&name), depth - 1));
+                }
             }
         }
         self.since = revision.unwrap_or(self.since);
@@ -115,8 +132,8 @@ impl Meter {
         let listed: BTreeSet<_> = subprefixes.iter().map(|it| it.name.clone()).collect();
         let unlisted: Vec<_> =
             listing.subprefixes.into_iter().filter(|name| !listed.contains(name)).collect();
-        let own = groups.entry(prefix.to_vec()).or_default();
-        if unlisted.len() > SUBPREFIXES_MAX {
+        let own = groups.entry(bounded(prefix)).or_default();
+        if listing.is_cut || unlisted.len() > SUBPREFIXES_MAX {
             (own.keys, own.bytes) = (listing.keys, listing.bytes);
             return Ok(subprefixes);
         }
@@ -133,7 +150,7 @@ impl Meter {
     fn folded<'a>(&self, names: impl IntoIterator<Item = &'a NameUsage>) -> Groups {
         let mut groups = Groups::new();
         for name in names {
-            add(groups.entry(self.split.prefix(&name.name).to_vec()).or_default(), name, 1);
+            add(groups.entry(bounded(self.split.prefix(&name.name))).or_default(), name, 1);
         }
         groups
     }
@@ -153,11 +170,14 @@ impl Meter {
     }
 
     async fn listing(&mut self, prefix: &Bytes) -> Result<Listing, Error> {
-        if let Some(listing) = self.listings.get(prefix) {
+        if let Some(listing) = self.listings.get(&bounded(prefix)) {
             return Ok(listing.clone());
         }
         let start = Instant::now();
-        let mut listing = Listing { subprefixes: Vec::new(), keys: 0, bytes: 0, expires: start };
+        let cached = self.listings.values().flat_map(|listing| &listing.subprefixes);
+        let mut listed_bytes: usize = cached.map(Bytes::len).sum();
+        let mut listing =
+            Listing { subprefixes: Vec::new(), is_cut: false, keys: 0, bytes: 0, expires: start };
         let mut request = ChildrenRequest {
             prefix: prefix.clone(),
             separator: self.split.separator.clone().into(),
@@ -170,7 +190,10 @@ impl Meter {
                 if !self.split.has_part_after(prefix, &child.name) {
                     listing.keys += 1;
                     listing.bytes += child.bytes;
+                } else if listed_bytes + child.name.len() > LISTED_BYTES_MAX {
+                    listing.is_cut = true;
                 } else if listing.subprefixes.len() <= 2 * NAMES + SUBPREFIXES_MAX {
+                    listed_bytes += child.name.len();
                     // A copy, so that the page is freed.
                     listing.subprefixes.push(Bytes::copy_from_slice(&child.name));
                 }
@@ -180,9 +203,18 @@ impl Meter {
         }
         listing.expires = Instant::now()
             + (start.elapsed() * REST).clamp(LISTING_LIFETIME_MIN, LISTING_LIFETIME_MAX);
-        self.listings.insert(prefix.clone(), listing.clone());
+        self.listings.insert(bounded(prefix), listing.clone());
         Ok(listing)
     }
+}
+
+/// Keeps the largest and the busiest of too many groups.
+fn prune_groups(groups: &mut Groups) {
+    let changed = groups.iter().filter(|(_, usage)| usage.changes > 0);
+    let mut busiest: Groups = changed.map(|(name, usage)| (name.clone(), *usage)).collect();
+    prune(&mut busiest, |_, usage| usage.changes);
+    prune(groups, |_, usage| usage.bytes);
+    groups.extend(busiest);
 }
 
 /// Whether a reply lists all names.

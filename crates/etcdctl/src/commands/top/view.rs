@@ -6,10 +6,11 @@ use unicode_width::UnicodeWidthStr;
 
 use super::keys::Prefixes;
 use super::members::{Members, State, is_leader};
+use super::names;
 use super::notes::{self, Note};
 use crate::columns::wrap;
 use crate::print::color::{Line, Style};
-use crate::print::{limits, printable, size, without_controls};
+use crate::print::{limits, size, without_controls};
 use retcd_go_format::duration;
 
 /// Prefixes to show without a terminal.
@@ -287,7 +288,7 @@ fn prefix_lines(prefixes: &Prefixes, count: usize, columns: Option<usize>) -> Ve
     // Beside the prefixes stand gaps and numbers.
     let width = columns.map(|columns| (columns.saturating_sub(38) / 2).max(PREFIX_WIDTH_MIN));
     let name = |prefix: &[u8]| {
-        let mut name = Line::new(Style::Prefix, &printable(prefix));
+        let mut name = Line::new(Style::Prefix, &names::text(prefix));
         if let Some(width) = width {
             name.cut(width);
         }
@@ -316,7 +317,8 @@ fn prefix_lines(prefixes: &Prefixes, count: usize, columns: Option<usize>) -> Ve
         }
     };
     let more = prefixes.hottest.len().max(prefixes.largest.len()).saturating_sub(count);
-    let more = (more > 0).then(|| remark(&format!("{more} more")));
+    let bound = if more + count >= names::KEPT { "at least " } else { "" };
+    let more = (more > 0).then(|| remark(&format!("{bound}{more} more")));
     (0..left.len().max(right.len())).map(line).chain(more).collect()
 }
 

@@ -1,0 +1,69 @@
+//! Ranges in pages of bounded size.
+//!
+//! A request can limit only the number of keys. So the limit follows the sizes in the last page,
+//! and a response that is still too large is dropped unread and requested with fewer keys.
+
+use prost::Message;
+use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
+use retcd_client::{Client, Code, Error};
+
+const PAGE_BYTES: usize = 4 << 20;
+/// Only a page with a single key may be larger.
+const PAGE_BYTES_MAX: usize = 16 << 20;
+/// etcd builds a response in memory even if it is dropped.
+const FIRST_PAGE_KEYS: i64 = 32;
+
+pub(crate) struct Pages {
+    client: Client,
+    /// For the next page.
+    request: RangeRequest,
+    keys_max: i64,
+    is_done: bool,
+}
+
+impl Pages {
+    pub(crate) fn new(client: &Client, range: impl Into<RangeRequest>, keys_max: i64) -> Self {
+        let request = RangeRequest { limit: FIRST_PAGE_KEYS, ..range.into() };
+        Pages { client: client.clone(), request, keys_max, is_done: false }
+    }
+
+    /// Reads all further pages at the revision of this one.
+    pub(crate) fn pin(&mut self, page: &RangeResponse) {
+        if self.request.revision == 0 {
+            self.request.revision = page.header.map_or(0, |header| header.revision);
+        }
+    }
+
+    /// The next page starts with the first key after this one.
+    pub(crate) fn seek_after(&mut self, key: &[u8]) {
+        self.request.key = [key, &[0]].concat().into();
+        self.is_done = false;
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<RangeResponse>, Error> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let page = self.read().await?;
+        let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len().max(1);
+        self.request.limit = i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.keys_max);
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => self.seek_after(&last.key),
+            None => self.is_done = true,
+        }
+        Ok(Some(page))
+    }
+
+    async fn read(&mut self) -> Result<RangeResponse, Error> {
+        let bounded = self.client.with_response_limit(PAGE_BYTES_MAX);
+        while self.request.limit > 1 {
+            match bounded.range(self.request.clone()).await {
+                Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {
+                    self.request.limit = (self.request.limit / 8).max(1);
+                }
+                outcome => return outcome,
+            }
+        }
+        self.client.range(self.request.clone()).await
+    }
+}
