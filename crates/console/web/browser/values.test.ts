@@ -167,3 +167,20 @@ test('bytes that the clipboard cannot carry are downloaded', async ({ open }) =>
   expect([...(await readFile(await file.path()))]).toEqual([0, 255, 1, 254]);
   expect(await button(page, 'Copy').count()).toBe(0);
 });
+
+test('deep keys and large values take a bounded number of elements', async ({ open }) => {
+  const nested = (item: string) => `[${Array<string>(60).fill(item).join()}]`;
+  await cluster.put(`deep/${'/'.repeat(50_000)}`, '');
+  await cluster.put('large/wide', nested(nested(nested('0'))));
+  await cluster.put('large/lines', 'a\n'.repeat(110_000));
+  for (const [place, text] of [
+    ['keys?prefix=deep/', 'Keys / size'],
+    ['space?prefix=deep/', 'Live data'],
+    ['keys?key=large/wide', '[ 60 ]'],
+    ['keys?key=large/lines', 'to see the rest'],
+  ] as const) {
+    const page = await open(cluster, place);
+    await page.getByText(text).first().waitFor();
+    expect(await page.locator('*').count()).toBeLessThan(20_000);
+  }
+});

@@ -133,7 +133,9 @@ export async function watch(
   while (reader) {
     const { done, value } = await reader.read();
     if (done) return;
-    const lines = (rest + value).split('\n');
+    // A long line comes in many pieces, and is searched only once.
+    const [end = '', ...others] = value.split('\n');
+    const lines = [rest + end, ...others];
     rest = lines.pop() ?? '';
     for (const line of lines.filter((text) => text !== '')) {
       const { result, error } = JSON.parse(line) as { result?: WatchReply; error?: { message?: string; code?: number } };

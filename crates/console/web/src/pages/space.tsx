@@ -26,6 +26,8 @@ const INTERVAL_MS = 5000;
 const SHARE = 0.004;
 /** The second level of the map takes another pass over the keys, so it is read less often. */
 const SECOND_LEVEL = { interval: 6 * INTERVAL_MS, share: SHARE / 3 };
+/** Levels that are skipped while there is a single prefix, and that have a link in the path. */
+const LEVELS_MAX = 16;
 const isFolderName = (name: string) => name.endsWith('/');
 const linkOf = (name: string): string => (isFolderName(name) ? linkTo('space', { prefix: name }) : linkTo('keys', { key: name }));
 const bytesOf = (usage: Usage) => number(usage.bytes) + number(usage.old_bytes);
@@ -48,7 +50,9 @@ export function Space({ query }: { query: URLSearchParams }) {
       let parent = keyOf(prefix);
       let reply = await usageBelow(parent);
       // A single prefix says nothing: what lies below it does.
-      for (let only = onlyFolder(reply); only !== undefined; only = onlyFolder(reply)) {
+      for (let level = 0; level < LEVELS_MAX; level += 1) {
+        const only = onlyFolder(reply);
+        if (only === undefined) break;
         parent = only;
         reply = await usageBelow(parent);
       }
@@ -141,7 +145,8 @@ export function Space({ query }: { query: URLSearchParams }) {
 }
 
 function Path({ prefix }: { prefix: string }) {
-  const parts = prefix.split(/(?<=[^/]\/)/);
+  const all = prefix.split(/(?<=[^/]\/)/);
+  const parts = all.length > LEVELS_MAX ? [all.slice(0, -LEVELS_MAX).join(''), ...all.slice(-LEVELS_MAX)] : all;
   return (
     <nav class="path key" aria-label="Prefix">
       <a href={linkTo('space')}>all keys</a>

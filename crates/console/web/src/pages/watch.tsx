@@ -21,6 +21,8 @@ interface Seen {
 
 /** Events that are kept; older ones are forgotten. */
 const KEPT = 1000;
+/** The keys and values of those events, in base64. */
+const KEPT_BYTES = 32_000_000;
 /** The page is drawn this often while events come. */
 const REDRAW_MS = 200;
 
@@ -31,6 +33,15 @@ const REDRAW_MS = 200;
 function resumeRevision(start: bigint, { header, events }: WatchReply): bigint {
   const last = events?.at(-1)?.kv.mod_revision ?? (start === 0n ? header?.revision : undefined);
   return last === undefined ? start : BigInt(last) + 1n;
+}
+
+/** The first events that fit into memory; at least one. */
+function fitting(events: Seen[]): Seen[] {
+  let bytes = 0;
+  return events.slice(0, KEPT).filter(({ event: { kv, prev_kv } }, at) => {
+    bytes += 2 * kv.key.length + (kv.value?.length ?? 0) + (prev_kv?.value?.length ?? 0);
+    return at === 0 || bytes <= KEPT_BYTES;
+  });
 }
 
 export function Watch({ query }: { query: URLSearchParams }) {
@@ -46,6 +57,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
   const [isWatching, setWatching] = useState(false);
   /** The compaction that removed events before they were received. */
   const [gap, setGap] = useState<string>();
+  const [isCut, setCut] = useState(false);
   const seen = useRef<Seen[]>([]);
   const nextId = useRef(0);
 
@@ -55,6 +67,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
     seen.current = [];
     setShown([]);
     setWatching(false);
+    setCut(false);
     setGap(undefined);
     const follow = async () => {
       while (!stop.signal.aborted) {
@@ -76,7 +89,9 @@ export function Watch({ query }: { query: URLSearchParams }) {
               nextId.current += 1;
               return { id: nextId.current, at: new Date(), event };
             });
-            seen.current = [...events.reverse(), ...seen.current].slice(0, KEPT);
+            const all = [...events.reverse(), ...seen.current];
+            seen.current = fitting(all);
+            if (seen.current.length < all.length) setCut(true);
           });
         } catch (failure) {
           if (stop.signal.aborted) return;
@@ -136,6 +151,7 @@ export function Watch({ query }: { query: URLSearchParams }) {
             onClick={() => {
               seen.current = [];
               setGap(undefined);
+              setCut(false);
               setShown([]);
             }}
           >
@@ -156,22 +172,23 @@ export function Watch({ query }: { query: URLSearchParams }) {
           <Change key={one.id} seen={one} />
         ))}
       </ol>
+      {isCut && <p class="dim">Older events are not kept.</p>}
     </>
   );
 }
 
 function Change({ seen: { at, event } }: { seen: Seen }) {
   const [isOpen, setOpen] = useState(false);
-  const key = keyText(event.kv.key);
   const isDelete = event.type === 'DELETE';
   const secrets = useSecrets();
+  const name = useMemo(() => <KeyName name={event.kv.key} />, [event]);
   const line = useMemo(() => summary(event.kv.key, event.kv.value ?? ''), [event]);
   return (
     <li>
       <button type="button" class="quiet" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
         <Time date={at} />
         <span class={isDelete ? 'tag bad' : 'tag good'}>{isDelete ? 'delete' : 'put'}</span>
-        <KeyName name={event.kv.key} />
+        {name}
         <span class="dim">
           <Text text={line} />
         </span>
@@ -179,7 +196,7 @@ function Change({ seen: { at, event } }: { seen: Seen }) {
       {isOpen && (
         <>
           <p>
-            Revision {event.kv.mod_revision} · <a href={linkTo('keys', { key })}>Open the key</a>
+            Revision {event.kv.mod_revision} · <a href={linkTo('keys', { key: keyText(event.kv.key) })}>Open the key</a>
           </p>
           <Differences name={event.kv.key} before={event.prev_kv?.value} after={event.kv.value} secrets={secrets} />
         </>

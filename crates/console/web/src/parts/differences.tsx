@@ -5,12 +5,14 @@ import { useMemo, useState } from 'preact/hooks';
 import type { Base64 } from '../api/bytes';
 import { useRead } from '../api/hooks';
 import { changesByField, readValue } from '../values/reading';
-import { Text } from './name';
+import { MARKS_MAX, Text } from './name';
 import { Problem } from './notes';
 import { Hidden, type Secrets, SecretsButton } from './secrets';
 
 /** Lines around a change that are shown. */
 const CONTEXT = 3;
+/** Lines that are shown at once. */
+const PAGE = 2000;
 
 interface Line {
   sign: string;
@@ -35,13 +37,19 @@ export function linesOf(before: string, after: string): Line[] {
 const CLASSES: Record<string, string> = { '+': 'added', '-': 'removed', '~': 'changed', '…': 'dim', '=': 'dim' };
 
 function Lines({ lines }: { lines: Line[] }) {
+  const [limit, setLimit] = useState(PAGE);
   return (
     <pre class="differences" role="region" aria-label="Differences" tabIndex={0}>
-      {lines.map(({ sign, text }, at) => (
+      {lines.slice(0, limit).map(({ sign, text }, at) => (
         <span key={at} class={CLASSES[sign]}>
-          {sign} <Text text={`${text}\n`} />
+          {sign} <Text text={`${text}\n`} marks={Math.ceil(MARKS_MAX / lines.length)} />
         </span>
       ))}
+      {lines.length > limit && (
+        <button type="button" onClick={() => setLimit(limit + PAGE)}>
+          {lines.length - limit} more
+        </button>
+      )}
     </pre>
   );
 }

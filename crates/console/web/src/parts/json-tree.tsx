@@ -10,13 +10,27 @@ const OPEN_DEPTH = 3;
 const SMALL_BYTES = 20_000;
 /** Entries that are shown at once. */
 const PAGE = 200;
+/** Fewer levels are open at first if they have more entries than this. */
+const OPEN_ENTRIES_MAX = 10_000;
+/** Invisible characters that are highlighted in one name or value. */
+const MARKS = 10;
 
 export function JsonTree({ json, bytes }: { json: Json; bytes: number }) {
   return (
     <div class="json" tabIndex={0} role="region" aria-label="Value">
-      <Branch json={json} openLevels={bytes < SMALL_BYTES ? Infinity : OPEN_DEPTH} />
+      <Branch json={json} openLevels={bytes < SMALL_BYTES ? Infinity : levelsThatFit(json)} />
     </div>
   );
+}
+
+function levelsThatFit(json: Json): number {
+  const children = (one: Json) => (one.kind === 'object' ? one.entries.map(([, value]) => value) : one.kind === 'array' ? one.items : []);
+  let entries = [json];
+  for (let levels = 0; levels < OPEN_DEPTH; levels += 1) {
+    entries = entries.flatMap((one) => children(one).slice(0, PAGE));
+    if (entries.length > OPEN_ENTRIES_MAX) return levels;
+  }
+  return OPEN_DEPTH;
 }
 
 function Branch({ json, openLevels, name }: { json: Json; openLevels: number; name?: string }) {
@@ -24,7 +38,7 @@ function Branch({ json, openLevels, name }: { json: Json; openLevels: number; na
   const [limit, setLimit] = useState(PAGE);
   const label = name !== undefined && (
     <span class="name">
-      <Text text={name} />:{' '}
+      <Text text={name} marks={MARKS} />:{' '}
     </span>
   );
   if (!isContainer(json)) {
@@ -32,7 +46,7 @@ function Branch({ json, openLevels, name }: { json: Json; openLevels: number; na
       <div>
         {label}
         <span class={json.kind === 'string' ? 'string' : kindOf(json.text)}>
-          <Text text={scalarText(json)} />
+          <Text text={scalarText(json)} marks={MARKS} />
         </span>
       </div>
     );

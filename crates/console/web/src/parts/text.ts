@@ -62,3 +62,10 @@ export const perSecond = (value: number) => `${short(value)}/s`;
 export function known(value: number | undefined, unit: (value: number) => string): string {
   return value !== undefined && Number.isFinite(value) ? unit(value) : '–';
 }
+
+/** A text of more than `max` characters loses its middle. */
+export function shortened(text: string, max = 1000): string {
+  // A character has at most two code units, so the middle is never split into letters.
+  const letters = [...(text.length > 4 * max ? text.slice(0, 2 * max) + text.slice(-2 * max) : text)];
+  return letters.length > max ? [...letters.slice(0, max / 2), '…', ...letters.slice(-max / 2)].join('') : text;
+}

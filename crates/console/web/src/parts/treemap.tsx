@@ -2,7 +2,7 @@
 
 import { hierarchy, treemap } from 'd3-hierarchy';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { size } from './text';
+import { shortened, size } from './text';
 
 export interface Area {
   name: string;
@@ -76,11 +76,11 @@ function Tile({ area: { name, label, bytes, historyBytes, href, color = '', chil
   const history = Math.round((100 * historyBytes) / bytes);
   return (
     <div class={`area ${color} ${isNested ? 'nested' : ''}`} style={{ left: `${left}px`, top: `${top}px`, width: `${width}px`, height: `${height}px` }}>
-      <a href={href} tabIndex={-1} title={`${name}: ${size(bytes)}${history > 0 ? `, ${history} % history` : ''}`}>
+      <a href={href} tabIndex={-1} title={`${shortened(name)}: ${size(bytes)}${history > 0 ? `, ${history} % history` : ''}`}>
         {!isNested && <i class="hatched" style={{ height: `${history}%` }} />}
         {fits(LABELED) && (
           <>
-            <span class="key">{label}</span>
+            <span class="key">{shortened(label)}</span>
             <span>{size(bytes)}</span>
           </>
         )}

@@ -59,11 +59,21 @@ export function ValueView({ kv, secrets }: { kv: KeyValue; secrets: Secrets }) {
   );
 }
 
+/** The layout of more text than this takes a browser hundreds of megabytes. */
+const CHARACTERS_MAX = 2_000_000;
+const LINES_MAX = 100_000;
+
 function Content({ form }: { form: Form }) {
   const text = useMemo(form.text, [form]);
   const content = useMemo(() => {
     if (form.json) return <JsonTree json={form.json} bytes={text.length} />;
-    return form.name === 'YAML' ? <YamlText text={text} /> : <Text text={text} />;
+    const start = text.slice(0, CHARACTERS_MAX).split('\n', LINES_MAX).join('\n');
+    return (
+      <>
+        {form.name === 'YAML' ? <YamlText text={start} /> : <Text text={start} />}
+        {start.length < text.length && <span class="dim">{'\n'}… Download the value to see the rest.</span>}
+      </>
+    );
   }, [form]);
   if (form.json) return content;
   return (

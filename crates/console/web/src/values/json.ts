@@ -10,6 +10,8 @@ const TOKEN = /\s*(?:([{}[\],:])|("(?:[^"\\]|\\.)*")|([^\s{}[\],:"]+))/y;
 
 /** Deeper documents are shown as text. */
 const DEPTH_MAX = 200;
+/** So are those whose indentation would take more characters than this. */
+const INDENTATION_MAX = 8_000_000;
 
 /** The document, or undefined if the text is no JSON or too deep. */
 export function parseJson(text: string): Json | undefined {
@@ -34,8 +36,11 @@ export function jsonError(text: string): string | undefined {
 /** Reads the shape of a text that is known to be JSON. */
 function readValid(text: string): Json {
   TOKEN.lastIndex = 0;
+  let indentation = 0;
   const next = () => TOKEN.exec(text) ?? [];
   const value = ([, mark, string, word]: (string | undefined)[], depth: number): Json => {
+    indentation += 2 * depth;
+    if (indentation > INDENTATION_MAX) throw new RangeError('too deep');
     if (string !== undefined) return { kind: 'string', text: JSON.parse(string) as string };
     if (word !== undefined) return { kind: 'word', text: word };
     if (depth > DEPTH_MAX) throw new RangeError('too deep');

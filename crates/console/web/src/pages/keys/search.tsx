@@ -10,6 +10,8 @@ import { things } from '../../parts/text';
 import { lowerAscii, matches } from './matches';
 
 const PAGE = 100;
+/** A page of longer names has fewer of them. */
+const NAME_BYTES = 40_000;
 /** A search may walk all keys, so it waits for a pause in the typing. */
 const PAUSE_MS = 150;
 /** Characters of a long name that are shown on each side of the match. */
@@ -33,13 +35,15 @@ export function KeySearch({ round, chosen, linkOf, prefix, text, onlyDeleted }: 
     async (signal) => {
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
       let keys: Found[] = [];
+      let hasMore = false;
       for await (const batch of matches({ prefix, text: keyOf(text), onlyDeleted }, signal)) {
         keys = [...keys, ...batch];
         if (keys.length > found.length) setFound(keys.slice(0, wanted));
-        if (keys.length > wanted) break;
+        hasMore = keys.length > wanted || keys.reduce((sum, { key }) => sum + key.length, 0) > wanted * NAME_BYTES;
+        if (hasMore) break;
       }
       setFound(keys.slice(0, wanted));
-      return { hasMore: keys.length > wanted };
+      return { hasMore };
     },
     [wanted, round],
   );

@@ -4,8 +4,11 @@ import { type Base64, compareBytes, fromBytes, keyText, startsWith, toBytes } fr
 import { call, Refused } from '../../api/client';
 import { type Child, type Children, number } from '../../api/messages';
 import { readableBelow } from '../../api/rights';
+import { shortened } from '../../parts/text';
 
 const PAGE = 500;
+/** Levels that open without a click each. A level takes a call, and a key may have a million. */
+const LEVELS_MAX = 32;
 
 export interface Node {
   child: Child;
@@ -34,7 +37,7 @@ const compare = (a: Base64, b: Base64) => compareBytes(toBytes(a), toBytes(b));
 
 function nodeOf(child: Child, parent: Node | undefined, isFolder = number(child.keys) > 0): Node {
   const label = keyText(fromBytes(toBytes(child.name).subarray(toBytes(parent?.child.name ?? '').length)));
-  const node: Node = { child, label: label || '(the key itself)', depth: (parent?.depth ?? -2) + 1, parent, isFolder, isOpen: false, below: [] };
+  const node: Node = { child, label: shortened(label) || '(the key itself)', depth: (parent?.depth ?? -2) + 1, parent, isFolder, isOpen: false, below: [] };
   if (isFolder) node.below.push({ after: '', depth: node.depth + 1, parent: node });
   return node;
 }
@@ -42,7 +45,7 @@ function nodeOf(child: Child, parent: Node | undefined, isFolder = number(child.
 /** A name so little before this one that a page behind it begins with this one. */
 function justBefore(name: Uint8Array): Base64 {
   const [start, last = 0] = [name.subarray(0, -1), name.at(-1)];
-  return fromBytes(last === 0 ? start : Uint8Array.of(...start, last - 1, 0xff, 0xff));
+  return fromBytes(last === 0 ? start : Uint8Array.from([...start, last - 1, 0xff, 0xff]));
 }
 
 export class Tree {
@@ -72,12 +75,12 @@ export class Tree {
   }
 
   /** Opens a folder, and a folder that is alone in it. */
-  async open(folder: Node): Promise<void> {
+  async open(folder: Node, levels = LEVELS_MAX): Promise<void> {
     const [first] = folder.below;
     if (first && !isNode(first)) await this.fill(first);
     folder.isOpen = true;
     const [only, other] = folder.below;
-    if (!other && isNode(only) && only.isFolder) await this.open(only);
+    if (levels > 1 && !other && isNode(only) && only.isFolder) await this.open(only, levels - 1);
   }
 
   /** Reads the next page of a gap. */
@@ -100,11 +103,13 @@ export class Tree {
     parent.below = [...parent.below.slice(0, at), ...missing.map((child) => nodeOf(child, parent)), ...rest, ...parent.below.slice(end)];
   }
 
-  /** Opens the folders around a key, and returns its node if it exists. Takes at most two calls a level, however many names there are. */
+  /** Opens the folders around a key, and returns its node if it exists, or a closed folder if it lies too deep. Takes at most two calls a level, however many names there are. */
   async reveal(key: Base64, folder = this.#root): Promise<Node | undefined> {
     if (!startsWith(toBytes(key), toBytes(folder.child.name))) return undefined;
-    await this.open(folder);
-    const find = () => folder.below.filter(isNode).find(({ child, isFolder }) => (isFolder ? atob(key).startsWith(atob(child.name)) : child.name === key));
+    if (folder.depth >= LEVELS_MAX && !folder.isOpen) return folder;
+    await this.open(folder, 1);
+    const letters = atob(key);
+    const find = () => folder.below.filter(isNode).find(({ child, isFolder }) => (isFolder ? letters.startsWith(atob(child.name)) : child.name === key));
     if (!find()) await this.#jumpTo(key, folder);
     const node = find();
     return node?.isFolder ? this.reveal(key, node) : node;
