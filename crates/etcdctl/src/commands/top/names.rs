@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use crate::print::printable;
 
-const NAME_BYTES_MAX: usize = 1024;
+pub(super) const NAME_BYTES_MAX: usize = 1024;
 /// How many prefixes remain after [`prune`].
 pub(super) const KEPT: usize = 5000;
 

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use retcd_api::retcdpb::{ChildrenRequest, NameUsage, Usage, UsageRequest, UsageResponse};
 use retcd_client::{Error, Inspection};
 
-use super::names::{bounded, prune};
+use super::names::{NAME_BYTES_MAX, bounded, prune};
 use super::split::Split;
 
 /// Names per reply of `Usage`.
@@ -27,8 +27,6 @@ const CHILDREN: i64 = 10_000;
 const SUBPREFIXES_MAX: usize = 50;
 /// Bounds the calls of one round.
 const PREFIXES_MAX: usize = 300;
-/// The names of the prefixes that one round descends into. Further ones are measured as a whole.
-const DESCENT_BYTES_MAX: usize = 4 << 20;
 /// The subprefixes of all cached listings.
 const LISTED_BYTES_MAX: usize = 8 << 20;
 /// A member rests so many times as long as its answers took.
@@ -80,7 +78,6 @@ impl Meter {
         self.listings.retain(|_, listing| listing.expires > Instant::now());
         let (mut groups, mut revision) = (Groups::new(), None);
         let mut pending = VecDeque::from([(Bytes::new(), self.split.depth)]);
-        let mut descent_bytes = 0;
         for _ in 0..PREFIXES_MAX {
             prune_groups(&mut groups);
             let Some((prefix, depth)) = pending.pop_front() else { break };
@@ -99,11 +96,16 @@ impl Meter {
                 groups.extend(self.folded(&subprefixes));
                 continue;
             }
+            let mut undivided = BTreeSet::new();
             for name in most_used(subprefixes.clone()) {
-                if descent_bytes + name.len() > DESCENT_BYTES_MAX {
+                if name.len() > NAME_BYTES_MAX {
+                    // Its subprefixes would all look the same, and might not fit into a request.
+                    let start = &name[..NAME_BYTES_MAX];
+                    groups
+                        .retain(|other, _| !other.starts_with(start) || undivided.contains(other));
+                    undivided.insert(bounded(&name));
                     groups.extend(self.folded(subprefixes.iter().filter(|it| it.name == name)));
                 } else {
-                    descent_bytes += name.len();
                     // A copy, so that the reply is freed.
                     pending.push_back((Bytes::copy_from_slice(&name), depth - 1));
                 }
