@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use retcd_go_format::bidi;
+
 /// Longer strings are truncated, and end with `…`.
 pub(crate) const TEXT_BYTES_MAX: usize = 1024;
 
@@ -39,7 +41,8 @@ fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
         for character in chunk.valid().chars() {
             // Unicode line separators and bidirectional controls are escaped too.
             let is_hidden = character.is_control()
-                || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+                || matches!(character, '\u{2028}' | '\u{2029}')
+                || bidi::is_control(character);
             let _ = match character {
                 '"' | '\\' => write!(out, "\\{character}"),
                 _ if is_hidden => write!(out, "\\u{:04x}", u32::from(character)),

@@ -44,7 +44,7 @@ impl Pages {
         if self.is_done {
             return Ok(None);
         }
-        let page = self.read().await?;
+        let page = read(&self.client, &mut self.request).await?;
         let fitting = page.kvs.len() * PAGE_BYTES / page.encoded_len().max(1);
         self.request.limit = i64::try_from(fitting).unwrap_or(i64::MAX).clamp(1, self.keys_max);
         match page.kvs.last().filter(|_| page.more) {
@@ -53,17 +53,21 @@ impl Pages {
         }
         Ok(Some(page))
     }
+}
 
-    async fn read(&mut self) -> Result<RangeResponse, Error> {
-        let bounded = self.client.with_response_limit(PAGE_BYTES_MAX);
-        while self.request.limit > 1 {
-            match bounded.range(self.request.clone()).await {
-                Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {
-                    self.request.limit = (self.request.limit / 8).max(1);
-                }
-                outcome => return outcome,
+/// Reads one page, and lowers the request's limit until the response is small enough.
+pub(crate) async fn read(
+    client: &Client,
+    request: &mut RangeRequest,
+) -> Result<RangeResponse, Error> {
+    let bounded = client.with_response_limit(PAGE_BYTES_MAX);
+    while request.limit > 1 {
+        match bounded.range(request.clone()).await {
+            Err(Error::Rpc(error)) if error.code() == Code::ResourceExhausted => {
+                request.limit = (request.limit / 8).max(1);
             }
+            outcome => return outcome,
         }
-        self.client.range(self.request.clone()).await
     }
+    client.range(request.clone()).await
 }

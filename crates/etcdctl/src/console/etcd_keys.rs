@@ -14,10 +14,13 @@ use retcd_api::retcdpb::{
 };
 use retcd_client::{Client, Error, Get, prefix_range};
 
+use crate::pages;
+
 const TIME_MAX: Duration = Duration::from_secs(1);
 const TREE_KEYS_PER_REQUEST: i64 = 500;
 const SEARCH_KEYS_PER_REQUEST: i64 = 5000;
-const HISTORY_BYTES_MAX: usize = 4 << 20;
+/// A response ends after this many bytes of names or values.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 pub(super) fn needs_retcd() -> Error {
     Error::Rpc(RpcError::other(Code::Unimplemented, "this needs a retcd member"))
@@ -54,13 +57,14 @@ pub(super) async fn children(
     };
     // Whether the last child is a folder whose count still includes all keys behind it.
     let mut is_open = false;
+    let mut bytes = 0;
     while let Some(key) = from.take() {
         let get = Get::range(key, end.clone())
             .serializable()
             .keys_only()
             .limit(TREE_KEYS_PER_REQUEST)
             .at(revision);
-        let page = client.range(get).await?;
+        let page = pages::read(client, &mut get.into()).await?;
         if let Some(last) = response.children.last_mut() {
             last.keys -= if is_open { page.count } else { 0 };
             if started.elapsed() > TIME_MAX {
@@ -72,7 +76,7 @@ pub(super) async fn children(
         for run in
             page.kvs.chunk_by(|a, b| folder(&a.key).is_some_and(|name| b.key.starts_with(&name)))
         {
-            if response.children.len() == limit {
+            if response.children.len() == limit || bytes > RESPONSE_BYTES_MAX {
                 response.more = true;
                 return Ok(response);
             }
@@ -95,7 +99,9 @@ pub(super) async fn children(
                 (from, is_open) = (behind(&child.name), child.keys > 0);
             }
             remaining -= length;
-            response.children.push(child);
+            bytes += child.name.len();
+            // A copy, so that the rest of the page is freed.
+            response.children.push(Child { name: Bytes::copy_from_slice(&child.name), ..child });
         }
     }
     Ok(response)
@@ -111,9 +117,8 @@ pub(super) async fn search(
     }
     let (start, end) = prefix_range(request.prefix.to_vec());
     let from = start.max([&request.after, &b"\0"[..]].concat());
-    let page = client
-        .range(Get::range(from, end).serializable().keys_only().limit(SEARCH_KEYS_PER_REQUEST))
-        .await?;
+    let get = Get::range(from, end).serializable().keys_only().limit(SEARCH_KEYS_PER_REQUEST);
+    let page = pages::read(client, &mut get.into()).await?;
     let mut response = SearchResponse { header: page.header, ..Default::default() };
     let text = &request.text;
     let matches = |key: &[u8]| {
@@ -156,13 +161,15 @@ pub(super) async fn history(
         response.header = response.header.or(found.header);
         let Some(kv) = found.kvs.into_iter().next() else { break };
         let is_full =
-            response.versions.len() == limit(request.limit, 100) || bytes > HISTORY_BYTES_MAX;
+            response.versions.len() == limit(request.limit, 100) || bytes > RESPONSE_BYTES_MAX;
         if is_full || !response.versions.is_empty() && started.elapsed() > TIME_MAX {
             response.more = true;
             break;
         }
-        (before, bytes) =
-            (if kv.version > 1 { kv.mod_revision } else { 1 }, bytes + kv.value.len());
+        (before, bytes) = (
+            if kv.version > 1 { kv.mod_revision } else { 1 },
+            bytes + kv.key.len() + kv.value.len(),
+        );
         response.versions.push(Event { kv: Some(kv), ..Event::default() });
     }
     Ok(response)

@@ -111,6 +111,19 @@ export async function call<T extends Reply>(path: string, body: object = {}, sig
   return (await response.json()) as T;
 }
 
+/** Like `call`, but returns undefined as soon as the response is longer than `lengthMax`. */
+export async function callBounded<T extends Reply>(path: string, body: object, lengthMax: number, signal?: AbortSignal): Promise<T | undefined> {
+  const reader = (await send(path, body, signal)).body?.pipeThrough(new TextDecoderStream()).getReader();
+  let text = '';
+  while (reader && text.length <= lengthMax) {
+    const { done, value } = await reader.read();
+    if (done) return JSON.parse(text) as T;
+    text += value;
+  }
+  await reader?.cancel();
+  return undefined;
+}
+
 /** Calls a method at one member. A member's own console reaches only that member. */
 export async function callMember(id: string, path: string): Promise<void> {
   await send(path, {}, undefined, { 'Grpc-Metadata-Console-Member': id });

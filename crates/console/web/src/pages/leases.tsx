@@ -2,7 +2,7 @@
 
 import { useState } from 'preact/hooks';
 import { keyText } from '../api/bytes';
-import { call } from '../api/client';
+import { call, callBounded } from '../api/client';
 import { useRead } from '../api/hooks';
 import { useNeedsLeader } from '../api/leader';
 import { hex, number, type Reply, type TimeToLive } from '../api/messages';
@@ -17,6 +17,10 @@ import { Locks } from './locks';
 
 const PAGE = 50;
 const INTERVAL_MS = 3000;
+/** The keys of a lease with a longer response are not listed. */
+const RESPONSE_LENGTH_MAX = 1 << 20;
+
+type Lease = TimeToLive & { error?: Error; hasUnlistedKeys?: boolean };
 
 export function Leases({ query }: { query: URLSearchParams }) {
   const prefix = query.get('prefix') ?? '';
@@ -35,13 +39,14 @@ function LeaseList() {
   const [shown, setShown] = useState(PAGE);
   const mayWrite = useMayWrite();
   const leaderGuard = useNeedsLeader();
-  const [revoked, setRevoked] = useState<TimeToLive>();
+  const [revoked, setRevoked] = useState<Lease>();
   const { data, error, refresh } = useRead(
     async (signal) => {
       const { leases = [] } = await call<Reply & { leases?: { ID: string }[] }>('lease/leases', {}, signal);
-      const asked = leases.slice(0, shown).map(async ({ ID }): Promise<TimeToLive & { error?: Error }> => {
+      const asked = leases.slice(0, shown).map(async ({ ID }): Promise<Lease> => {
         try {
-          return await call<TimeToLive>('lease/timetolive', { ID, keys: true }, signal);
+          const listed = await callBounded<TimeToLive>('lease/timetolive', { ID, keys: true }, RESPONSE_LENGTH_MAX, signal);
+          return listed ?? { ...(await call<TimeToLive>('lease/timetolive', { ID }, signal)), hasUnlistedKeys: true };
         } catch (failure) {
           // Keys of a lease may be those of others.
           return { ID, error: failure as Error };
@@ -78,6 +83,7 @@ function LeaseList() {
               <td data-label="Granted TTL" class="number">{lease.grantedTTL && duration(number(lease.grantedTTL))}</td>
               <td data-label="Keys" class="wide">
                 {lease.error && <span class="dim">{lease.error.message}</span>}
+                {lease.hasUnlistedKeys && <span class="dim">too many or too long to list</span>}
                 {lease.keys?.slice(0, 3).map((key) => (
                   <a key={key} class="key" href={linkTo('keys', { key: keyText(key) })}>
                     <KeyName name={key} />
@@ -114,7 +120,7 @@ function LeaseList() {
             refresh();
           }}
         >
-          <p>This deletes {things(revoked.keys?.length ?? 0, 'key')}.</p>
+          <p>This deletes {revoked.hasUnlistedKeys ? 'all its keys' : things(revoked.keys?.length ?? 0, 'key')}.</p>
         </Question>
       )}
     </section>

@@ -248,7 +248,8 @@ impl Applier {
         let login = pb::AuthenticateRequest { name: user.name.clone(), password };
         match self.logins.authenticate(login).await {
             Err(Error::Rpc(RpcError::AuthFailed | RpcError::NoPasswordUser)) => {
-                self.differences.push(format!("user {:?} has another password", user.name));
+                self.differences
+                    .push(format!("user {:?} cannot log in with its password", user.name));
                 Ok(())
             }
             answer => answer.map(drop),
