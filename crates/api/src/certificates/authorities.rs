@@ -80,28 +80,7 @@ impl Authorities {
         self.with_subject(&certificate.subject).contains(certificate)
     }
 
-    /// Those with the name of the issuer. The ones with the right key, as far as names of keys tell, come first.
-    pub(super) fn signers_of(
-        &self,
-        certificate: &Certificate,
-    ) -> impl Iterator<Item = &Certificate> {
-        let wanted = &certificate.extensions.issuer_key_id;
-        let named = self.with_subject(&certificate.issuer);
-        let mut signers: Vec<_> = named.iter().collect();
-        signers.sort_by_key(|signer| {
-            let own = &signer.extensions.own_key_id;
-            if own == wanted {
-                0
-            } else if own.is_empty() || wanted.is_empty() {
-                1
-            } else {
-                2
-            }
-        });
-        signers.into_iter()
-    }
-
-    fn with_subject(&self, subject: &[u8]) -> &[Certificate] {
+    pub(super) fn with_subject(&self, subject: &[u8]) -> &[Certificate] {
         let from = self.trusted.partition_point(|other| other.subject.as_slice() < subject);
         let rest = &self.trusted[from..];
         &rest[..rest.partition_point(|other| other.subject == subject)]

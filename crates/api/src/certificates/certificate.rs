@@ -5,11 +5,12 @@
 
 use std::ops::RangeInclusive;
 
+use crate::certificates::algorithms::{canonical_signature_algorithm, is_valid_key};
 use crate::certificates::constraints::Constraints;
 use crate::certificates::der::{
-    BIT_STRING, BOOLEAN, Elements, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, bits, element,
+    BIT_STRING, BOOLEAN, Elements, INTEGER, OCTET_STRING, SEQUENCE, VERSION, bits, element,
 };
-use crate::certificates::names::{AlternativeNames, Names};
+use crate::certificates::names::{AlternativeNames, Names, URI};
 use crate::certificates::other_host;
 use crate::certificates::policies::PolicyRules;
 use crate::certificates::time::time;
@@ -113,6 +114,8 @@ const ISSUER_ID: u8 = 0x81;
 const SUBJECT_ID: u8 = 0x82;
 const EXTENSIONS: u8 = 0xa3;
 const KEY_ID: u8 = 0x80;
+const DISTRIBUTION_POINT: u8 = 0xa0;
+const FULL_NAME: u8 = 0xa0;
 
 /// In the first byte of a key usage.
 const SIGNS_CERTIFICATES: u8 = 0x04;
@@ -126,7 +129,7 @@ impl Certificate {
         let value = bits(parts.expect_tag(BIT_STRING)?)?.to_vec();
 
         let mut fields = Elements(body);
-        let version = match fields.skip_tag(VERSION) {
+        let version = match fields.optional(VERSION)? {
             None => 1,
             Some(number) => match Elements(number).only(INTEGER)? {
                 [number @ 0..=2] => number + 1,
@@ -151,18 +154,18 @@ impl Certificate {
             subject: subject.to_vec(),
             key,
             signature: Signature {
-                algorithm: algorithm.to_vec(),
+                algorithm: canonical_signature_algorithm(algorithm)?,
                 message: element(SEQUENCE, body),
                 value,
             },
             extensions: Extensions::default(),
         };
         if version > 1 {
-            fields.skip_tag(ISSUER_ID);
-            fields.skip_tag(SUBJECT_ID);
+            fields.optional(ISSUER_ID)?;
+            fields.optional(SUBJECT_ID)?;
         }
         if version == 3 {
-            if let Some(extensions) = fields.skip_tag(EXTENSIONS) {
+            if let Some(extensions) = fields.optional(EXTENSIONS)? {
                 certificate.extensions =
                     Extensions::read(Elements(Elements(extensions).expect_tag(SEQUENCE)?))?;
             }
@@ -203,7 +206,11 @@ impl PublicKey {
         let mut parts = Elements(info);
         let algorithm = parts.expect_tag(SEQUENCE)?.to_vec();
         let key = bits(parts.expect_tag(BIT_STRING)?)?.to_vec();
-        Some(Self { algorithm, bits: key, info: element(SEQUENCE, info) })
+        is_valid_key(&algorithm, &key).then(|| Self {
+            algorithm,
+            bits: key,
+            info: element(SEQUENCE, info),
+        })
     }
 }
 
@@ -213,18 +220,18 @@ impl Extensions {
         let mut seen = Vec::new();
         while !all.is_at_end() {
             let mut parts = Elements(all.expect_tag(SEQUENCE)?);
-            let id = parts.expect_tag(OID)?;
+            let id = parts.oid()?;
             if seen.contains(&id) {
                 return None;
             }
             seen.push(id);
-            let is_critical = parts.skip_tag(BOOLEAN).map_or(Some(false), boolean)?;
+            let is_critical = parts.optional(BOOLEAN)?.map_or(Some(false), boolean)?;
             let value = parts.expect_tag(OCTET_STRING)?;
             let is_known = match id {
                 [0x55, 0x1d, number] => read.add(*number, value, is_critical)?,
                 // These two must not be critical.
                 ISSUER_INFORMATION if is_critical => return None,
-                ISSUER_INFORMATION => true,
+                ISSUER_INFORMATION => check_issuer_information(value).map(|()| true)?,
                 _ => false,
             };
             read.has_unknown_rules |= is_critical && !is_known;
@@ -239,14 +246,9 @@ impl Extensions {
             OWN_KEY_ID => self.own_key_id = Elements(value).expect_tag(OCTET_STRING)?.to_vec(),
             ISSUER_KEY_ID => {
                 let mut parts = Elements(Elements(value).expect_tag(SEQUENCE)?);
-                self.issuer_key_id = parts.skip_tag(KEY_ID).unwrap_or_default().to_vec();
+                self.issuer_key_id = parts.optional(KEY_ID)?.unwrap_or_default().to_vec();
             }
-            KEY_USAGE => {
-                let usage = Elements(value).expect_tag(BIT_STRING)?.get(1..)?;
-                let is_limited = usage.iter().any(|bits| *bits != 0);
-                let signs = usage.first().is_some_and(|bits| bits & SIGNS_CERTIFICATES != 0);
-                self.may_not_sign = is_limited && !signs;
-            }
+            KEY_USAGE => self.may_not_sign = forbids_signing(value)?,
             ALTERNATIVE_NAMES => {
                 let names = AlternativeNames::read(value)?;
                 let is_known = !names.is_empty();
@@ -255,8 +257,8 @@ impl Extensions {
             }
             BASIC_CONSTRAINTS => {
                 let mut parts = Elements(Elements(value).expect_tag(SEQUENCE)?);
-                let is_authority = parts.skip_tag(BOOLEAN).map_or(Some(false), boolean)?;
-                let max_followers = match parts.skip_tag(INTEGER) {
+                let is_authority = parts.optional(BOOLEAN)?.map_or(Some(false), boolean)?;
+                let max_followers = match parts.optional(INTEGER)? {
                     Some(number) => Some(small_number(number)?),
                     None => None,
                 };
@@ -267,9 +269,7 @@ impl Extensions {
                 self.constraints = Some(constraints);
                 return Some(is_whole);
             }
-            REVOCATION_LISTS => {
-                Elements(value).expect_tag(SEQUENCE)?;
-            }
+            REVOCATION_LISTS => check_distribution_points(value)?,
             POLICIES => self.policies.add_policies(value)?,
             POLICY_MAPPINGS => self.policies.add_mappings(value)?,
             POLICY_CONSTRAINTS => self.policies.add_constraints(value)?,
@@ -281,6 +281,39 @@ impl Extensions {
     }
 }
 
+/// Whether a key usage names some of the nine defined usages, but not signing certificates.
+fn forbids_signing(value: &[u8]) -> Option<bool> {
+    let (&unused, usage) = Elements(value).expect_tag(BIT_STRING)?.split_first()?;
+    if u32::from(unused) > usage.last().map_or(0, |last| last.trailing_zeros().min(7)) {
+        return None;
+    }
+    let [first, second] = [0, 1].map(|index| usage.get(index).copied().unwrap_or(0));
+    Some((first != 0 || second >= 0x80) && first & SIGNS_CERTIFICATES == 0)
+}
+
+/// The content is unused, but Go refuses a certificate in which it is malformed.
+fn check_issuer_information(value: &[u8]) -> Option<()> {
+    let mut entries = Elements(Elements(value).expect_tag(SEQUENCE)?);
+    while !entries.is_at_end() {
+        let mut entry = Elements(entries.expect_tag(SEQUENCE)?);
+        entry.oid()?;
+        entry.optional(URI)?;
+    }
+    Some(())
+}
+
+/// As [`check_issuer_information`], for the locations of revocation lists.
+fn check_distribution_points(value: &[u8]) -> Option<()> {
+    let mut points = Elements(Elements(value).expect_tag(SEQUENCE)?);
+    while !points.is_at_end() {
+        if let Some(point) = Elements(points.expect_tag(SEQUENCE)?).optional(DISTRIBUTION_POINT)? {
+            let mut names = Elements(Elements(point).expect_tag(FULL_NAME)?);
+            while names.optional(URI)?.is_some() {}
+        }
+    }
+    Some(())
+}
+
 /// The purposes that an extended key usage lists; none for any.
 #[allow(clippy::option_option, reason = "the outer one tells whether it could be read")]
 fn purposes(value: &[u8]) -> Option<Option<Vec<Purpose>>> {
@@ -288,7 +321,7 @@ fn purposes(value: &[u8]) -> Option<Option<Vec<Purpose>>> {
     let mut purposes = Vec::new();
     let mut is_any = usages.is_at_end();
     while !usages.is_at_end() {
-        match usages.expect_tag(OID)? {
+        match usages.oid()? {
             ANY_PURPOSE => is_any = true,
             SERVER_AUTHENTICATION => purposes.push(Purpose::Server),
             CLIENT_AUTHENTICATION => purposes.push(Purpose::Client),
@@ -381,5 +414,42 @@ mod tests {
         assert_eq!(is_for(&[CodeSigning, ClientAuth]), [false, true]);
         assert_eq!(is_for(&[CodeSigning]), [false, false]);
         assert_eq!(is_for(&[CodeSigning, Any]), [true, true]);
+    }
+
+    #[test]
+    fn extensions_with_a_wrong_length_are_not_ignored() {
+        let mut der = params().self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
+        let body = Elements(Elements(&der).only(SEQUENCE).unwrap()).expect_tag(SEQUENCE).unwrap();
+        let (_, extensions) = Elements(body).last().unwrap();
+        let start = der.windows(extensions.len()).position(|bytes| bytes == extensions).unwrap();
+        der[start - 1] += 1;
+        assert_eq!(Certificate::read(&der), None);
+    }
+
+    #[test]
+    fn malformed_extensions_are_refused() {
+        let extensions: [(u8, &[u8]); 9] = [
+            (BASIC_CONSTRAINTS, b"\x30\x06\x01\x01\xff\x02\x02\x00"),
+            (POLICY_CONSTRAINTS, b"\x30\x03\x80\x02\x00"),
+            (ISSUER_KEY_ID, b"\x30\x02\x80\x01"),
+            (KEY_USAGE, b"\x03\x02\x03\x04"),
+            (EXTENDED_KEY_USAGE, b"\x30\x05\x06\x03\x2a\x80\x01"),
+            (POLICIES, b"\x30\x05\x30\x03\x06\x01\x81"),
+            (REVOCATION_LISTS, b"\x30\x06\x30\x04\xa0\x02\xa1\x00"),
+            (ALTERNATIVE_NAMES, b"\x30\x03\x86\x01:"),
+            (ALTERNATIVE_NAMES, b"\x30\x02\x1f\x00"),
+        ];
+        for (number, value) in extensions {
+            assert_eq!(Extensions::default().add(number, value, false), None, "{value:?}");
+        }
+        assert_eq!(check_issuer_information(b"\x30\x02\x30\x00"), None);
+    }
+
+    #[test]
+    fn undefined_usages_and_negative_counts_restrict_nothing() {
+        let mut extensions = Extensions::default();
+        extensions.add(KEY_USAGE, b"\x03\x03\x06\x00\x40", false).unwrap();
+        assert!(!extensions.may_not_sign);
+        extensions.add(INHIBIT_ANY_POLICY, b"\x02\x01\xff", false).unwrap();
     }
 }

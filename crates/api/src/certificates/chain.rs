@@ -115,16 +115,17 @@ impl<'a> Search<'a> {
     /// Looks for those who have signed the last certificate of a chain, and goes on from there.
     fn extend(&mut self, chain: &mut Vec<&'a Certificate>) -> Result<(), Refusal> {
         let last = *chain.last().expect("it begins with the certificate in question");
-        let trusted = self.judge.authorities.signers_of(last).map(|signer| (signer, true));
-        let sent = self.judge.intermediates.iter().filter(|other| other.subject == last.issuer);
-        let signers: Vec<_> = trusted.chain(sent.map(|signer| (signer, false))).collect();
+        let trusted = candidates(last, self.judge.authorities.with_subject(&last.issuer));
+        let sent = candidates(last, self.judge.intermediates);
+        let signers =
+            trusted.map(|signer| (signer, true)).chain(sent.map(|signer| (signer, false)));
         let mut reason = Refusal::UnknownAuthority;
         for (signer, is_trusted) in signers {
             if self.signatures == MAX_SIGNATURES {
                 return Err(Refusal::TooManySignatures);
             }
             self.signatures += 1;
-            let is_repeated = chain.iter().any(|other| is_same_owner(other, signer));
+            let is_repeated = is_in_chain(signer, chain);
             if is_repeated || !last.is_signed_by(signer, self.judge.algorithms) {
                 continue;
             }
@@ -150,9 +151,31 @@ impl<'a> Search<'a> {
     }
 }
 
+/// The distinct certificates with the issuer's name, those with the right key ID first. The order
+/// is Go's, because it decides which chains are found within [`MAX_SIGNATURES`].
+fn candidates<'a>(
+    signed: &Certificate,
+    pool: &'a [Certificate],
+) -> impl Iterator<Item = &'a Certificate> {
+    let wanted = &signed.extensions.issuer_key_id;
+    let mut named: Vec<_> = pool.iter().filter(|other| other.subject == signed.issuer).collect();
+    named.sort_by_key(|signer| {
+        let own = &signer.extensions.own_key_id;
+        (own != wanted, !own.is_empty() && !wanted.is_empty())
+    });
+    (0..named.len()).filter_map(move |at| Some(named[at]).filter(|it| !named[..at].contains(it)))
+}
+
 /// Two authorities may sign each other: a chain must not go round in circles.
-fn is_same_owner(one: &Certificate, other: &Certificate) -> bool {
-    one.subject == other.subject
-        && one.key == other.key
-        && one.extensions.alternative_names == other.extensions.alternative_names
+///
+/// Go stops comparing at a certificate of the same owner if only one of both has alternative names.
+/// [`MAX_SIGNATURES`] then ends the cycle.
+fn is_in_chain(signer: &Certificate, chain: &[&Certificate]) -> bool {
+    let names = &signer.extensions.alternative_names;
+    chain
+        .iter()
+        .filter(|other| other.subject == signer.subject && other.key == signer.key)
+        .map(|other| &other.extensions.alternative_names)
+        .take_while(|other| other.is_some() == names.is_some())
+        .any(|other| other == names)
 }

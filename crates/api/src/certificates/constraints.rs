@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use crate::certificates::der::{Elements, SEQUENCE};
 use crate::certificates::names::{ADDRESS, AlternativeNames, HOST, MAILBOX, URI, ascii};
+use crate::certificates::uri::host_and_port;
 
 /// What an authority's certificate permits and excludes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,29 +67,37 @@ impl Constraints {
                 return Err(format!("x509: cannot parse dnsName {host:?}"));
             }
             let lists = [&permitted.hosts, &excluded.hosts];
-            let is_excluded = |top: &String| is_below(host, top) || may_be_below(host, top);
-            judge("DNS name", host, lists, [&|top| is_below(host, top), &is_excluded])?;
+            judge(
+                "DNS name",
+                host,
+                lists,
+                [&|top| is_below(host, top), &|top| overlaps(host, top)],
+            )?;
         }
         for uri in &names.uris {
-            let host = host_of(uri).unwrap_or_default();
-            if host.is_empty() || host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
+            let Some(host) = domain_of(uri) else {
                 return Err(format!("URI {uri:?} cannot be matched against constraints"));
-            }
-            let is_in = |top: &String| is_below(host, top);
-            judge("URI", uri, [&permitted.uris, &excluded.uris], [&is_in, &is_in])?;
+            };
+            let lists = [&permitted.uris, &excluded.uris];
+            judge("URI", uri, lists, [&|top| is_below(host, top), &|top| overlaps(host, top)])?;
         }
         for mailbox in &names.mailboxes {
             let Some((user, host)) = parts_of_mailbox(mailbox) else {
                 return Err(format!("cannot parse rfc822Name {mailbox:?}"));
             };
-            let is_in = |top: &String| match top.rsplit_once('@') {
+            let is_in = |top: &str, matches: fn(&str, &str) -> bool| match parts_of_mailbox(top) {
                 Some((top_user, top_host)) => {
                     user == top_user && host.eq_ignore_ascii_case(top_host)
                 }
-                None => is_below(host, top),
+                None => matches(host, top),
             };
             let lists = [&permitted.mailboxes, &excluded.mailboxes];
-            judge("email address", mailbox, lists, [&is_in, &is_in])?;
+            judge(
+                "email address",
+                mailbox,
+                lists,
+                [&|top| is_in(top, is_below), &|top| is_in(top, overlaps)],
+            )?;
         }
         Ok(())
     }
@@ -158,7 +167,11 @@ impl Network {
         let masked = |bytes: &[u8]| -> Vec<u8> {
             bytes.iter().zip(&self.mask).map(|(byte, mask)| byte & mask).collect()
         };
-        bytes.len() == self.address.len() && masked(&bytes) == masked(&self.address)
+        // Go takes an IPv4-mapped address for IPv4, so no other IPv6 network contains it.
+        let is_mapped = |bytes: &[u8]| bytes.starts_with(b"\0\0\0\0\0\0\0\0\0\0\xff\xff");
+        bytes.len() == self.address.len()
+            && is_mapped(&bytes) == is_mapped(&self.address)
+            && masked(&bytes) == masked(&self.address)
     }
 }
 
@@ -170,6 +183,11 @@ fn is_below(name: &str, top: &str) -> bool {
         && (top.is_empty() || top.starts_with('.') || rest.is_empty() || rest.ends_with('.'))
 }
 
+/// Whether `top` excludes a name, which may be a wildcard.
+fn overlaps(name: &str, top: &str) -> bool {
+    is_below(name, top) || may_be_below(name, top)
+}
+
 /// Whether one of the names that `*.…` stands for is `top`.
 fn may_be_below(name: &str, top: &str) -> bool {
     let parent = |name: &str| name.split_once('.').map(|(_, parent)| parent.to_ascii_lowercase());
@@ -177,7 +195,7 @@ fn may_be_below(name: &str, top: &str) -> bool {
 }
 
 /// As Go checks it, which is not much. `is_constraint`: it may begin with a dot.
-fn is_host(name: &str, is_constraint: bool) -> bool {
+pub(super) fn is_host(name: &str, is_constraint: bool) -> bool {
     let labels = if is_constraint { name.strip_prefix('.').unwrap_or(name) } else { name };
     name.is_empty()
         || labels
@@ -185,26 +203,34 @@ fn is_host(name: &str, is_constraint: bool) -> bool {
             .all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
-/// Without user and port.
-fn host_of(uri: &str) -> Option<&str> {
-    let (_, rest) = uri.split_once("://")?;
-    let authority = rest.split(['/', '?', '#']).next()?;
-    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-    match host.rsplit_once(':') {
-        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => Some(host),
-        _ => Some(host),
-    }
+/// The host of a URI, unless it has none or an IP address.
+fn domain_of(uri: &str) -> Option<&str> {
+    let host = host_and_port(uri).filter(|host| !host.is_empty())?;
+    let host = host.rsplit_once(':').map_or(host, |(host, _port)| host);
+    let is_address = host.contains([':', '[', ']']) || host.parse::<IpAddr>().is_ok();
+    (!is_address && is_host(host, false)).then_some(host)
 }
 
-/// Quoted users are refused: nobody has one.
-fn parts_of_mailbox(mailbox: &str) -> Option<(&str, &str)> {
-    let (user, host) = mailbox.rsplit_once('@')?;
-    let is_atom = |atom: &str| {
-        let is_allowed =
-            |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-/=?^_`{|}~".contains(&byte);
-        !atom.is_empty() && atom.bytes().all(is_allowed)
+/// The user, without quotes and escapes, and the host.
+fn parts_of_mailbox(mailbox: &str) -> Option<(String, &str)> {
+    let quoted = mailbox.strip_prefix('"');
+    let is_quoted = quoted.is_some();
+    let (mut rest, mut user) = (quoted.unwrap_or(mailbox).chars(), String::new());
+    let host = loop {
+        match rest.next()? {
+            '"' if is_quoted => break rest.as_str().strip_prefix('@')?,
+            '@' if !is_quoted => break rest.as_str(),
+            '\\' => user.push(rest.next()?),
+            letter if is_quoted && letter != '\t' => user.push(letter),
+            letter if letter.is_ascii_graphic() && !"\"(),:;<>[]".contains(letter) => {
+                user.push(letter)
+            }
+            _ => return None,
+        }
     };
-    let is_valid = user.split('.').all(is_atom) && !host.is_empty() && is_host(host, false);
+    let is_valid = !user.contains(['\0', '\n', '\r'])
+        && (is_quoted || !user.split('.').any(str::is_empty))
+        && is_host(host, false);
     is_valid.then_some((user, host))
 }
 
@@ -249,10 +275,34 @@ mod tests {
         for (uri, host) in [
             ("spiffe://example.org/ns/a", Some("example.org")),
             ("https://user@a.b:80?x", Some("a.b")),
-            ("https://[::1]:80", Some("[::1]")),
+            ("https://[::1]:80", None),
+            ("https://a.b.:80", None),
             ("urn:a", None),
         ] {
-            assert_eq!(host_of(uri), host, "{uri}");
+            assert_eq!(domain_of(uri), host, "{uri}");
+        }
+    }
+
+    #[test]
+    fn exclusions_cover_wildcards_in_uris_and_mailboxes() {
+        let one = |name: &str| vec![name.to_owned()];
+        let excluded =
+            Subtrees { uris: one("a.org"), mailboxes: one("a.org"), ..Subtrees::default() };
+        let constraints = Constraints { excluded, ..Constraints::default() };
+        let uri = AlternativeNames { uris: one("s://*.org"), ..AlternativeNames::default() };
+        let mailbox = AlternativeNames { mailboxes: one("u@*.org"), ..AlternativeNames::default() };
+        assert!(constraints.check(&uri).is_err() && constraints.check(&mailbox).is_err());
+    }
+
+    #[test]
+    fn an_ipv6_network_contains_no_mapped_address() {
+        assert!(!Network::read(&[0; 32]).unwrap().contains("::ffff:10.0.0.1".parse().unwrap()));
+    }
+
+    #[test]
+    fn users_of_mailboxes_are_unquoted() {
+        for mailbox in ["u@a", "\"u\"@a", "\\u@a"] {
+            assert_eq!(parts_of_mailbox(mailbox), Some(("u".to_owned(), "a")));
         }
     }
 }

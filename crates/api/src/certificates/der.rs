@@ -26,6 +26,10 @@ impl<'a> Iterator for Elements<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let [tag, length, rest @ ..] = self.0 else { return None };
+        // The tag continues in the next byte. X.509 has no such tags.
+        if tag & 0x1f == 0x1f {
+            return None;
+        }
         let (length, rest) = match *length {
             short @ ..0x80 => (usize::from(short), rest),
             long => {
@@ -59,6 +63,25 @@ impl<'a> Elements<'a> {
         Some(content)
     }
 
+    /// An optional element. Unlike [`Self::skip_tag`], this does not take a malformed element for
+    /// an absent one, which would drop the restrictions in it.
+    #[allow(clippy::option_option, reason = "the outer one tells whether it could be read")]
+    pub(crate) fn optional(&mut self, tag: u8) -> Option<Option<&'a [u8]>> {
+        if self.0.first() == Some(&tag) { self.expect_tag(tag).map(Some) } else { Some(None) }
+    }
+
+    /// An object identifier whose arcs have at most 31 bits, as Go requires outside of policies.
+    pub(crate) fn oid(&mut self) -> Option<&'a [u8]> {
+        let is_small = |arc: &[u8]| arc.len() < 5 || (arc.len() == 5 && arc[0] < 0x88);
+        self.large_oid().filter(|oid| arcs(oid).all(is_small))
+    }
+
+    /// An object identifier in its shortest encoding, so that equal identifiers have equal bytes.
+    pub(crate) fn large_oid(&mut self) -> Option<&'a [u8]> {
+        let oid = self.expect_tag(OID)?;
+        (*oid.last()? < 0x80 && arcs(oid).all(|arc| arc[0] != 0x80)).then_some(oid)
+    }
+
     /// The one element that there is, which must have this tag.
     pub(crate) fn only(mut self, tag: u8) -> Option<&'a [u8]> {
         self.expect_tag(tag).filter(|_| self.is_at_end())
@@ -68,6 +91,10 @@ impl<'a> Elements<'a> {
     pub fn is_at_end(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+fn arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
+    oid.split_inclusive(|byte| *byte < 0x80)
 }
 
 /// The bytes of a bit string. None if it does not end with a whole byte.

@@ -5,6 +5,7 @@
 //! crate `net`. All use the cryptography of [`provider()`]. The only IO here is reading certificate files,
 //! so that the client library stays light.
 
+mod algorithms;
 mod authorities;
 mod certificate;
 mod chain;
@@ -23,6 +24,7 @@ mod server;
 pub mod signature;
 mod small_rsa;
 mod time;
+mod uri;
 pub mod version1;
 
 pub use authorities::Authorities;

@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use crate::certificates::Certificate;
-use crate::certificates::der::{Elements, OID, SEQUENCE, SET};
+use crate::certificates::der::{Elements, SEQUENCE, SET};
+use crate::certificates::uri::host_and_port;
 
 /// The names of a certificate's owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl Names {
             let mut attributes = Elements(sets.expect_tag(SET)?);
             while !attributes.is_at_end() {
                 let mut attribute = Elements(attributes.expect_tag(SEQUENCE)?);
-                let kind = attribute.expect_tag(OID)?;
+                let kind = attribute.oid()?;
                 let value = text(attribute.next()?)?;
                 if kind == COMMON_NAME {
                     common_name = value;
@@ -122,7 +123,7 @@ impl AlternativeNames {
             match tag {
                 MAILBOX => read.mailboxes.push(ascii(name)?),
                 HOST => read.hosts.push(ascii(name)?),
-                URI => read.uris.push(ascii(name)?),
+                URI => read.uris.push(ascii(name).filter(|uri| host_and_port(uri).is_some())?),
                 ADDRESS => read.addresses.push(address(name)?),
                 _ => {}
             }

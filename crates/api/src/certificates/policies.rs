@@ -37,7 +37,7 @@ impl PolicyRules {
     pub(super) fn add_policies(&mut self, value: &[u8]) -> Option<()> {
         let mut policies = Elements(Elements(value).expect_tag(SEQUENCE)?);
         while !policies.is_at_end() {
-            let policy = Elements(policies.expect_tag(SEQUENCE)?).expect_tag(OID)?.to_vec();
+            let policy = Elements(policies.expect_tag(SEQUENCE)?).large_oid()?.to_vec();
             if self.policies.contains(&policy) {
                 return None;
             }
@@ -58,19 +58,28 @@ impl PolicyRules {
 
     pub(super) fn add_constraints(&mut self, value: &[u8]) -> Option<()> {
         let mut parts = Elements(Elements(value).expect_tag(SEQUENCE)?);
-        if let Some(number) = parts.skip_tag(REQUIRE_EXPLICIT) {
-            self.requires_policy = Some(small_number(number)?);
+        if let Some(number) = parts.optional(REQUIRE_EXPLICIT)? {
+            self.requires_policy = Some(count(number)?);
         }
-        if let Some(number) = parts.skip_tag(INHIBIT_MAPPING) {
-            self.inhibits_mapping = Some(small_number(number)?);
+        if let Some(number) = parts.optional(INHIBIT_MAPPING)? {
+            self.inhibits_mapping = Some(count(number)?);
         }
         Some(())
     }
 
     pub(super) fn inhibit_any(&mut self, value: &[u8]) -> Option<()> {
-        self.inhibits_any = Some(small_number(Elements(value).expect_tag(INTEGER)?)?);
+        self.inhibits_any = Some(count(Elements(value).expect_tag(INTEGER)?)?);
         Some(())
     }
+}
+
+/// A number of certificates. Go takes a negative one for no limit.
+fn count(content: &[u8]) -> Option<u64> {
+    if *content.first()? < 0x80 {
+        return small_number(content);
+    }
+    let complement: Vec<u8> = content.iter().map(|byte| !byte).collect();
+    small_number(&complement).map(|_| u64::MAX)
 }
 
 /// Whether a chain, which begins with the certificate in question and ends with a trusted one, has the policies that its

@@ -37,12 +37,13 @@ const SCHEMES: [(SignatureScheme, Scheme); 5] = [
 ];
 
 impl Scheme {
-    /// None for what is no RSA signature, or too long for such a key.
+    /// None for what is no RSA signature.
     pub(crate) fn of_algorithm(algorithm: &[u8]) -> Option<Self> {
         let with = |bits, is_pss| Some(Self { bits, is_pss });
         match algorithm {
             id if id == alg_id::RSA_PSS_SHA256.as_ref() => with(256, true),
             id if id == alg_id::RSA_PSS_SHA384.as_ref() => with(384, true),
+            id if id == alg_id::RSA_PSS_SHA512.as_ref() => with(512, true),
             id if id == alg_id::RSA_PKCS1_SHA256.as_ref() => with(256, false),
             id if id == alg_id::RSA_PKCS1_SHA384.as_ref() => with(384, false),
             id if id == alg_id::RSA_PKCS1_SHA512.as_ref() => with(512, false),

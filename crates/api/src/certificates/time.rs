@@ -6,7 +6,7 @@ pub(super) const GENERALIZED_TIME: u8 = 0x18;
 
 /// In seconds since 1970.
 pub(super) fn time((tag, text): (u8, &[u8])) -> Option<i64> {
-    let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
+    let (text, offset) = split_zone(std::str::from_utf8(text).ok()?)?;
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -22,6 +22,8 @@ pub(super) fn time((tag, text): (u8, &[u8])) -> Option<i64> {
         }
         _ => return None,
     };
+    // Only the short form may omit the seconds.
+    let rest = if tag == UTC_TIME && rest.len() == 8 { &format!("{rest}00") } else { rest };
     if rest.len() != 10 {
         return None;
     }
@@ -31,7 +33,18 @@ pub(super) fn time((tag, text): (u8, &[u8])) -> Option<i64> {
     let month = part(0, 1..=12)?;
     let day = part(2, 1..=days_of_month(year, month))?;
     let (hour, minute, second) = (part(4, 0..=23)?, part(6, 0..=59)?, part(8, 0..=59)?);
-    Some(((days_since_1970(year, month, day) * 24 + hour) * 60 + minute) * 60 + second)
+    Some(((days_since_1970(year, month, day) * 24 + hour) * 60 + minute) * 60 + second - offset)
+}
+
+/// The local time, and its offset from UTC in seconds. RFC 5280 forbids offsets, but Go reads them.
+fn split_zone(text: &str) -> Option<(&str, i64)> {
+    if let Some(text) = text.strip_suffix('Z') {
+        return Some((text, 0));
+    }
+    let (text, zone) = text.split_at(text.find(['+', '-'])?);
+    let number: i64 = zone.parse().ok().filter(|number| zone.len() == 5 && *number != 0)?;
+    let (hours, minutes) = (number / 100, number % 100);
+    (hours.abs() <= 24 && minutes.abs() < 60).then_some((text, (hours * 60 + minutes) * 60))
 }
 
 /// As Go writes it in its errors, by RFC 3339.
@@ -70,8 +83,10 @@ mod tests {
         assert_eq!(utc("700101000000Z"), Some(0));
         assert_eq!(utc("000229123456Z"), Some(951_827_696));
         assert_eq!(time((GENERALIZED_TIME, b"20960301000000Z")), Some(3_981_398_400));
+        assert_eq!(utc("7001010001Z"), Some(60));
+        assert_eq!(utc("700101000000-0130"), Some(5400));
         for wrong in
-            ["010229000000Z", "001301000000Z", "000101240000Z", "0001010000Z", "700101000000"]
+            ["010229000000Z", "001301000000Z", "000101240000Z", "00010100Z", "700101000000"]
         {
             assert_eq!(utc(wrong), None, "{wrong}");
         }
