@@ -4,3 +4,4 @@ mod bbolt_itself;
 mod chains;
 mod etcd_snapshots;
 mod etcd_wal;
+mod random_chains;
