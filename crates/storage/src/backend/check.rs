@@ -31,6 +31,7 @@ const DEPTH_MAX: u16 = 32;
 /// Flags of a page.
 const BRANCH: u16 = 1;
 const LEAF: u16 = 2;
+const OVERFLOW: u16 = 4;
 const META: u16 = 8;
 /// Flags of an entry: its value is in overflow pages, or is a tree.
 const IS_OVERFLOW: u16 = 1;
@@ -386,6 +387,25 @@ impl Pages {
         Ok(())
     }
 
+    /// Claims the overflow pages of a value, and returns their number. With the value, LMDB frees the
+    /// pages that their head names. These are more than the value needs if it has replaced a longer
+    /// value in the same transaction.
+    fn claim_overflow(&mut self, first: u64, value_bytes: usize) -> Result<u64, Fault> {
+        let page_bytes = self.page_bytes as u64;
+        let needed = ((PAGE_HEAD + value_bytes) as u64).div_ceil(page_bytes);
+        if first.saturating_add(needed) > self.bytes / page_bytes {
+            return damaged(format!("page {first} lies behind its end"));
+        }
+        let mut head = [0; PAGE_HEAD];
+        self.file.read_exact_at(&mut head, first * page_bytes)?;
+        let count = u64::from(u32_at(&head, 12));
+        if u64_at(&head, 0) != first || u16_at(&head, 10) != OVERFLOW || count < needed {
+            return damaged(format!("the head of page {first} is damaged"));
+        }
+        self.claim(first, count)?;
+        Ok(count)
+    }
+
     fn read(&mut self, page: u64, out: &mut Vec<u8>) -> Result<(), Fault> {
         out.clear();
         let start = page * self.page_bytes as u64;
@@ -483,12 +503,7 @@ impl Pages {
                     0 => Value::Bytes(node.value),
                     IS_OVERFLOW if node.value.len() == 8 => {
                         let first = u64_at(node.value, 0);
-                        let pages = (PAGE_HEAD - 1 + node.value_bytes) / self.page_bytes + 1;
-                        self.claim(first, pages as u64)?;
-                        if (first + pages as u64) * self.page_bytes as u64 > self.bytes {
-                            return damaged(format!("page {first} lies behind its end"));
-                        }
-                        found.overflows += pages as u64;
+                        found.overflows += self.claim_overflow(first, node.value_bytes)?;
                         Value::Pages(first, node.value_bytes)
                     }
                     IS_TREE if node.value.len() == TREE_BYTES => {

@@ -490,6 +490,33 @@ proptest! {
 }
 
 #[test]
+fn a_damaged_head_of_an_overflow_page_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let records = vec![(key(2), vec![9; 100_000].into())];
+    open(&path).commit(&Batch { records, ..Batch::default() }).unwrap();
+    let file = std::fs::read(&path).unwrap();
+    let head = file.windows(100).position(|bytes| bytes == [9; 100]).unwrap() - 16;
+    // The page number, the flags and the page count.
+    for (offset, bit) in [(0, 1), (10, 16), (12, 1), (12, 4), (15, 1)] {
+        let (mut flipped, path) = (file.clone(), dir.path().join(format!("{offset}-{bit}")));
+        flipped[head + offset] ^= bit;
+        std::fs::write(&path, flipped).unwrap();
+        assert!(read_all(&path).is_err_and(|error| error.contains("is damaged")), "{offset}");
+    }
+}
+
+#[test]
+fn a_large_value_that_shrinks_within_a_commit_is_no_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    let put = |len| change(Bucket::AuthUsers, b"user", Some(&vec![1; len]));
+    let changes = vec![put(100_000), put(10)];
+    open(&path).commit(&Batch { changes, ..Batch::default() }).unwrap();
+    LmdbBackend::check_all(&path).unwrap();
+}
+
+#[test]
 fn a_file_that_has_lost_its_magic_number_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
