@@ -92,10 +92,10 @@ impl LogReader<'_> {
                 return Err(damaged("it belongs to another history"));
             }
             for entry in section.entries() {
-                *index += 1;
-                if entry.index != *index {
+                if Some(entry.index) != index.checked_add(1) {
                     return Err(damaged("entries are missing in it"));
                 }
+                *index = entry.index;
             }
             (all.key_count, all.history) = (section.key_count, section.history);
             all.batches.extend(section.batches.into_iter().filter(|it| !it.entries.is_empty()));

@@ -10,6 +10,9 @@ use serde_json::Value;
 use super::mounts::{Mount, Mounts};
 use super::{Deployment, require_etcd};
 
+/// Linux's limit for one argument or variable. Nested references could grow exponentially.
+const EXPANDED_BYTES_MAX: usize = 128 << 10;
+
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct PodSpec {
@@ -137,6 +140,9 @@ fn expand(text: &str, variables: &Variables) -> Result<String, String> {
         if let Some((name, after)) = reference {
             expanded +=
                 &variables.get(name).cloned().unwrap_or_else(|| Ok(format!("$({name})")))?;
+            if expanded.len() > EXPANDED_BYTES_MAX {
+                return Err(format!("a value with $({name}) is too long to start a process"));
+            }
             rest = after;
         } else {
             expanded.push('$');
@@ -206,5 +212,12 @@ mod tests {
         for text in ["", "[1]", "data-dir: /data"] {
             assert!(read(text.as_bytes()).err().unwrap().contains("kind: Pod"));
         }
+    }
+
+    #[test]
+    fn references_do_not_expand_without_limit() {
+        let variables = Variables::from([("A".to_owned(), Ok("a".repeat(100_000)))]);
+        assert!(expand("$(A)", &variables).is_ok());
+        assert!(expand("$(A)$(A)", &variables).is_err());
     }
 }

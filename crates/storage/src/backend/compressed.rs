@@ -20,6 +20,8 @@ use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 const VALUE_BYTES_MIN: usize = 384;
 /// The fastest of zstd's regular levels. The dictionary does most of the work.
 const LEVEL: i32 = 1;
+/// A zstd block has at least 4 bytes, and at most 128 KiB of content.
+const RATIO_MAX: usize = (128 << 10) / 4;
 /// The tag of a `KeyValue`'s value.
 const VALUE_TAG: u8 = 5 << 3 | 2;
 
@@ -151,7 +153,14 @@ impl<'a> Compressed<'a> {
         let (head, frame) = rest.split_at_checked(u16::from_le_bytes(*head_len).into())?;
         let split = Some(usize::from(u16::from_le_bytes(*split))).filter(|at| *at <= head.len())?;
         let value_len = u32::try_from(zstd_safe::get_frame_content_size(frame).ok()??).ok()?;
-        Some(Compressed { head, split, frame, value_len: value_len as usize })
+        let value_len = value_len as usize;
+        // Decompression reserves this length before it reads the frame.
+        (value_len / RATIO_MAX <= frame.len()).then_some(Compressed {
+            head,
+            split,
+            frame,
+            value_len,
+        })
     }
 
     /// The item of a record stream for a stored record.

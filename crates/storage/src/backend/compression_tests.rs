@@ -272,6 +272,13 @@ fn a_pinned_file_stays_the_same_database_while_commits_go_on() {
 }
 
 #[test]
+fn a_frame_that_announces_an_impossible_length_is_refused() {
+    let is_accepted = |frame: &[u8]| Compressed::decode(&[&[0; 4], frame].concat()).is_some();
+    assert!(is_accepted(&zstd::bulk::compress(&vec![0; 16 << 20], 1).unwrap()));
+    assert!(!is_accepted(b"\x28\xb5\x2f\xfd\xa0\xff\xff\xff\xff\x01\0\0"));
+}
+
+#[test]
 fn any_record_comes_back_byte_for_byte_or_is_left_alone() {
     let samples: Vec<_> = (0..100).map(|number| object("pod", number)).collect();
     let dictionary =
