@@ -2,6 +2,7 @@
 
 #![no_main]
 
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -9,6 +10,31 @@ use libfuzzer_sys::fuzz_target;
 use retcd_fuzzing::{DECODERS, Decoder};
 
 static DECODER: OnceLock<&Decoder> = OnceLock::new();
+
+/// The same as `-malloc_limit_mb` in `run.sh`, which libFuzzer enforces only with a sanitizer.
+const ALLOCATION_BYTES_MAX: usize = 512 << 20;
+
+/// Refuses a huge allocation, which the RSS limit misses as long as its pages are untouched.
+struct Capped;
+
+#[global_allocator]
+static ALLOCATOR: Capped = Capped;
+
+// SAFETY: the system's allocator does the work, and an allocation may fail.
+unsafe impl GlobalAlloc for Capped {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.size() > ALLOCATION_BYTES_MAX {
+            return std::ptr::null_mut();
+        }
+        // SAFETY: the caller's promise.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        // SAFETY: the caller's promise.
+        unsafe { System.dealloc(memory, layout) }
+    }
+}
 
 /// Chooses the decoder, and writes its examples into its corpus, from which libFuzzer starts.
 fn start() {
@@ -21,6 +47,7 @@ fn start() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(decoder.name);
     std::fs::create_dir_all(&corpus).expect("the corpus can be written");
     for (number, example) in (decoder.examples)().into_iter().enumerate() {
+        assert!((decoder.decode)(&example), "example {number} is refused");
         let file = corpus.join(format!("example-{number}"));
         std::fs::write(file, example).expect("the corpus can be written");
     }

@@ -24,6 +24,8 @@
 mod catalog;
 mod copy;
 mod error;
+#[doc(hidden)]
+pub mod fuzzing;
 mod head;
 mod inspection;
 mod keys;

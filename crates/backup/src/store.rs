@@ -2,7 +2,7 @@
 
 mod bucket;
 mod cause;
-mod profile;
+pub(crate) mod profile;
 
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -269,9 +269,8 @@ pub(crate) fn directory(location: &str) -> Result<Option<String>, String> {
     }))
 }
 
-#[cfg(test)]
 impl Store {
-    /// A store of a test.
+    /// A store of a test or a fuzz target.
     pub(crate) fn over(objects: Arc<dyn ObjectStore>) -> Self {
         Store::new(objects, Path::default(), None, "test://".to_owned())
     }

@@ -136,6 +136,8 @@ pub use maintenance::Snapshot;
 pub use mirror::Base;
 pub use mirror::Mirror;
 pub use pages::RangePages;
+#[doc(hidden)]
+pub use proxy::fuzz_addresses;
 pub use request::{Compact, Delete, Get, Put, Watch};
 pub use subscription::Subscription;
 #[cfg(feature = "tls")]

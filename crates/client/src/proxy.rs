@@ -145,6 +145,15 @@ fn decoded(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
+/// For fuzzing: reads the text as `HTTPS_PROXY`, `NO_PROXY` and an endpoint. Not part of the API.
+#[doc(hidden)]
+pub fn fuzz_addresses(text: &str) {
+    let _ = (Proxy::parse(text), crate::dial::Address::parse(text));
+    for host in ["a.example.com", "192.0.2.1", "2001:db8::1"] {
+        is_excepted(text, host, 2379);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;

@@ -38,6 +38,15 @@ fn directories(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     Some(group.ancestors().map(|group| mount_point.join(group)).collect())
 }
 
+/// For fuzzing: the limit if `cgroup`, `mountinfo` and each limit file have these contents.
+pub fn fuzz_cgroup(groups: &str, mounts: &str, limit: &str) -> Option<u64> {
+    limit_in(Path::new(""), &|path| match path.file_name()?.to_str()? {
+        "cgroup" => Some(groups.to_owned()),
+        "mountinfo" => Some(mounts.to_owned()),
+        _ => Some(limit.to_owned()),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

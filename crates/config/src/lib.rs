@@ -41,6 +41,8 @@ mod warnings;
 mod yaml;
 
 pub use allow_list::AllowList;
+#[doc(hidden)]
+pub use cgroup::fuzz_cgroup;
 pub use diagnosis::{Diagnosis, diagnose};
 pub use error::Error;
 pub use feature_gates::{FeatureGates, Gate};

@@ -63,4 +63,6 @@ pub use restore::{Bump, NewCluster, restore};
 pub use rewrite::{MetaChange, Rewritten, rewrite};
 pub use rollback::{Obstacle, RollbackFacts};
 pub use stored_file::{BboltFile, open_stored};
+#[doc(hidden)]
+pub use v2_store::fuzz_v2_store;
 pub use version::Version;

@@ -48,6 +48,12 @@ fn children(node: &Value) -> impl Iterator<Item = &Value> {
     node["Children"].as_object().into_iter().flat_map(Map::values)
 }
 
+/// For fuzzing: reads all that a conversion reads of a v2 store.
+pub fn fuzz_v2_store(data: &[u8]) {
+    let store = V2Store::parse(data);
+    let _ = (store.first_key(), store.member(1), store.removed().count());
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

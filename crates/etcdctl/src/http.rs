@@ -80,7 +80,7 @@ async fn fetch(connector: &Connector, endpoint: &str, path: &str) -> io::Result<
     }
 }
 
-fn parse(response: &[u8]) -> Result<Page, String> {
+pub(crate) fn parse(response: &[u8]) -> Result<Page, String> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut head = httparse::Response::new(&mut headers);
     let Ok(httparse::Status::Complete(length)) = head.parse(response) else {

@@ -353,6 +353,18 @@ impl<'a> Line<'a> {
     }
 }
 
+/// For fuzzing: edits a line without a terminal.
+pub(crate) fn fuzz_editor(mut keys: &[u8]) {
+    let history = ["watch a".to_owned()];
+    let mut line = Line::new(&history);
+    while !keys.is_empty()
+        && let Ok(key) = Key::read(&mut keys)
+    {
+        line.press(key);
+    }
+    line.drawn(10);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

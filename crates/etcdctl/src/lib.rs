@@ -35,6 +35,8 @@ mod decode;
 mod diagnosis;
 mod doctor;
 mod failure;
+#[doc(hidden)]
+pub mod fuzzing;
 mod handshake;
 mod http;
 mod input;

@@ -332,6 +332,18 @@ fn service(record: &RData<'_>) -> Option<Service> {
     })
 }
 
+/// For fuzzing: reads the input as `resolv.conf`, and as the answer to query 1 for the services of
+/// `name`. Sends nothing.
+#[doc(hidden)]
+pub fn fuzz(name: &str, input: &[u8]) -> Option<Vec<Service>> {
+    let question = |name| Question { id: 1, name, kind: TYPE::SRV };
+    for name in Resolver::of_configuration(input).search.names(name) {
+        let _ = question(name).packet();
+    }
+    let answer = question(name.to_owned()).answer(input)?;
+    Some(answer.records.iter().filter_map(service).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, UdpSocket};

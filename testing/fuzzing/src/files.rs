@@ -2,11 +2,14 @@
 
 use std::io::Cursor;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use prost::Message as _;
 use prost::encoding::encode_varint;
-use retcd_api::certificates::{Certificate, revoked_serials};
+use retcd_api::certificates::{
+    Authorities, Certificate, handshake_error, provider, revoked_serials,
+};
 use retcd_api::{mvccpb, raftpb, snappb, walpb};
 use retcd_bbolt::{Database, Fault, PageSize, Writer};
 use retcd_simulated_disk::SimFs;
@@ -15,6 +18,7 @@ use retcd_storage::encryption::Keys;
 use retcd_storage::fs::{Access, Fs as _};
 use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal;
+use rustls_pki_types::UnixTime;
 
 use crate::{joined, parts};
 
@@ -40,6 +44,9 @@ pub(crate) fn wal(input: &[u8]) -> bool {
     let disk = disk("0000000000000000-0000000000000000.wal", &segment);
     let snapshots = wal::valid_snapshots(&disk, Path::new(DIR), 0);
     let replayed = wal::read(&disk, Path::new(DIR), &walpb::Snapshot::default(), &Keys::default());
+    let _ = wal::salvage(&disk, Path::new(DIR), 0, &Keys::default());
+    let _ = wal::check_keys(&disk, Path::new(DIR), &Keys::default());
+    let _ = wal::ExcerptReader::new(DIR.into(), Keys::default(), 100).read(&disk, 0, (1, 1));
     snapshots.is_ok() && replayed.is_ok()
 }
 
@@ -161,8 +168,16 @@ pub(crate) fn record_examples() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn certificate(input: &[u8]) -> bool {
-    let _ = revoked_serials(input);
-    let Some(certificate) = Certificate::read(input) else { return false };
+    let is_revocation_list = revoked_serials(input).is_some();
+    let Some(certificate) = Certificate::read(input) else { return is_revocation_list };
+    // A root's own signature is not verified, so its changed constraints apply to the leaf.
+    let roots = Authorities::new(vec![input.to_vec().into()]).expect("it was read above");
+    let algorithms = provider().signature_verification_algorithms;
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(1 << 30));
+    for leaf in [input, &CERTIFICATES[0]] {
+        let verified = roots.verify(&leaf.into(), &[], None, &algorithms, now);
+        let _ = verified.map_err(|error| handshake_error(&error));
+    }
     for host in ["a.example.com", "127.0.0.1", "::1", ""] {
         certificate.names.include(host);
     }
@@ -170,7 +185,33 @@ pub(crate) fn certificate(input: &[u8]) -> bool {
 }
 
 pub(crate) fn certificate_examples() -> Vec<Vec<u8>> {
-    let names = ["*.example.com", "127.0.0.1"].map(str::to_owned);
-    let made = rcgen::generate_simple_self_signed(names).expect("the names are valid");
-    vec![made.cert.der().to_vec()]
+    let revocation_list = b"\x30\x0f\x30\x0d\x30\0\x30\0\x17\0\x30\x05\x30\x03\x02\x01\x07";
+    [&CERTIFICATES[..], &[revocation_list.to_vec()]].concat()
+}
+
+/// A leaf and its root.
+static CERTIFICATES: LazyLock<[Vec<u8>; 2]> =
+    LazyLock::new(|| certificates().expect("the parameters are valid"));
+
+fn certificates() -> Result<[Vec<u8>; 2], rcgen::Error> {
+    use rcgen::{CertificateParams, GeneralSubtree, SanType};
+    // A fixed Ed25519 key, so that a corpus stays valid for the next run.
+    let pkcs8 = b"\x30\x2e\x02\x01\0\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let key = rcgen::KeyPair::try_from([&pkcs8[..], &[1; 32]].concat())?;
+    let mut root = CertificateParams::default();
+    root.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(1));
+    root.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
+    root.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
+    root.name_constraints = Some(rcgen::NameConstraints {
+        permitted_subtrees: vec![
+            GeneralSubtree::DnsName("example.com".to_owned()),
+            GeneralSubtree::IpAddress(rcgen::CidrSubnet::from_v4_prefix([127, 0, 0, 0], 8)),
+        ],
+        excluded_subtrees: vec![GeneralSubtree::Rfc822Name("\"v\"@example.com".to_owned())],
+    });
+    let mut leaf = CertificateParams::new(["*.example.com", "127.0.0.1"].map(str::to_owned))?;
+    leaf.subject_alt_names.push(SanType::URI("s://u@example.com:1/%41?a#b".try_into()?));
+    leaf.subject_alt_names.push(SanType::Rfc822Name("u@example.com".try_into()?));
+    let leaf = leaf.signed_by(&key, &rcgen::Issuer::from_params(&root, &key))?;
+    Ok([leaf.der().to_vec(), root.self_signed(&key)?.der().to_vec()])
 }

@@ -6,11 +6,17 @@
 //! Any input may be refused, but it must not cause a panic, which would end a member, nor take memory that its size does
 //! not justify. What is accepted must be the same after encoding and decoding.
 
+mod admin;
+mod backups;
 pub mod damage;
+mod databases;
 mod files;
 mod members;
 mod network;
+mod responses;
+mod secrets;
 mod texts;
+mod tools;
 mod values;
 
 /// A decoder, or several that read the same input one after the other.
@@ -49,7 +55,49 @@ pub const DECODERS: &[Decoder] = &[
     Decoder { name: "go_format", decode: texts::go_format, examples: texts::go_format_examples },
     Decoder { name: "urls", decode: texts::urls, examples: texts::url_examples },
     Decoder { name: "values", decode: values::readable, examples: values::examples },
+    Decoder {
+        name: "record_stream",
+        decode: databases::stream,
+        examples: databases::stream_examples,
+    },
+    Decoder { name: "lmdb", decode: databases::lmdb, examples: databases::lmdb_examples },
+    Decoder { name: "backup", decode: backups::objects, examples: backups::object_examples },
+    Decoder {
+        name: "encryption",
+        decode: secrets::encryption,
+        examples: secrets::encryption_examples,
+    },
+    Decoder { name: "jwt", decode: secrets::jwt, examples: secrets::jwt_examples },
+    Decoder { name: "client_http2", decode: responses::http2, examples: responses::http2_examples },
+    Decoder { name: "dns", decode: responses::dns, examples: responses::dns_examples },
+    Decoder { name: "reports", decode: responses::reports, examples: responses::report_examples },
+    Decoder { name: "console", decode: tools::console, examples: tools::console_examples },
+    Decoder { name: "etcdctl_input", decode: tools::input, examples: tools::input_examples },
+    Decoder { name: "host_files", decode: tools::host_files, examples: tools::host_file_examples },
 ];
+
+/// Separates parts that are too long for [`parts`]. UTF-8 never has this byte.
+const SEPARATOR: u8 = 0xfe;
+
+fn long_parts(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    input.split(|byte| *byte == SEPARATOR)
+}
+
+/// A file for a decoder that takes a path; in memory if possible, since some decoders sync.
+fn scratch_file(content: &[u8]) -> (tempfile::TempDir, std::path::PathBuf) {
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let dir = dir.expect("there is a temporary directory");
+    let path = dir.path().join("file");
+    std::fs::write(&path, content).expect("the directory is writable");
+    (dir, path)
+}
+
+/// Runs a future with a clock that skips all waits, then drops the tasks that it has spawned.
+fn run_paused<T>(work: impl Future<Output = T>) -> T {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("threads may have runtimes").block_on(work)
+}
 
 /// Splits input with several parts: each has its length in the byte before it. The last one may be shorter.
 fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {

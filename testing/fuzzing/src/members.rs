@@ -139,7 +139,10 @@ fn append(index: u64, log_term: u64, data: &'static [u8]) -> Message {
 
 /// Entries of the log, which are applied, written and read again. A membership change is behind a zero.
 pub(crate) fn requests(input: &[u8]) -> bool {
-    let backend = Arc::new(MemoryBackend::new());
+    apply(input, &Arc::new(MemoryBackend::new()))
+}
+
+pub(crate) fn apply(input: &[u8], backend: &Arc<MemoryBackend>) -> bool {
     let open = || StateMachine::open(backend.clone(), Config::default());
     let mut machine = open().expect("an empty database is valid");
     let reader = machine.reader();

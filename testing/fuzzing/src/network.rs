@@ -59,6 +59,8 @@ pub(crate) fn http1_examples() -> Vec<Vec<u8>> {
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{}GET / HTTP/1.1\r\nHost: a\r\n\r\n",
         "POST /a?b=c HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n4;x=y\r\ndata\r\n0\r\nT: x\r\n\r\n",
         "POST / HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\nabcHEAD / HTTP/1.0\r\n\r\n",
+        "GET /readyz?exclude=a%20b+c&verbose HTTP/1.1\r\nHost: a\r\n\r\n\
+         GET /metrics HTTP/1.1\r\nHost: a\r\nAccept-Encoding: br, gzip;q=0\r\n\r\n",
         "GET / HTTP/1.1\r\nHost: a\r\ntraceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n\
          grpc-timeout: 5S\r\nAuthorization: Bearer a.1\r\nX-Server-From: 2\r\nX-PeerURLs: http://a:1\r\n\
          X-Server-Version: 3.5.1\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: 1\r\n\r\n",
@@ -71,18 +73,21 @@ pub(crate) fn http2(input: &[u8]) -> bool {
     run(http2_connection(input))
 }
 
+// Frame types of HTTP/2.
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RESET: u8 = 3;
+pub(crate) const SETTINGS: u8 = 4;
+pub(crate) const PING: u8 = 6;
+pub(crate) const WINDOW_UPDATE: u8 = 8;
+pub(crate) const CONTINUATION: u8 = 9;
+
+pub(crate) fn frame(kind: u8, flags: u8, stream: u8, body: &[u8]) -> Vec<u8> {
+    let len = u8::try_from(body.len()).expect("it is short");
+    [&[0, 0, len, kind, flags, 0, 0, 0, stream], body].concat()
+}
+
 pub(crate) fn http2_examples() -> Vec<Vec<u8>> {
-    const DATA: u8 = 0;
-    const HEADERS: u8 = 1;
-    const RESET: u8 = 3;
-    const SETTINGS: u8 = 4;
-    const PING: u8 = 6;
-    const WINDOW_UPDATE: u8 = 8;
-    const CONTINUATION: u8 = 9;
-    let frame = |kind: u8, flags: u8, stream: u8, body: &[u8]| {
-        let len = u8::try_from(body.len()).expect("it is short");
-        [&[0, 0, len, kind, flags, 0, 0, 0, stream], body].concat()
-    };
     // POST, http and the path /; then the content type, which enters the table, and a packed text.
     let call = b"\x83\x86\x84\x5f\x10application/grpc\x40\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff\x01x";
     let other = b"\x82\x87\x84\x0f\x0d\x015";
@@ -190,6 +195,8 @@ impl http2_server::Service for Echo {
 async fn answer(request: Request<impl http_body::Body>) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let _ = (headers::check(&head.headers, 1), headers::sender(&head.headers));
+    let _ = headers::follower(&head.headers);
+    crate::admin::answer(&Request::from_parts(head.clone(), ())).await;
     let _ = Metadata::of_headers(&head.headers).map(|metadata| metadata.credentials());
     // Others leave the body to the connection.
     let body = if head.method == HttpMethod::GET {

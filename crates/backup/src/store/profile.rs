@@ -70,7 +70,7 @@ impl Profile {
 }
 
 /// The settings below a heading: `name = value`. Those that are indented belong to another setting.
-fn section(text: &str, is_heading: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
+pub(crate) fn section(text: &str, is_heading: impl Fn(&str) -> bool) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     let mut is_inside = false;
     for line in text.lines() {

@@ -183,7 +183,7 @@ fn explained(error: &Error) -> Failure {
 }
 
 /// A number that is not negative; a size may have decimals and a unit, in any letter case.
-fn parse_amount(text: &str, is_size: bool) -> Option<i64> {
+pub(crate) fn parse_amount(text: &str, is_size: bool) -> Option<i64> {
     let text = text.trim().replace('_', "").to_ascii_lowercase();
     let text = text.strip_suffix("/s").unwrap_or(&text);
     let (number, unit) = text.split_at(

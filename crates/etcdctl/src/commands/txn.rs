@@ -64,7 +64,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 /// Returns the next line without its newline; `None` at the end of the input.
 type NextLine<'a> = dyn FnMut() -> Result<Option<Vec<u8>>, Failure> + 'a;
 
-fn read(input: &mut NextLine<'_>, is_interactive: bool) -> Result<TxnRequest, Failure> {
+pub(crate) fn read(input: &mut NextLine<'_>, is_interactive: bool) -> Result<TxnRequest, Failure> {
     let prompt = |text: &str| if is_interactive { write_out(text.as_bytes()) } else { Ok(()) };
     let mut txn = Txn::new();
     prompt("compares:\n")?;

@@ -397,6 +397,11 @@ async fn run_program(
     Err(Failure::silent(Exit::Error))
 }
 
+/// For fuzzing: whether these are valid arguments of an interactive watch.
+pub(crate) fn fuzz_line(args: &[Vec<u8>]) -> bool {
+    plan_of_line(args, &Environment { keys: Vec::new() }).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ use http::header::{AUTHORIZATION, HOST, ORIGIN};
 
 pub(super) struct Access {
     token: RefCell<String>,
-    session: String,
+    pub(super) session: String,
 }
 
 impl Access {

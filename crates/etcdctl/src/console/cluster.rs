@@ -37,15 +37,19 @@ struct State {
 }
 
 impl Cluster {
+    /// A cluster without links.
+    pub(crate) fn new(connector: &Connector) -> Self {
+        let surveyor = Surveyor::continuous(connector, time_limit(connector));
+        let surveyor = (surveyor, Instant::now(), HealthResponse::default()).into();
+        Cluster { connector: connector.clone(), state: Mutex::default(), surveyor }
+    }
+
     /// Returns as soon as one endpoint answers. Must run in a tokio runtime.
     ///
     /// # Errors
     /// None answers. A refusal is preferred to a failed connection, since it says more.
     pub(crate) async fn connect(connector: &Connector) -> Result<Arc<Self>, Error> {
-        let surveyor = Surveyor::continuous(connector, time_limit(connector));
-        let surveyor = (surveyor, Instant::now(), HealthResponse::default()).into();
-        let cluster =
-            Arc::new(Cluster { connector: connector.clone(), state: Mutex::default(), surveyor });
+        let cluster = Arc::new(Cluster::new(connector));
         let mut polls = tokio::task::JoinSet::new();
         for endpoint in &connector.config.endpoints {
             let link = cluster.add_link(&mut cluster.state.lock(), endpoint)?;

@@ -102,7 +102,12 @@ impl Console {
         }
     }
 
-    async fn answer<B>(&self, request: Request<B>) -> Response<Body>
+    /// For fuzzing.
+    pub(crate) fn session_secret(&self) -> &str {
+        &self.access.session
+    }
+
+    pub(crate) async fn answer<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
     {
