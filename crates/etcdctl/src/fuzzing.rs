@@ -18,7 +18,13 @@ use crate::security::Security;
 /// Whether the input is a transaction, the arguments of a watch, or a command line.
 pub fn input(input: &[u8]) -> bool {
     crate::input::fuzz_editor(input);
-    let mut lines = input.split(|byte| *byte == b'\n').map(<[u8]>::to_vec);
+    // `del KEY END` gives the user two seconds to cancel.
+    let may_sleep = |line: &[u8]| {
+        crate::arguments::split(line)
+            .is_ok_and(|words| words.len() > 2 && b"del".starts_with(&words[0]))
+    };
+    let mut lines =
+        input.split(|byte| *byte == b'\n').filter(|line| !may_sleep(line)).map(<[u8]>::to_vec);
     let is_txn = txn::read(&mut || Ok(lines.next()), false).is_ok();
     let Ok(words) = crate::arguments::split(input) else { return is_txn };
     for word in &words {

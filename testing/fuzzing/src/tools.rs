@@ -93,7 +93,7 @@ pub(crate) fn input(input: &[u8]) -> bool {
 
 pub(crate) fn input_examples() -> Vec<Vec<u8>> {
     let texts = [
-        "mod(\"k\\x00\") > \"0\"\nlease(\"k\") = \"1f\"\n\nput k 'a b' --lease=1\nget k --prefix\n\ndel a b\n\n",
+        "mod(\"k\\x00\") > \"0\"\nlease(\"k\") = \"1f\"\n\nput k 'a b' --lease=1\nget k --prefix\n\ndel a\n\n",
         "--endpoints=a,b -wjson get k --limit 0x10 --command-timeout=1.5s 1.5GiB",
         "--rev 3 --prefix \"k\" -- é\x1b[1;5D\x17\x1b[A\x1b[3~",
     ];
