@@ -15,11 +15,19 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 const NOW_SECONDS: u64 = 1_893_456_000;
 
 #[test]
-#[allow(clippy::print_stdout, reason = "a long run reports its figures")]
 fn random_chains_get_the_verdict_of_go() {
-    let Some(generator) = go_program("go/chains") else { return };
     let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (count, first) = (setting("RETCD_CHAINS", 1_000_usize), setting("RETCD_CHAINS_SEED", 0));
+    compare(setting("RETCD_CHAINS_SEED", 0), setting("RETCD_CHAINS", 1_000));
+}
+
+#[test]
+fn cross_signed_cas_reach_the_signature_limit_as_in_go() {
+    compare(6454, 1);
+}
+
+#[allow(clippy::print_stdout, reason = "a long run reports its figures")]
+fn compare(first: usize, count: usize) {
+    let Some(generator) = go_program("go/chains") else { return };
     let arguments = [format!("-random={count}"), format!("-seed={first}")];
     let output = Command::new(generator).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
