@@ -217,6 +217,16 @@ fn read_format(
     let key_ids =
         entries.get(KEY_IDS_KEY).and_then(|stored| sums::open(FILE_DATABASE, KEY_IDS_KEY, stored));
     let needs = Needs { format, key_ids: format::key_ids(key_ids) };
+    // All other entries have a checksum, which also covers their key. Version 1 has no others, so
+    // this also finds a file in which both the version and the name of the sum are damaged.
+    let has_checksum = |key: &[u8]| {
+        ![FORMAT_KEY, MAY_COMPRESS_KEY].contains(&key) && Some(key) != format.sum_key()
+    };
+    for (key, stored) in entries.iter().filter(|(key, _)| has_checksum(key)) {
+        if Start::of(FILE_DATABASE).with_key(key).open(stored).is_none() {
+            return Err(sums::damaged(path, FILE_DATABASE, key).into());
+        }
+    }
     let Some(sum_key) = format.sum_key() else { return Ok((needs, None)) };
     let Some(stored) = entries.get(sum_key) else {
         return damaged("the sum over all keys is missing");
@@ -224,13 +234,6 @@ fn read_format(
     let Some(sum) = sums::open(FILE_DATABASE, sum_key, stored).and_then(KeySum::of_bytes) else {
         return damaged("the sum over all keys is damaged");
     };
-    // All other entries have a checksum, which also covers their key.
-    let has_checksum = |key: &[u8]| ![FORMAT_KEY, MAY_COMPRESS_KEY, sum_key].contains(&key);
-    for (key, stored) in entries.iter().filter(|(key, _)| has_checksum(key)) {
-        if Start::of(FILE_DATABASE).with_key(key).open(stored).is_none() {
-            return Err(sums::damaged(path, FILE_DATABASE, key).into());
-        }
-    }
     Ok((needs, Some(sum)))
 }
 

@@ -517,6 +517,21 @@ fn a_large_value_that_shrinks_within_a_commit_is_no_damage() {
 }
 
 #[test]
+fn damage_does_not_turn_a_file_into_one_without_checksums() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("db");
+    drop(open(&path));
+    let mut file = std::fs::read(&path).unwrap();
+    for (old, new) in [("format2", "format1"), ("sum", "sun")] {
+        while let Some(at) = file.windows(old.len()).position(|bytes| bytes == old.as_bytes()) {
+            file[at..at + new.len()].copy_from_slice(new.as_bytes());
+        }
+    }
+    std::fs::write(&path, file).unwrap();
+    assert!(LmdbBackend::check_all(&path).unwrap_err().is_damage());
+}
+
+#[test]
 fn a_file_that_has_lost_its_magic_number_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("db");
