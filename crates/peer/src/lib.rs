@@ -91,3 +91,5 @@ pub use minor_version::Minor;
 pub use network::Network;
 pub use shared::Settings;
 pub use snapshot_stream::snapshot_index;
+#[doc(hidden)]
+pub use stream_response::fuzz_stream_response;

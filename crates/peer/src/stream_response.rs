@@ -195,6 +195,14 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
     Ok(Some(Head { status, body, history, release, has_credentials }))
 }
 
+/// For fuzzing: whether the input is the response to a stream request.
+#[doc(hidden)]
+pub fn fuzz_stream_response(input: &[u8]) -> bool {
+    let mut buffer = BytesMut::from(input);
+    let Ok(Some(head)) = take_head(&mut buffer) else { return false };
+    head.body.is_none_or(|body| InPlace::new(body).decode(&mut buffer, 0).is_ok())
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::net::UnixStream;

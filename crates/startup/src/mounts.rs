@@ -56,7 +56,7 @@ fn missing_mount(config: &Config) -> Option<PathBuf> {
 }
 
 /// The second column of a table in the format of `/etc/fstab`.
-fn mount_points(table: &str) -> Vec<PathBuf> {
+pub fn mount_points(table: &str) -> Vec<PathBuf> {
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let points = lines.filter_map(|line| line.split_whitespace().nth(1));
     points.filter(|it| it.starts_with('/')).map(|it| it.replace("\\040", " ").into()).collect()
@@ -68,7 +68,8 @@ fn mount_units() -> Vec<PathBuf> {
     units.filter_map(|unit| mount_point_of_unit(&std::fs::read_to_string(unit).ok()?)).collect()
 }
 
-fn mount_point_of_unit(unit: &str) -> Option<PathBuf> {
+/// The `Where` of a systemd mount unit.
+pub fn mount_point_of_unit(unit: &str) -> Option<PathBuf> {
     let mut settings = unit.lines().filter_map(|line| line.split_once('='));
     settings.rfind(|(key, _)| key.trim() == "Where").map(|(_, value)| value.trim().into())
 }

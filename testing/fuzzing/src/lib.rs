@@ -74,6 +74,11 @@ pub const DECODERS: &[Decoder] = &[
     Decoder { name: "console", decode: tools::console, examples: tools::console_examples },
     Decoder { name: "etcdctl_input", decode: tools::input, examples: tools::input_examples },
     Decoder { name: "host_files", decode: tools::host_files, examples: tools::host_file_examples },
+    Decoder {
+        name: "discovery",
+        decode: responses::discovery,
+        examples: responses::discovery_examples,
+    },
 ];
 
 /// Separates parts that are too long for [`parts`]. UTF-8 never has this byte.

@@ -34,7 +34,9 @@ pub(crate) fn streams(input: &[u8]) -> bool {
     };
     let mut decoder = Decoder::new(1, 2);
     let is_append_stream = read_all(&mut |buffer| decoder.decode(buffer));
-    read_all(&mut |buffer| frame::decode(buffer, frame::MESSAGE_BYTES_MAX)) || is_append_stream
+    read_all(&mut |buffer| frame::decode(buffer, frame::MESSAGE_BYTES_MAX))
+        || is_append_stream
+        || retcd_peer::fuzz_stream_response(input)
 }
 
 pub(crate) fn stream_examples() -> Vec<Vec<u8>> {
@@ -45,6 +47,9 @@ pub(crate) fn stream_examples() -> Vec<Vec<u8>> {
     vec![
         [&whole[..], &frame(b"\x08\x08")].concat(),
         [&[2], &whole[..], &[0, 1], &one, &entry, &commit].concat(),
+        b"HTTP/1.1 200 OK\r\nX-Server-Version: 3.5.1\r\nX-Retcd-History: {}\r\n\
+          Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n"
+            .to_vec(),
     ]
 }
 

@@ -157,3 +157,18 @@ pub(crate) fn report_examples() -> Vec<Vec<u8>> {
     ];
     texts.map(Vec::from).into_iter().chain([[page(1), page(2)].join(&SEPARATOR)]).collect()
 }
+
+/// Service discovery: the record of an endpoint, or the frames from its server.
+pub(crate) fn discovery(input: &[u8]) -> bool {
+    use retcd_client::naming::{fuzz_frames, fuzz_record};
+    let frames = fuzz_frames(input, usize::MAX);
+    assert_eq!(frames, fuzz_frames(input, 1 + input.len() % 11));
+    let Some((address, encoded)) = fuzz_record(input) else { return !frames.is_empty() };
+    assert_eq!(fuzz_record(encoded.as_bytes()).map(|(address, _)| address), Some(address));
+    true
+}
+
+pub(crate) fn discovery_examples() -> Vec<Vec<u8>> {
+    let record = br#"{"Op":0,"Addr":"a:1","Metadata":{"weight":[1,"\u00e9"]}}"#;
+    vec![record.to_vec(), b"\0\0\x02\x04\0\0\0\0\0ab\0\0\0\x07\0\0\0\0\0".to_vec()]
+}

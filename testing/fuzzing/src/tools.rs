@@ -10,6 +10,7 @@ use http::{Method, Request, Response, StatusCode};
 use retcd_etcdctl::fuzzing::{self as etcdctl, DetachedConsole};
 use retcd_http_server::http1;
 use retcd_preflight::Deployment;
+use retcd_startup::mounts;
 use retcd_tokens::auth_file::AuthFile;
 use tokio::io::AsyncReadExt as _;
 use tokio_util::sync::CancellationToken;
@@ -100,12 +101,14 @@ pub(crate) fn input_examples() -> Vec<Vec<u8>> {
     texts.map(Vec::from).to_vec()
 }
 
-/// Pod manifests, auth files, cgroup files, AWS profiles and proxy variables.
+/// Pod manifests, auth files, cgroup and mount files, AWS profiles and proxy variables.
 pub(crate) fn host_files(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
     let lines: Vec<_> = text.splitn(4, '\n').collect();
     let is_cgroup = matches!(lines[..], [groups, mounts, limit, ..] if retcd_config::fuzz_cgroup(groups, mounts, limit).is_some());
     text.lines().for_each(retcd_client::fuzz_addresses);
+    assert!(mounts::mount_points(&text).iter().all(|point| point.is_absolute()));
+    mounts::mount_point_of_unit(&text);
     retcd_backup::fuzzing::text(&text);
     let (_dir, path) = scratch_file(input);
     // Without these characters, a password file is in the scratch directory.
@@ -128,6 +131,6 @@ spec:
         "roles":[{"name":"r","permissions":[{"type":"read","key":"k","prefix":true}]}]}"#;
     let lines = "0::/a/b\n1 2 0:3 /a /c rw - cgroup2 cgroup2 rw\n1024\n\
         http://u%41:p@[::1]:1/\n*.example.com:2379,192.0.2.0/24,2001:db8::/32\nunixs://a\n\
-        [default]\nregion = a # b\n";
+        [default]\nregion = a # b\nUUID=1 /a\\040b xfs\nWhere = /a\n";
     [manifest, auth, lines].map(Vec::from).to_vec()
 }

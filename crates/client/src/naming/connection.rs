@@ -190,6 +190,16 @@ impl AsyncWrite for Socket {
     }
 }
 
+/// For fuzzing: the types of the frames in what a service's server sends. Not part of the API.
+#[doc(hidden)]
+pub fn fuzz_frames(input: &[u8], piece_bytes: usize) -> Vec<u8> {
+    let (mut frames, mut kinds) = (Frames::default(), Vec::new());
+    for mut piece in input.chunks(piece_bytes) {
+        kinds.extend(std::iter::from_fn(|| frames.next(&mut piece)));
+    }
+    kinds
+}
+
 #[cfg(test)]
 mod tests {
     use retcd_api::http2::frame;

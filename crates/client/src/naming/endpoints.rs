@@ -327,6 +327,12 @@ fn key_of(kv: &KeyValue) -> String {
     String::from_utf8_lossy(&kv.key).into_owned()
 }
 
+/// For fuzzing: a stored endpoint's address and its new encoding. Not part of the API.
+#[doc(hidden)]
+pub fn fuzz_record(value: &[u8]) -> Option<(String, String)> {
+    Endpoint::decode(value).map(|endpoint| (endpoint.addr.clone(), endpoint.encode()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -60,3 +60,5 @@ impl From<crate::Error> for Error {
         Error::Client(error)
     }
 }
+#[doc(hidden)]
+pub use {connection::fuzz_frames, endpoints::fuzz_record};

@@ -92,11 +92,9 @@ async fn fetch(dialers: &mut [Dialer], voter: &Member, limit: Duration) -> Resul
     reason = "sizes are whole numbers"
 )]
 fn parse(text: &str, member: u64) -> Option<Sample> {
-    let value = |name: &str| {
-        let found = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        found?.parse::<f64>().ok().filter(|value| value.is_finite())
-    };
-    value(&format!("etcd_server_id{{server_id=\"{member:x}\"}}"))?;
+    let metrics = retcd_health::metrics::Metrics::parse(text);
+    let value = |name| metrics.sum(name).filter(|value| value.is_finite());
+    metrics.active("etcd_server_id", "server_id").find(|id| *id == format!("{member:x}"))?;
     Some(Sample {
         cpu_seconds: value("process_cpu_seconds_total")?,
         memory_bytes: value("process_resident_memory_bytes")? as u64,
