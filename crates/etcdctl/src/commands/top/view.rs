@@ -244,7 +244,9 @@ fn row(members: &Members, state: &State, shows_release: bool) -> [Line; HEADER.l
             "follower"
         };
         let newest = members.states.iter().filter_map(|state| state.status.as_ref().ok());
-        let newest = newest.map(|status| status.raft_index).max().unwrap_or(0);
+        // The leader counts, because a relayed status may be seconds younger than the others.
+        let newest = newest.max_by_key(|it| (it.raft_term, is_leader(it), it.raft_index));
+        let newest = newest.map_or(0, |status| status.raft_index);
         role.clone_into(&mut row[1]);
         row[2].clone_from(&status.version);
         row[3] = size(status.db_size);
