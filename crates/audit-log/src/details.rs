@@ -29,6 +29,7 @@ impl Details {
     #[inline]
     pub fn of_call(rpc: Rpc, request: &Bytes, answer: Option<&[u8]>) -> Self {
         match rpc {
+            Rpc::Put if number(request, 6) != 0 => Details::default().plain("ignore_lease", true),
             Rpc::Put | Rpc::Range | Rpc::Txn | Rpc::DeleteRange => Details::default(),
             _ => Details::decode(rpc, request.clone(), answer).unwrap_or_default(),
         }

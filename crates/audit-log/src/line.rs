@@ -95,11 +95,14 @@ impl<'a> Line<'a> {
                 |op: &Operation| ["get", "put", "delete"][usize::from(op.field) - 1].as_bytes();
             push_list(out, operations.iter().map(name));
         }
-        if operations.iter().any(|op| op.lease != 0) {
+        if operations.iter().any(|op| op.lease != 0 || op.keeps_lease) {
             out.extend_from_slice(b",\"leases\":[");
-            for Operation { lease, .. } in operations {
-                let _ =
-                    if *lease == 0 { write!(out, "\"\",") } else { write!(out, "\"{lease:x}\",") };
+            for Operation { lease, keeps_lease, .. } in operations {
+                let _ = match lease {
+                    0 if *keeps_lease => write!(out, "\"unchanged\","),
+                    0 => write!(out, "\"\","),
+                    _ => write!(out, "\"{lease:x}\","),
+                };
             }
             out.pop();
             out.push(b']');

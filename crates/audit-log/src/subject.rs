@@ -40,7 +40,7 @@ pub struct Subject<'a> {
     /// The key is a prefix.
     is_prefix: bool,
     /// Names of users and roles, or URLs of members.
-    pub(crate) names: Vec<&'a [u8]>,
+    pub names: Vec<&'a [u8]>,
     /// The field name and the ID of a lease or a member.
     pub(crate) id: Option<(&'static str, u64)>,
     /// Which branch a transaction has taken.
@@ -57,6 +57,8 @@ pub(crate) struct Operation {
     pub(crate) field: u8,
     /// 0 unless this is a put with a lease.
     pub(crate) lease: u64,
+    /// A put with `ignore_lease`.
+    pub(crate) keeps_lease: bool,
 }
 
 impl<'a> Subject<'a> {
@@ -148,7 +150,7 @@ impl<'a> Subject<'a> {
             let (true, Value::Bytes(op)) = (is_taken, op) else { continue };
             // The decoder merges the parts of an operation. Their common response fits no single part.
             let response = responses.next().filter(|_| Fields(op).nth(1).is_none());
-            let ((mut key, mut end), mut lease) = (Range::default(), 0);
+            let ((mut key, mut end), mut lease, mut ignore_lease) = (Range::default(), 0, 0);
             for (kind, request) in Fields(op) {
                 let (Ok(kind), Value::Bytes(request)) = (u8::try_from(kind), request) else {
                     continue;
@@ -165,7 +167,12 @@ impl<'a> Subject<'a> {
                 key = bytes_or(request, 1, key);
                 self.add_range((key, end));
                 lease = if kind == 2 { number_or(request, 3, lease) } else { 0 };
-                self.operations.push(Operation { field: kind, lease });
+                ignore_lease = if kind == 2 { number_or(request, 6, ignore_lease) } else { 0 };
+                self.operations.push(Operation {
+                    field: kind,
+                    lease,
+                    keeps_lease: ignore_lease != 0,
+                });
             }
         }
     }
@@ -322,7 +329,8 @@ mod tests {
             let mut subject = Subject::default();
             for (lease, (key, (.., is_write))) in (0..).zip(keys.iter().zip(&ops)) {
                 subject.add_range((key, b""));
-                subject.operations.push(Operation { field: GET + u8::from(*is_write), lease });
+                let field = GET + u8::from(*is_write);
+                subject.operations.push(Operation { field, lease, keeps_lease: false });
             }
             let strongest = |subject: &Subject<'_>, prefix: &str| {
                 let ops = subject.ranges().zip(&subject.operations);

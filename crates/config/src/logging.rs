@@ -564,7 +564,7 @@ fn push_escaped(json: &mut String, text: &str, map: impl Fn(char) -> char) {
             '\r' => json.push_str("\\r"),
             '\t' => json.push_str("\\t"),
             c if c < ' ' || bidi::is_control(c) => {
-                push(json, format_args!("\\u{:04x}", u32::from(c)))
+                push(json, format_args!("\\u{:04x}", u32::from(c)));
             }
             c => json.push(c),
         }

@@ -27,7 +27,9 @@ pub(crate) fn prompt(text: &str) -> Result<String, Failure> {
 /// Prompts twice for the new password of a user.
 pub(crate) fn prompt_for_new(user: &str) -> Result<String, Failure> {
     // Unlike `user add`, `user passwd` takes all of `name:password` as the name.
-    let user = user.split_once(':').map_or(user.to_owned(), |(name, _)| format!("{name}:{HIDDEN}"));
+    let user = user
+        .split_once(':')
+        .map_or_else(|| user.to_owned(), |(name, _)| format!("{name}:{HIDDEN}"));
     let refused = |failure: Failure| {
         let words = |error: &str| format!("failed to ask password: {error}");
         failure.in_words(words).with_exit(Exit::BadArgs)

@@ -92,7 +92,7 @@ fn password_start(argument: &str) -> Option<usize> {
         && !value.starts_with("//")
         && !(value.parse::<u16>().is_ok() && (name.contains('.') || name == "localhost"));
     let has_password = is_login || value.contains('@') || credential_end(argument).is_some();
-    glued.or(has_password.then_some(name.len() + 1))
+    glued.or_else(|| has_password.then_some(name.len() + 1))
 }
 
 #[cfg(test)]

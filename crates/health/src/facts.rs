@@ -98,6 +98,8 @@ pub struct MemberFacts {
     pub liveness: Liveness,
     pub conditions: Observed<Vec<Condition>>,
     pub host: Option<HostSettings>,
+    /// Whether it has authentication without peer mTLS. etcd and older releases do not report it.
+    pub has_open_peer_port: Option<bool>,
     /// If the member has not answered directly, this has at most a status that another member has relayed.
     pub seen: Observation,
     /// Whether it has answered at an advertised client URL; `None` if none was tried.
@@ -287,17 +289,13 @@ impl MemberFacts {
         self.status().map(|status| status.leader != 0).or(self.seen.has_leader)
     }
 
-    /// Whether its URLs or flags show that its peer port needs no client certificate.
+    /// For a member without a report: whether its URLs or flags show that it has no peer mTLS.
     pub fn shows_open_peer_port(&self) -> bool {
         let is_plain = |url: &String| url.to_ascii_lowercase().starts_with("http://");
         let is_automatic = self.setting("peer-auto-tls") == Some("true")
             && self.setting("peer-cert-file").is_none();
-        is_automatic || self.member.peer_ur_ls.iter().any(is_plain)
-    }
-
-    /// Only a retcd member reports this, to root, and only while authentication is enabled.
-    pub fn reports_open_peer_port(&self) -> bool {
-        self.host.as_ref().is_some_and(|host| host.has_open_peer_port)
+        self.has_open_peer_port.is_none()
+            && (is_automatic || self.member.peer_ur_ls.iter().any(is_plain))
     }
 
     pub(crate) fn is_shadow(&self) -> bool {

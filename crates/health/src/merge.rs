@@ -207,6 +207,7 @@ fn describe(member: &Member, own: &[&Response], all: &[Response]) -> MemberFacts
         is_retcd: state.is_some() || release.is_some_and(|it| it.starts_with("retcd")),
         liveness: if is_up { Liveness::Up } else { Liveness::Unknown },
         host: view.and_then(|it| it.as_ref().ok()?.host.clone()),
+        has_open_peer_port: report.map(|it| it.has_open_peer_port),
         conditions,
         client_url,
         by_leader: None,

@@ -109,7 +109,7 @@ macro_rules! rpcs {
 
 rpcs! {
     Put: "etcdserverpb.KV" "Put" Unary [] ["kv/put"]
-        (Write, "`prev_kv`" ReadWrite, "`lease`" WriteLease) Change [keys lease];
+        (Write, "`prev_kv`" ReadWrite, "`lease`" WriteLease) Change [keys lease ignore_lease];
     Range: "etcdserverpb.KV" "Range" Unary [] ["kv/range"]
         (Read) Read [keys range_ends];
     Txn: "etcdserverpb.KV" "Txn" Unary [] ["kv/txn"]

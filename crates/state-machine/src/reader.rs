@@ -716,6 +716,10 @@ impl Reader {
         self.metadata().auth.roles()
     }
 
+    pub fn has_user(&self, name: &str) -> bool {
+        self.metadata().auth.password_hash(name) != Err(Rejection::AuthFailed)
+    }
+
     /// Whether a user exists that was created without a password, and therefore cannot get one.
     pub fn is_user_without_password(&self, user: &str) -> bool {
         self.metadata().auth.password_hash(user) == Err(Rejection::NoPassword)

@@ -223,7 +223,7 @@ fn parts_of_mailbox(mailbox: &str) -> Option<(String, &str)> {
             '\\' => user.push(rest.next()?),
             letter if is_quoted && letter != '\t' => user.push(letter),
             letter if letter.is_ascii_graphic() && !"\"(),:;<>[]".contains(letter) => {
-                user.push(letter)
+                user.push(letter);
             }
             _ => return None,
         }

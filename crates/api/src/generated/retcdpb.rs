@@ -1699,6 +1699,9 @@ pub struct MemberReport {
     /// Whether the member is a shadow.
     #[prost(bool, tag = "4")]
     pub is_shadow: bool,
+    /// Authentication is on, but the peer port requires no client certificate.
+    #[prost(bool, tag = "5")]
+    pub has_open_peer_port: bool,
 }
 impl ::prost::Name for MemberReport {
     const NAME: &'static str = "MemberReport";
@@ -1755,9 +1758,6 @@ pub struct HostSettings {
     /// Whether --join is set.
     #[prost(bool, tag = "4")]
     pub joins: bool,
-    /// Authentication is on, but the peer port requires no client certificate.
-    #[prost(bool, tag = "5")]
-    pub has_open_peer_port: bool,
 }
 impl ::prost::Name for HostSettings {
     const NAME: &'static str = "HostSettings";

@@ -43,11 +43,14 @@ pub(crate) async fn collect(connector: &Connector, lost: &[u64]) -> Facts {
 /// `AuthStatus` appends to the log, so it is called only if a finding depends on it.
 async fn has_authentication(connector: &Connector, facts: &Facts) -> bool {
     let members = || facts.members.iter();
-    if members().any(|it| it.reports_open_peer_port() || it.seen.status == Err(Missing::Login)) {
+    if members()
+        .any(|it| it.has_open_peer_port == Some(true) || it.seen.status == Err(Missing::Login))
+    {
         return true;
     }
     let may_have_users = |member: &&MemberFacts| {
         member.serves_reads()
+            && member.has_open_peer_port.is_none()
             && !member.member.is_learner
             && member.metric("etcd_debugging_auth_revision").is_none_or(|revision| revision > 1)
     };

@@ -56,10 +56,10 @@ pub(super) fn access(facts: &Facts, check: &mut Check) {
 }
 
 pub(super) fn certificates(facts: &Facts, check: &mut Check) {
-    if facts.chains.is_empty() {
+    peer_ports(facts, check);
+    if facts.chains.is_empty() && check.findings.is_empty() {
         check.skip("TLS is not in use");
     }
-    peer_ports(facts, check);
     let mut authorities = BTreeSet::new();
     for Chain { source, periods } in &facts.chains {
         if let Err(reason) = periods {
@@ -91,7 +91,8 @@ pub(super) fn certificates(facts: &Facts, check: &mut Check) {
 
 fn peer_ports(facts: &Facts, check: &mut Check) {
     let is_open = |member: &&MemberFacts| {
-        member.reports_open_peer_port() || facts.has_authentication && member.shows_open_peer_port()
+        member.has_open_peer_port == Some(true)
+            || facts.has_authentication && member.shows_open_peer_port()
     };
     let open: Vec<_> = facts.members.iter().filter(is_open).collect();
     if open.is_empty() {

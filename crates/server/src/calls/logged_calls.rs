@@ -63,6 +63,12 @@ impl<'a> LoggedCall<'a> {
         }
         let bytes_max = if outcome.is_ok() { KEYS_BYTES_MAX } else { FAILED_KEYS_BYTES_MAX };
         subject.truncate(bytes_max, &log.settings.prefixes);
+        if outcome.is_err()
+            && (self.rpc == Rpc::Authenticate || self.rpc.method().starts_with("User"))
+            && let Some(name) = subject.names.first_mut()
+        {
+            *name = without_password(self.calls, name);
+        }
         // A new token may have reached this member only during the call.
         let user = self.user.take().or_else(|| known_user(self.calls, self.metadata));
         let origin = self.metadata.origin.as_deref();
@@ -90,6 +96,14 @@ impl Drop for LoggedCall<'_> {
             self.end(Err(&RpcError::ContextCanceled), self.started.elapsed());
         }
     }
+}
+
+/// Cuts the name of an unknown user after its first colon, since it may be a `name:password`.
+pub(crate) fn without_password<'a>(calls: &CallContext, name: &'a [u8]) -> &'a [u8] {
+    if str::from_utf8(name).is_ok_and(|name| calls.reader.has_user(name)) {
+        return name;
+    }
+    name.split_inclusive(|byte| *byte == b':').next().unwrap_or_default()
 }
 
 /// Logs a request at the peer port.

@@ -7,6 +7,7 @@ use prost::Message;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{self as pb, LeaseRevokeRequest};
 use retcd_api::raftpb;
+use retcd_audit_log::{Details, Line};
 use retcd_replica::{Command, Proposal, Replica, Waiter};
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::Identity;
@@ -145,6 +146,10 @@ impl Proposer {
     pub(crate) fn propose_expiry(&self, term: u64, revoke: LeaseRevokeRequest) {
         if self.propose_as_leader(term, Request::LeaseRevoke, &revoke).is_ok() {
             self.local.metrics().server_lease_expired_total.increment();
+            if let Some(log) = self.local.access_log() {
+                let details = Details::default().id("lease", revoke.id.cast_unsigned());
+                log.queue.push(&Line::event("LeaseExpiry", &details));
+            }
         }
     }
 

@@ -16,6 +16,7 @@ use retcd_state_machine::{EtcdRelease, Rejection, check};
 use retcd_tokens::{Tokens, random_letters};
 
 use super::Services;
+use crate::calls::logged_calls::without_password;
 use crate::calls::{Answer, decode, guard, mixed_cluster};
 use crate::node::Request;
 
@@ -166,7 +167,9 @@ async fn authenticate(
     loop {
         let found = services.reader.password_hash(&login.name);
         let (hash, revision) = found.map_err(|rejection| {
-            tracing::warn!(user = login.name, error = %rejection, "invalid authentication was requested");
+            let user =
+                String::from_utf8_lossy(without_password(&services.calls, login.name.as_bytes()));
+            tracing::warn!(%user, error = %rejection, "invalid authentication was requested");
             RpcError::from(&rejection)
         })?;
         if !services.password_hasher.is_password(password.clone(), hash).await? {

@@ -14,7 +14,7 @@ use retcd_http_server::grpc::Metadata;
 use retcd_state_machine::cluster::MemberKind;
 
 use super::inspection::answer;
-use super::{Services, admission, cluster, member_states};
+use super::{Services, cluster, member_states};
 use crate::calls::{Answer, decode, guard};
 
 pub(super) async fn conditions(
@@ -88,6 +88,5 @@ fn host_settings(services: &Services) -> pb::HostSettings {
     host.wal_dir = config.wal_dir.as_deref().map(absolute).unwrap_or_default();
     host.encryption_key_file = absolute(config.encryption.key_file.as_ref());
     host.joins = !config.joining.urls.is_empty();
-    host.has_open_peer_port = admission::has_open_peer_port(services);
     host
 }

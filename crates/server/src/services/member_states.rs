@@ -11,7 +11,7 @@ use retcd_peer::{Network, client};
 use retcd_replica::redundancy::{Progress, Redundancy};
 use tokio::task::JoinSet;
 
-use super::{Services, cluster, conditions, maintenance};
+use super::{Services, admission, cluster, conditions, maintenance};
 
 pub(super) const NO_PEER_URL: &str = "the member has no usable peer URL";
 
@@ -32,6 +32,7 @@ pub(super) async fn own(services: &Services) -> MemberConditions {
     report.connected_peers = network.streaming_peers();
     report.voters = node.leader_requests.own_redundancy().as_ref().map_or_else(Vec::new, voters);
     report.is_shadow = node.local.shadow().is_some();
+    report.has_open_peer_port = admission::has_open_peer_port(services);
     state.report = Some(report);
     state
 }

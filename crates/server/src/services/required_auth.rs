@@ -131,8 +131,8 @@ impl Proposer<'_> {
                 .await?;
             self.as_root().add_user(user, hash).await?;
         } else {
-            self.add_user(user, hash.clone()).await?;
-            if let Some(hashed_password) = hash {
+            let is_new = self.add_user(user, hash.clone()).await?;
+            if let Some(hashed_password) = hash.filter(|_| !is_new) {
                 let change = pb::AuthUserChangePasswordRequest {
                     name: name(),
                     hashed_password,
@@ -150,34 +150,40 @@ impl Proposer<'_> {
         Ok(())
     }
 
-    /// Adds a user unless it exists, and grants its roles.
-    async fn add_user(&self, user: &User, hash: Option<String>) -> Result<(), RpcError> {
+    /// Adds a user unless it exists, and grants its roles. Returns true if it was added.
+    async fn add_user(&self, user: &User, hash: Option<String>) -> Result<bool, RpcError> {
         let add = pb::AuthUserAddRequest {
             name: user.name.clone(),
             options: Some(UserAddOptions { no_password: hash.is_none() }),
             hashed_password: hash.unwrap_or_default(),
             ..Default::default()
         };
-        self.change(Request::AuthUserAdd, &add).await?;
+        let is_new = self.try_change(Request::AuthUserAdd, &add).await?;
         for role in &user.roles {
             let grant =
                 pb::AuthUserGrantRoleRequest { user: user.name.clone(), role: role.clone() };
             self.change(Request::AuthUserGrantRole, &grant).await?;
         }
-        Ok(())
+        Ok(is_new)
     }
 
     /// Proposes a change. It is no error if the change has been made already.
     async fn change(&self, request: Request, message: &impl Message) -> Result<(), RpcError> {
+        self.try_change(request, message).await.map(drop)
+    }
+
+    /// Like [`change`](Self::change). Returns false if the change has been made already.
+    async fn try_change(&self, request: Request, message: &impl Message) -> Result<bool, RpcError> {
         use RpcError::{PermissionNotGranted, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist};
         match self.propose::<()>(request, message).await {
             Err(RoleAlreadyExist | UserAlreadyExist | RoleNotGranted | PermissionNotGranted) => {
-                Ok(())
+                Ok(false)
             }
-            outcome => outcome.inspect(|()| {
+            outcome => outcome.map(|()| {
                 if let Some(log) = &self.services.calls.access_log {
                     log.note_own_change("--auth-file", method_of(request), message);
                 }
+                true
             }),
         }
     }

@@ -17,7 +17,7 @@ async fn start(log: &Path, flags: &[&str]) -> Cluster {
 /// User, method, keys, revision and result of the calls about keys.
 fn calls(log: &Path) -> Vec<Value> {
     let text = std::fs::read_to_string(log).unwrap();
-    assert!(!text.contains("password") && !text.contains("value"), "{text}");
+    assert!(!text.contains("-password") && !text.contains("value"), "{text}");
     let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let call = |line: Value| {
         assert!(
@@ -42,6 +42,10 @@ async fn changes_are_logged_with_their_users_and_without_secrets() {
     ci.expect(&["put", "ci/a\n", "value"]);
     ci.expect(&["get", "ci/a"]);
     ci.run(&["put", "other", "value"]);
+    // With this flag, etcdctl takes all of `name:password` for the name.
+    ci.run(&["--password=x", "get", "ci/a"]);
+    let refusal = cluster.process(0).expect("invalid authentication was requested", TIMEOUT);
+    assert!(!refusal.contains("ci-password"), "{refusal}");
     root.run_with_input(
         &["txn"],
         b"value(\"first\") = \"value\"\n\ndel first\n\nput else value\n\n",
@@ -59,6 +63,35 @@ async fn changes_are_logged_with_their_users_and_without_secrets() {
             .unwrap()
             .contains(r#""method":"UserAdd","keys":[],"names":["ci"]"#)
     );
+}
+
+#[tokio::test]
+async fn a_lease_can_be_followed_from_its_puts_to_its_expiry() {
+    if !is_ours() {
+        return skip("etcd has no access log");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("access.log");
+    let mut cluster = start(&log, &[]).await;
+    let puts = [
+        json!({"key": "YQ==", "ignore_lease": true}),
+        json!({"key": "Yg==", "lease": 10}),
+        json!({"key": "Yw=="}),
+    ];
+    for (path, request) in [
+        ("lease/grant", json!({"ID": 10, "TTL": 3600})),
+        ("kv/put", json!({"key": "YQ==", "lease": 10})),
+        ("kv/txn", json!({"success": puts.map(|put| json!({"request_put": put}))})),
+        ("lease/grant", json!({"ID": 11, "TTL": 1})),
+    ] {
+        http::post(&cluster.endpoint(0), &format!("/v3/{path}"), &request.to_string());
+    }
+    let line = |method: &str| audit_lines(&log).into_iter().find(|line| line["method"] == method);
+    cluster
+        .until("the expiry", async |_| line("LeaseExpiry").is_some_and(|it| it["lease"] == "b"))
+        .await;
+    assert_eq!(line("Put").unwrap()["lease"], "a");
+    assert_eq!(line("Txn").unwrap()["leases"], json!(["unchanged", "a", ""]));
 }
 
 #[tokio::test]

@@ -239,6 +239,7 @@ async fn members_of_the_last_release_get_databases_and_states_until_they_are_upg
     until_members_see_each_other(&cluster).await;
     for slot in cluster.slots() {
         assert!(!is_open(&cluster, slot, PeerRoute::State).await);
+        assert!(open_port_finding(&root).unwrap().contains(cluster.name(slot)));
     }
 }
 

@@ -39,6 +39,7 @@ pub(super) fn requests(rpc: Rpc, context: &Context) -> Vec<(&'static str, Value)
             return vec![
                 ("`prev_kv`", with(&put, "prev_kv", true)),
                 ("`lease`", with(&put, "lease", 1)),
+                ("", json!({"key": bytes("app/e/2"), "ignore_lease": true})),
                 ("", put),
             ];
         }
