@@ -391,7 +391,8 @@ async fn mixed_versions_are_found() {
         report.check("hashes")["skipped"][0] == "m0: the root role is required"
     });
     Report::until(&tool, "--user root:p", |report| {
-        report.has_exactly("mixed-versions version-not-held") && report.passes("hashes")
+        report.has_exactly("mixed-versions peer-port-open version-not-held")
+            && report.passes("hashes")
     });
 }
 
