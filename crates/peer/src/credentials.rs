@@ -100,6 +100,8 @@ pub(crate) fn refuse(
     let requests = &shared.callbacks().requests;
     if !matches!(permission, Permission::Member | Permission::MemberUnlessUpgrading)
         || !requests.requires_authentication()
+        || is_from_member(shared, request)
+        || is_valid(shared, echoed)
     {
         return None;
     }
@@ -110,10 +112,7 @@ pub(crate) fn refuse(
             && requests.is_retcd(peer.id)
     };
     let members: Vec<_> = shared.peers.read().members.values().cloned().collect();
-    if is_from_member(shared, request)
-        || is_valid(shared, echoed)
-        || members.iter().any(|peer| is_older_release(peer))
-    {
+    if members.iter().any(|peer| is_older_release(peer)) {
         return None;
     }
     // After a 404, older releases fall back to the requests that etcd serves.

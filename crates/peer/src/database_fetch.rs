@@ -46,9 +46,6 @@ const READS_MAX: usize = 3;
 const SOURCE_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retries stop after this long without a piece from any source; the leader then sends the database. In-flight requests are not aborted.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a source gets to connect to a member that has just started, and issue its credential.
-/// A slower source is skipped; the leader's credential is in the offer.
-const CREDENTIAL_WAIT: Duration = Duration::from_secs(2);
 /// The pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause after a fetch has failed on a damaged file, which the leader would offer again at once.
@@ -227,7 +224,10 @@ impl Task {
         let limit = self.shared.settings.request_timeout();
         let answer = caller.call(&self.shared, (url, PeerRoute::DatabaseOpen), &open, limit).await;
         let answer = answer.map_err(|error| Failed::Connection(error.to_string()))?;
-        if answer.status() == StatusCode::UNAUTHORIZED && self.delivered.elapsed() < CREDENTIAL_WAIT
+        // A source issues its credential when it connects to this member, which may have just
+        // started. A slower source is skipped; the leader's credential is in the offer.
+        if answer.status() == StatusCode::UNAUTHORIZED
+            && self.delivered.elapsed() < self.shared.settings.dial_timeout
         {
             tokio::time::sleep(RETRY_PAUSE).await;
             return Box::pin(self.fetch_from(source, url, offered)).await;
