@@ -1,4 +1,4 @@
-# The alerts of docs/operate/monitoring.md. templates/alerts.yaml fills in the labels of the members and their number.
+# Alerts that docs/operate/monitoring.md explains. templates/alerts.yaml fills in the labels of the members and their number.
 - alert: EtcdNoLeader
   expr: etcd_server_has_leader{MEMBERS} == 0
   for: 1m

@@ -41,8 +41,8 @@ fn the_contents_list_every_page() {
 
 #[test]
 fn the_manual_is_short() {
-    let mut findings = manual::long_pages(&TREE, 1_500);
-    // Much of this page is complete programs.
+    let mut findings = manual::long_pages(&TREE, 1_200);
+    // This page covers a whole library.
     findings.retain(|finding| finding.path != "docs/develop/client.md");
     check("no page is too long", findings);
     let words = manual::total_words(&TREE);

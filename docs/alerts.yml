@@ -1,0 +1,48 @@
+# Prometheus rules for a cluster that is scraped as the job "etcd". See operate/monitoring.md.
+groups:
+  - name: etcd
+    rules:
+      - alert: EtcdMemberDown
+        expr: up{job="etcd"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} does not answer"}
+      - alert: EtcdNoLeader
+        expr: etcd_server_has_leader{job="etcd"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has no leader"}
+      - alert: EtcdSingleCopy
+        expr: retcd_data_copies{job="etcd"} < 2 and on (job) count by (job) (up{job="etcd"}) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} reports that only one voter has all data"}
+      - alert: EtcdMemberCondition
+        expr: retcd_member_condition{job="etcd",severity!="NOTICE"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reports {{ $labels.code }}"}
+      - alert: EtcdSlowDisk
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd"}[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} takes more than 10 ms for 1% of its WAL syncs"}
+      - alert: EtcdFrequentElections
+        expr: increase(etcd_server_leader_changes_seen_total{job="etcd"}[1h]) > 3
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has seen more than three leaders in an hour"}
+      - alert: EtcdDatabaseNearlyFull
+        expr: etcd_mvcc_db_total_size_in_bytes{job="etcd"} / etcd_server_quota_backend_bytes{job="etcd"} > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has reached 80% of its quota"}
+      - alert: EtcdBackupLagging
+        expr: retcd_backup_lag_seconds{job="etcd"} > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reports that the backup lags by more than a minute"}
+      - alert: EtcdBackupNeedsAttention
+        expr: retcd_backup_has_problem{job="etcd"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reports a problem with the backup"}
