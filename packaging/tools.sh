@@ -27,6 +27,13 @@ conda_environment() {
 provide_crane() { provide crane=0.21.6 crane; }
 provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 
+# patroni_environment RELEASE: prints the directory of a Python environment with that Patroni.
+patroni_environment() {
+  local key requirements=interop/patroni/requirements.txt
+  key=$({ python3 --version && cat $requirements; } | digest)
+  cached "patroni-$1-$key" python_environment --compile "patroni[etcd3]==$1" -r $requirements
+}
+
 # Linters and validators: shellcheck, and a Python with the packages below.
 provide_checkers() {
   local key entry python_tools=(

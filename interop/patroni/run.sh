@@ -4,9 +4,9 @@
 set -euo pipefail
 logs=$(realpath "$1")
 ETCD_OLDER=$(realpath "${ETCD_OLDER:?set it with interop/programs.sh}")
-cd "$(dirname "$0")"
-# shellcheck source=packaging/cache.sh
-. ../../packaging/cache.sh
+cd "$(dirname "$0")/../.."
+# shellcheck source=packaging/tools.sh
+. packaging/tools.sh
 
 # Unpacks the distribution's PostgreSQL and the dependencies that this host lacks. Installing the
 # packages would create a cluster and start a service.
@@ -19,11 +19,10 @@ download_postgresql() ( # DIRECTORY
 unpack_postgresql() { download_postgresql "$1" || { apt-get -qq update && download_postgresql "$1"; }; }
 
 scenario() { # PATRONI-RELEASE [RETCD-FLAG...]
-  local key environment
-  key=$({ python3 --version && cat requirements.txt; } | digest)
-  environment=$(cached "patroni-$1-$key" python_environment --compile "patroni[etcd3]==$1" -r requirements.txt)
+  local environment
+  environment=$(patroni_environment "$1")
   rm -rf "${logs:?}/$1"
-  PATH=$environment/bin:$PATH python3 scenario.py "$logs/$1" "${@:2}"
+  PATH=$environment/bin:$PATH env --chdir interop/patroni python3 scenario.py "$logs/$1" "${@:2}"
 }
 
 postgresql=$(cached "postgresql-$(digest </etc/os-release)" unpack_postgresql)

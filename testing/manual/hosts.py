@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from network import Network
+from network import DEVICE, Network
 
 ADDRESSES = {"workstation": "10.0.0.100"} | {f"m{n}": f"10.0.0.{n}" for n in range(1, 5)}
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
@@ -29,7 +29,7 @@ def own_cgroup() -> Path:
 class Host:
     def __init__(self, name: str, directory: Path, shared: Path, network: Network) -> None:
         """Boots a host that has `shared` at /mnt/backup."""
-        self.name, self._network = name, network
+        self.name, self.address, self._network = name, ADDRESSES[name], network
         self._cgroup = Path(tempfile.mkdtemp(prefix="manual-", dir=own_cgroup()))
         in_cgroup = ["sh", "-c", 'echo 0 >"$0/cgroup.procs" && exec "$@"', str(self._cgroup)]
         unshare = ["unshare", "--mount", "--pid", "--net", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child"]
@@ -39,7 +39,7 @@ class Host:
         wait_until(f"{name} runs systemd", lambda: subprocess.getoutput(find_systemd))
         self.pid = int(subprocess.getoutput(find_systemd))
         self._bash = ["nsenter", "--all", "--target", str(self.pid), "env", "--chdir=/root", "bash", "-eo", "pipefail"]
-        network.attach(self.pid, ADDRESSES[name])
+        network.attach(self.pid, self.address)
         wait_until(f"{name} has booted", lambda: self.succeeds("systemctl is-active systemd-journald"))
         self._shell = subprocess.Popen(self._bash, stdin=subprocess.PIPE, env=ENVIRONMENT, bufsize=0)
 
@@ -66,12 +66,22 @@ class Host:
         """Runs a command in a new shell."""
         return subprocess.run(self._bash, input=command, env=ENVIRONMENT, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 
+    def in_network(self, *command: str | Path) -> list[str | Path]:
+        """A command line that runs one of this machine's tools with the host's address."""
+        return ["nsenter", "--net", "--target", str(self.pid), *command]
+
+    def change_address(self, address: str) -> None:
+        self._network.detach(self.address)
+        wait_until("the old interface is gone", lambda: not self.succeeds(f"ip link show {DEVICE}"))
+        self.address = address
+        self._network.attach(self.pid, address)
+
     def succeeds(self, command: str) -> bool:
         return self.run(command).returncode == 0
 
     def destroy(self) -> None:
         """Cuts the power and discards the disk."""
-        self._network.detach(ADDRESSES[self.name])
+        self._network.detach(self.address)
         self._parent.kill()
         self._shell.communicate()
         self._parent.wait()

@@ -1,6 +1,7 @@
 """The hosts of one scenario, an application that writes to them, and the checks of its data."""
 
 import json
+import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -16,18 +17,20 @@ from network import Network
 from pages import Block
 
 MEMBERS = ("m1", "m2", "m3")
+# Operators often have this variable, and etcdctl refuses `--endpoints` beside it.
+ENDPOINTS = os.environ.get("ENDPOINTS", ",".join(f"{ADDRESSES[name]}:2379" for name in MEMBERS))
 
 
 class Lab:
     def __init__(self, directory: Path, packages: list[Path], network: Network) -> None:
         self._directory, self._packages, self._network = directory, packages, network
         self._backup = Path(tempfile.mkdtemp(dir=directory))
-        self._backup.chmod(0o777)
+        self._backup.chmod(0o755)
         self._numbers = count()
         self.hosts: dict[str, Host] = {}
         self.acknowledged: set[str] = set()
         self.workstation = self["workstation"]
-        self.workstation.type("dpkg -x retcd_*.deb /opt/tools")
+        self.workstation.type("dpkg -x retcd_*.deb /opt/tools; PATH=$PATH:/opt/tools/usr/bin")
 
     def __getitem__(self, name: str) -> Host:
         """The host with this name. It is booted if it does not exist."""
@@ -35,6 +38,8 @@ class Lab:
             self.hosts[name] = host = Host(name, self._directory, self._backup, self._network)
             for package in self._packages:
                 shutil.copy(package, host.file(package.name))
+            if ENDPOINTS:
+                host.type(f"export ETCDCTL_ENDPOINTS={ENDPOINTS}")
         return self.hosts[name]
 
     def destroy(self, *names: str) -> None:
@@ -92,13 +97,13 @@ class Lab:
             writer.result()
         assert len(self.acknowledged) > before, "no write was acknowledged"
 
-    def check(self, voters: Sequence[str] = MEMBERS, observers: Sequence[str] = ()) -> None:
+    def check(self, voters: Sequence[str] = MEMBERS, observers: Sequence[str] = (), arbiters: Sequence[str] = ()) -> None:
         """The cluster has exactly these members and accepts writes. Each member has all acknowledged ones, and enforces permissions."""
         wait_until("a write succeeds", lambda: self.try_put(*voters))
         listed = [(it["name"], it["peerURLs"], it.get("isLearner", False)) for it in self.ask_json(voters[0], "member list")["members"]]
-        names = sorted([*voters, *observers])
+        names = sorted([*voters, *observers, *arbiters])
         assert sorted(listed) == [(name, [f"https://{ADDRESSES[name]}:2380"], name in observers) for name in names], listed
-        for name in names:
+        for name in [*voters, *observers]:
             values = self.ask(name, "get --prefix app/data/ --print-value-only").split()
             missing = {f"value-of-{key}" for key in self.acknowledged} - set(values)
             assert not missing, f"{name} lacks {missing}"

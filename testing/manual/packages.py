@@ -9,6 +9,8 @@ from pages import REPOSITORY
 
 FILES = {
     "systemd/etcd.service": ["usr/lib/systemd/system/etcd.service", "usr/share/retcd/etcd.service"],
+    "systemd/etcd-backup.service": ["usr/lib/systemd/system/etcd-backup.service"],
+    "systemd/etcd-backup.timer": ["usr/lib/systemd/system/etcd-backup.timer"],
     "etcd.default": ["etc/default/etcd"],
     "preinstall.sh": ["DEBIAN/preinst"],
     "postinstall.sh": ["DEBIAN/postinst"],

@@ -1,0 +1,76 @@
+"""Scenarios of disaster recovery."""
+
+import shutil
+
+from deployment import configure, deploy, rebuild, revision, wait_for_backup
+from hosts import wait_until
+from lab import MEMBERS, Lab
+from pages import (
+    ENCRYPTION,
+    RECOVERY,
+    VARIANTS,
+)
+
+
+def recovery(lab: Lab) -> None:
+    deploy(lab)
+    lab.ask("m1", "del app/greeting")
+    lab.follow(RECOVERY.under("Deleted"), REVISION=str(revision(lab)))
+    assert lab.ask("m2", "del app/greeting --prev-kv") == "1\napp/greeting\nhello\n"
+    lab.ask("m1", "del --prefix app/data/")
+    lab.ask("m1", f"compact {revision(lab)}")
+    wait_for_backup(lab)
+    start, copy_key, copy_prefix, stop = RECOVERY.under("Point-in-time")
+    lab.follow([start, copy_key])
+    assert lab.ask("m2", "get app/greeting") == "app/greeting\nhello\n"
+    lab["m1"].type(f"( ({copy_prefix.commands}) & )")
+    wait_until("the prefix is back", lambda: lab.acknowledged <= set(lab.ask("m2", "get --prefix app/data/").split()))
+    lab["m1"].type("pkill --exact etcdctl")
+    lab.follow([stop])
+
+    with lab.writing():
+        lab.destroy("m3")
+        configure(lab, "m3")
+        lab.follow(RECOVERY.under("Replace a member"))
+    lab.check()
+
+    for lost, source in (["m2", "m3"], "From surviving"), (["m1", "m2", "m3"], "From the continuous"):
+        wait_for_backup(lab)
+        before = revision(lab)
+        lab.destroy(*lost)
+        configure(lab, *lost)
+        rebuild(lab, source, before)
+    lab.ask("m1", "doctor")
+
+
+def recovery_variants(lab: Lab) -> None:
+    deploy(lab)
+    lab.ask("m1", "snapshot save snapshot.db")
+    for name in MEMBERS:
+        shutil.copy(lab.workstation.file("snapshot.db"), lab[name].file("snapshot.db"))
+        lab[name].type("sed -i 's/^ETCD_JOIN/#&/' /etc/default/etcd")
+    lab.follow(RECOVERY.under("1.") + VARIANTS.under("Rebuild without"))
+    lab.check()
+    for name in MEMBERS:
+        lab[name].type("sed -i 's/^#ETCD_JOIN/ETCD_JOIN/' /etc/default/etcd")
+
+    lab["m1"].type("""
+        systemctl stop etcd; mv /var/lib/etcd/default/member/wal /var/lib/etcd/wal
+        echo ETCD_WAL_DIR=/var/lib/etcd/wal >>/etc/default/etcd; systemctl start etcd""")
+    lab.follow(RECOVERY.under("1.", "2.") + VARIANTS.under("Separate WAL") + RECOVERY.under("3.", "4."))
+    lab.check()
+    lab["m1"].type("""
+        systemctl stop etcd; mv -T /var/lib/etcd/wal /var/lib/etcd/default/member/wal
+        sed -i /^ETCD_WAL_DIR/d /etc/default/etcd; systemctl start etcd""")
+
+    pack, plain = VARIANTS.under("Several survivors")
+    for recover in plain, *VARIANTS.under("Encrypted"):
+        if recover is not plain:
+            lab.follow(ENCRYPTION.under("Encryption at rest"))
+            shutil.copy(lab["m2"].file("/etc/etcd/data.key"), lab["m1"].file("m2.key"))
+        lab["m1"].type("systemctl stop etcd; rm -rf m2-data")
+        wait_until("there is a write that m1 lacks", lambda: lab.try_put("m2"))
+        lab.follow([*RECOVERY.under("1.", "2."), pack])
+        shutil.copy(lab["m2"].file("m2-data.tar"), lab["m1"].file("m2-data.tar"))
+        lab.follow([recover, *RECOVERY.under("3.", "4.")])
+        lab.check()
