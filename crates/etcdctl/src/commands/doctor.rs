@@ -9,7 +9,7 @@ use retcd_health::Severity;
 
 use super::member_id;
 use crate::doctor;
-use crate::print::{Format, color, write_out};
+use crate::print::{Format, color, escape, write_out};
 use crate::session::Session;
 
 pub(super) const COMMAND: Command = Command {
@@ -77,7 +77,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 
     let report = retcd_health::examine(&facts);
     let output = if is_json {
-        format!("{}\n", report.to_json(&facts))
+        format!("{}\n", escape::for_stdout(&report.to_json(&facts).to_string()))
     } else {
         let columns = std::io::stdout().is_terminal().then(|| window::size().0);
         let (lines, is_colored) = (doctor::text(&facts, &report, columns), color::is_enabled());

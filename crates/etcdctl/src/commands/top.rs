@@ -32,6 +32,7 @@ use self::screen::{Input, Screen};
 use super::limit::hide_passwords;
 use crate::failure;
 use crate::interrupts::Interrupts;
+use crate::print::escape;
 use crate::session::Session;
 use retcd_command_line::Failure;
 use retcd_command_line::{Action, Command, EXTRA, Flag, Invocation};
@@ -133,7 +134,9 @@ async fn show(
         let frame = view::frame(members, &limits, prefixes.as_ref(), screen.size());
         screen.show(&frame.lines)?;
         for note in &frame.stderr {
-            retcd_command_line::write_err((note.render(false) + "\n").as_bytes());
+            retcd_command_line::write_err(
+                escape::for_stderr(&(note.render(false) + "\n")).as_bytes(),
+            );
         }
         shown += 1;
         if frames == Some(shown) {

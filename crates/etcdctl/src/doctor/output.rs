@@ -46,7 +46,9 @@ struct Page {
 
 impl Page {
     fn add(&mut self, style: Style, indent: usize, text: &str) {
-        self.lines.extend(wrap(text, indent, self.columns).iter().map(|it| Line::new(style, it)));
+        // Escapes take columns too.
+        let text = Line::plain(text).render(false);
+        self.lines.extend(wrap(&text, indent, self.columns).iter().map(|it| Line::new(style, it)));
     }
 
     fn finding(&mut self, finding: &Finding) {

@@ -5,9 +5,9 @@
 
 use std::io::IsTerminal;
 
-use retcd_command_line::text_for_stdout;
 use unicode_width::UnicodeWidthStr;
 
+use super::escape;
 use crate::columns::cut;
 
 /// Whether stdout is a terminal that understands escape sequences.
@@ -65,7 +65,8 @@ pub(crate) struct Line {
 
 impl Line {
     pub(crate) fn new(style: Style, text: &str) -> Self {
-        Line { spans: vec![(style, text_for_stdout(text).replace(char::is_control, "\u{fffd}"))] }
+        let text = text.replace(char::is_control, "\u{fffd}");
+        Line { spans: vec![(style, escape::for_stdout(&text).into_owned())] }
     }
 
     pub(crate) fn plain(text: &str) -> Self {

@@ -7,7 +7,7 @@ use retcd_api::retcdpb::{HistoryResponse, Stamp};
 use retcd_command_line::Failure;
 use retcd_go_format::json::object;
 
-use super::{Batched, Format, json};
+use super::{Batched, Format, escape, json};
 
 pub(crate) struct Encoder {
     is_json: bool,
@@ -56,7 +56,7 @@ impl Encoder {
             }
             for (position, stamp) in stamps.enumerate() {
                 out.write(if position == 0 { r#","stamps":["# } else { "," })?;
-                out.write(json::stamp(&stamp))?;
+                out.write(escape::for_stdout(&json::stamp(&stamp)).as_bytes())?;
             }
             out.write(if self.stamps.is_empty() { "}\n" } else { "]}\n" })?;
         } else {

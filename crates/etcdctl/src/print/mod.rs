@@ -4,6 +4,7 @@
 //! ends with exit code 4, after the request has been carried out, as etcdctl does.
 
 pub(crate) mod color;
+pub(crate) mod escape;
 mod fields;
 pub(crate) mod history;
 mod json;
@@ -231,7 +232,7 @@ impl Printer {
             Format::Table => {
                 write_out(retcd_command_line::table::draw(&limits::HEADER, &rows()).as_bytes())
             }
-            Format::Json => write_out((json::limits(reply) + "\n").as_bytes()),
+            Format::Json => write_out(escape::for_stdout(&(json::limits(reply) + "\n")).as_bytes()),
             Format::Protobuf => write_out(&reply.encode_to_vec()),
             Format::Fields => Err(unsupported("fields")),
         }
@@ -270,12 +271,13 @@ impl Batched {
     }
 }
 
-/// A key, or a part of one, within a line: quoted if it has control characters or is no UTF-8.
+/// A key, or a part of one, within a line: quoted if it has control characters or is no UTF-8. On a
+/// terminal, invisible characters count as control characters.
 pub(crate) fn printable(key: &[u8]) -> String {
-    let is_unsafe = |c: char| c.is_control() || bidi::is_control(c) && is_terminal();
+    let is_unsafe = |c: char| c.is_control() || escape::is_invisible(c) && is_terminal();
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains(is_unsafe) => text.to_owned(),
-        Ok(_) | Err(_) => quote(key),
+        Ok(_) | Err(_) => escape::for_stdout(&quote(key)).into_owned(),
     }
 }
 

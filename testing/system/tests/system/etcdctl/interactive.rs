@@ -266,3 +266,33 @@ fn long_work_shows_a_progress_bar() {
     terminal.wait();
     assert!(terminal.screen().contains('%'), "{:?}", terminal.screen());
 }
+
+#[test]
+fn only_a_terminal_gets_invisible_characters_escaped() {
+    const INVISIBLE: &str = "\u{202e}\u{200b}\u{2028}\u{3164}\u{feff}\u{e0041}";
+    let name = format!("a{INVISIBLE}z");
+    let (_member, tool) = start();
+    tool.expect(&["put", &name, &format!("{name}\rend")]);
+    tool.expect(&["limit", "set", "--prefix", &name, "--keys=5"]);
+    let check = |screen: &str| {
+        assert!(screen.contains(r"\u200b") && !screen.contains("\rend"), "{screen:?}");
+        assert!(!screen.contains(|c| INVISIBLE.contains(c)), "{screen:?}");
+    };
+    let views: [&[&str]; 6] = [
+        &["top", "--count=2", "--interval=100ms"],
+        &["tree"],
+        &["history", &name],
+        &["history", "--values", &name],
+        &["get", "--decode", &name],
+        &["limit", "list"],
+    ];
+    for args in views {
+        check(&at_terminal(&tool, args).finish());
+        assert!(tool.expect(args).contains(&name), "{args:?}");
+    }
+    for flag in ["--diff", "--decode"] {
+        let mut terminal = at_terminal(&tool, &["watch", "--rev=1", flag, &name]);
+        terminal.expect("end");
+        check(&terminal.screen());
+    }
+}
