@@ -99,7 +99,7 @@ async fn show(
     frames: Option<u64>,
 ) -> Result<(), Failure> {
     let mut interrupts = Interrupts::listen()?;
-    let (mut screen, mut input) = Screen::open();
+    let (mut screen, mut input) = Screen::open(frames.is_some());
     let mut ticks = interval(pause);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shown = 0;

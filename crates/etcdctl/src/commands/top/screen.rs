@@ -23,6 +23,8 @@ pub(super) struct Screen {
     /// Delivers letters one by one, Ctrl-C included.
     _raw: Option<Raw>,
     is_first: bool,
+    /// Printed after leaving the alternate screen. `None` if no frame is to stay.
+    last_frame: Option<String>,
 }
 
 /// A command that was typed.
@@ -39,14 +41,15 @@ pub(super) struct Keyboard {
 }
 
 impl Screen {
-    pub(super) fn open() -> (Self, Keyboard) {
+    pub(super) fn open(keeps_last_frame: bool) -> (Self, Keyboard) {
         let is_terminal = color::has_escapes();
         let raw = if std::io::stdout().is_terminal() { Raw::begin() } else { None };
         let letters = raw.is_some().then(letters);
         if is_terminal {
             write(ENTER);
         }
-        (Screen { is_terminal, _raw: raw, is_first: true }, Keyboard { letters })
+        let last_frame = keeps_last_frame.then(String::new);
+        (Screen { is_terminal, _raw: raw, is_first: true, last_frame }, Keyboard { letters })
     }
 
     /// Columns and rows for a frame; `None` without a terminal.
@@ -63,6 +66,9 @@ impl Screen {
             let ended: Vec<String> =
                 lines.iter().map(|line| format!("{line}{ERASE_TO_END_OF_LINE}")).collect();
             text.extend([HOME, &ended.join("\n"), ERASE_BELOW]);
+            if let Some(frame) = &mut self.last_frame {
+                *frame = format!("{}\n", lines.join("\n").trim_end());
+            }
         } else {
             // An empty line between two frames.
             let gap = if self.is_first { "" } else { "\n" };
@@ -77,6 +83,7 @@ impl Drop for Screen {
     fn drop(&mut self) {
         if self.is_terminal {
             write(LEAVE);
+            write(self.last_frame.as_deref().unwrap_or_default());
         }
     }
 }

@@ -296,3 +296,11 @@ fn only_a_terminal_gets_invisible_characters_escaped() {
         check(&terminal.screen());
     }
 }
+
+#[test]
+fn top_with_a_count_leaves_its_last_frame() {
+    let (_member, tool) = start();
+    let screen = at_terminal(&tool, &["top", "--count=2", "--interval=100ms"]).finish();
+    let (_, rest) = screen.split_once("\x1b[?1049l").unwrap();
+    assert_eq!(rest.matches("etcdctl top - cluster").count(), 1, "{screen:?}");
+}
