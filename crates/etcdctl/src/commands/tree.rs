@@ -32,7 +32,10 @@ pub(super) const COMMAND: Command = Command {
            On a terminal, or with --limit, a leading separator belongs to the first part, as in /registry/, and only the \
            largest names under each prefix are shown. A last line sums up the others.",
     flags: &[
-        Flag::int("depth", "levels to show under the prefix (0 means all)"),
+        Flag::int(
+            "depth",
+            "levels to show under the prefix (0 means all; by default a terminal gets up to 100 lines)",
+        ),
         Flag::int_of(
             "limit",
             "20",
@@ -78,7 +81,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     session.printer.simple_only()?;
     let keys = Get::prefix(prefix.to_vec()).at(invocation.flags.int("rev").max(0));
     let pages = Pages::new(&session.client(), keys, PAGE_KEYS);
-    print(&session, pages, prefix, layout)
+    let fits_depth =
+        is_terminal && !["depth", "limit"].iter().any(|flag| invocation.flags.is_changed(flag));
+    print(&session, pages, prefix, layout, fits_depth)
 }
 
 fn print(
@@ -86,6 +91,7 @@ fn print(
     mut pages: Pages,
     prefix: &[u8],
     layout: Layout<'_>,
+    mut fits_depth: bool,
 ) -> Result<(), Failure> {
     let (columns, is_colored) = (is_terminal().then(|| window::size().0), color::is_enabled());
     let (mut drawing, mut out) = (Drawing::new(layout, columns), Batched::default());
@@ -95,6 +101,9 @@ fn print(
         session.block_on(read(&mut pages, &mut scan)).map_err(|error| failure::request(&error))?;
         has_unsplit_keys |= scan.has_unsplit_keys();
         let (rows, next) = scan.finish();
+        if std::mem::take(&mut fits_depth) {
+            drawing.fit_depth(&rows, next.is_none());
+        }
         rows.iter().flat_map(|row| drawing.add(row)).try_for_each(&mut write)?;
         let Some(next) = next else { break };
         pages.seek_after(next.last_key());

@@ -7,6 +7,11 @@ use super::scan::{Rank, Row, Total};
 use crate::print::color::{Line, Style};
 use crate::print::{printable, size};
 
+/// The most lines of a tree with the default depth.
+const LINES_MAX: usize = 100;
+/// The greatest default depth of a tree whose rows do not fit in memory at once.
+const LARGE_TREE_DEPTH: usize = 2;
+
 pub(super) struct Drawing<'a> {
     layout: Layout<'a>,
     /// The width of the terminal, to which lines are cut.
@@ -28,6 +33,21 @@ struct Parent {
 impl<'a> Drawing<'a> {
     pub(super) fn new(layout: Layout<'a>, columns: Option<usize>) -> Self {
         Drawing { layout, columns, cut_lines: 0, path: Vec::new() }
+    }
+
+    /// Limits the depth to the levels that fit in [`LINES_MAX`], but shows at least one.
+    pub(super) fn fit_depth(&mut self, rows: &[Row], has_all_rows: bool) {
+        let is_too_long = |depth| {
+            let mut trial = Drawing::new(Layout { depth, ..self.layout }, self.columns);
+            let lines = rows.iter().flat_map(|row| trial.add(row)).take(LINES_MAX + 1).count();
+            lines + trial.finish().len() > LINES_MAX
+        };
+        let (deepest, fallback) = if has_all_rows {
+            (rows.iter().map(|row| row.level).max().unwrap_or(0), usize::MAX)
+        } else {
+            (LARGE_TREE_DEPTH, LARGE_TREE_DEPTH)
+        };
+        self.layout.depth = (1..deepest).find(|depth| is_too_long(depth + 1)).unwrap_or(fallback);
     }
 
     /// The lines up to this row.
@@ -56,6 +76,9 @@ impl<'a> Drawing<'a> {
         let style = if is_prefix { Style::Prefix } else { Style::Plain };
         let name = if row.name.is_empty() { "(all keys)".to_owned() } else { printable(&row.name) };
         lines.push(self.line(row.total, &branch, Line::new(style, &name)));
+        if row.level == self.layout.depth {
+            return lines;
+        }
         let Row { children, rank_min, .. } = *row;
         self.path.push(Parent { indent, children, rank_min, seen: 0, omitted: Total::default() });
         lines
@@ -65,7 +88,8 @@ impl<'a> Drawing<'a> {
     pub(super) fn finish(mut self) -> Vec<Line> {
         let mut lines = self.close_from(0);
         let depth = self.layout.depth;
-        let levels = (depth != usize::MAX).then(|| format!("levels shown: {depth}"));
+        let levels =
+            (depth != usize::MAX).then(|| format!("levels shown: {depth}; --depth 0 shows all"));
         let names = (self.cut_lines > 0).then(|| format!("ends of names cut: {}", self.cut_lines));
         let notes: Vec<String> = levels.into_iter().chain(names).collect();
         if self.columns.is_some() && !notes.is_empty() {

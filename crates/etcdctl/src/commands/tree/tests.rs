@@ -58,7 +58,7 @@ fn a_terminal_gets_lines_that_fit_and_what_they_leave_out() {
     let key = "x".repeat(100);
     let on_terminal = |columns, depth| drawn(&[&key], Layout { depth, ..FULL }, Some(columns), 0);
     assert!(on_terminal(40, usize::MAX).ends_with(" xxxxxxxxxxxxxxx…\n(ends of names cut: 1)\n"));
-    assert!(on_terminal(200, 2).ends_with("x\n(levels shown: 2)\n"));
+    assert!(on_terminal(200, 2).ends_with("x\n(levels shown: 2; --depth 0 shows all)\n"));
     assert_eq!(on_terminal(200, usize::MAX).lines().count(), 3);
 }
 

@@ -304,3 +304,16 @@ fn top_with_a_count_leaves_its_last_frame() {
     let (_, rest) = screen.split_once("\x1b[?1049l").unwrap();
     assert_eq!(rest.matches("etcdctl top - cluster").count(), 1, "{screen:?}");
 }
+
+#[test]
+fn a_terminal_gets_the_levels_of_a_tree_that_fit() {
+    let (_member, tool) = start();
+    let leaves = |args: &[&str]| at_terminal(&tool, args).finish().matches("leaf").count();
+    for number in 0..12 {
+        tool.expect(&["put", &format!("/{number}/a/b/c/d/e/f/g/h/leaf"), ""]);
+    }
+    let screen = at_terminal(&tool, &["tree"]).finish();
+    assert!(screen.lines().count() <= 100 && screen.contains("levels shown: 8;"), "{screen}");
+    assert_eq!((leaves(&["tree", "/0/"]), leaves(&["tree", "--depth=0"])), (1, 12));
+    assert_eq!(tool.expect(&["tree"]).matches("leaf").count(), 12);
+}
