@@ -35,6 +35,9 @@ pub(crate) fn text(facts: &Facts, report: &Report, columns: Option<usize>) -> Ve
     for notice in &report.notices {
         page.add(Style::Warning, 0, &format!("Notice: {notice}"));
     }
+    // A pipe gets a line for each member, as in earlier releases.
+    let merged = facts.members.iter().filter(|_| columns.is_some());
+    page.skipped(report, &merged.map(|it| it.name.as_str()).collect::<Vec<_>>());
     page.checks(report);
     page.lines
 }
@@ -92,16 +95,27 @@ impl Page {
         self.lines.push(Line::default());
     }
 
-    fn checks(&mut self, report: &Report) {
+    /// Those of `members` that are skipped for the same reason share a line.
+    fn skipped(&mut self, report: &Report, members: &[&str]) {
         let mut skipped: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for check in &report.checks {
             for reason in &check.skipped {
                 skipped.entry(reason).or_default().push(check.name);
             }
         }
+        let mut lines: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
         for (reason, checks) in skipped {
-            self.add(Style::Remark, 0, &format!("Skipped ({}): {reason}", checks.join(", ")));
+            let (name, rest) =
+                reason.split_once(": ").filter(|(name, _)| members.contains(name)).unzip();
+            lines.entry((rest.unwrap_or(reason), checks.join(", "))).or_default().extend(name);
         }
+        for ((reason, checks), names) in lines {
+            let names = if names.is_empty() { String::new() } else { names.join(", ") + ": " };
+            self.add(Style::Remark, 0, &format!("Skipped ({checks}): {names}{reason}"));
+        }
+    }
+
+    fn checks(&mut self, report: &Report) {
         let with_result = |result| report.checks.iter().filter(move |it| it.result() == result);
         let passed: Vec<_> = with_result("passed").map(|check| check.name).collect();
         if !passed.is_empty() {

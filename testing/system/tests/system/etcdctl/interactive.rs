@@ -317,3 +317,12 @@ fn a_terminal_gets_the_levels_of_a_tree_that_fit() {
     assert_eq!((leaves(&["tree", "/0/"]), leaves(&["tree", "--depth=0"])), (1, 12));
     assert_eq!(tool.expect(&["tree"]).matches("leaf").count(), 12);
 }
+
+#[tokio::test]
+async fn doctor_merges_skipped_members_on_a_terminal() {
+    let cluster = Cluster::start(Plan::new(2)).await;
+    let tool = Tool::new(&binary("etcdctl"), &cluster.endpoint(0));
+    let mut terminal = at_terminal(&tool, &["doctor", "--no-hashes"]);
+    terminal.expect("Checks:");
+    assert!(terminal.screen().contains("m0, m1: --no-hashes is set"), "{}", terminal.screen());
+}
