@@ -16,6 +16,8 @@ use http::header::{
 use http::{Method, Request, Response, StatusCode};
 pub use retcd_config::console::{Mode, Settings};
 
+pub use self::page::Label;
+
 /// Name, content and compressed content of each file beside the page.
 const FILES: &[(&str, &[u8], &[u8])] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 

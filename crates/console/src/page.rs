@@ -1,6 +1,6 @@
 //! The console's one HTML page, into which the member writes its settings.
 
-use retcd_config::console::{Mode, Settings};
+use retcd_config::console::{Color, Mode, Settings};
 
 const INDEX: &str = include_str!("../dist/index.html");
 const INLINE_SCRIPT: &str = include_str!("../dist/inline.js");
@@ -27,6 +27,30 @@ pub(crate) fn render(settings: &Settings) -> String {
     })
 }
 
+/// The name and the color of a cluster.
+#[derive(Debug, Default)]
+pub struct Label {
+    name: String,
+    color: Option<Color>,
+}
+
+impl Label {
+    /// Reads the label from a member's page. Returns `None` for any other text.
+    pub fn parse(page: &str) -> Option<Self> {
+        let content = |name: &str| {
+            let (_, rest) = page.split_once(&format!(r#"<meta name="{name}" content=""#))?;
+            let (text, _) = rest.split_once('"')?;
+            Some(text.replace("&lt;", "<").replace("&quot;", "\"").replace("&amp;", "&"))
+        };
+        Some(Label { name: content("cluster")?, color: Color::parse(&content("color")?) })
+    }
+
+    /// Shows this label on the pages that are served with `settings`.
+    pub fn apply(self, settings: &mut Settings) {
+        (settings.cluster, settings.color) = (self.name, self.color);
+    }
+}
+
 fn tag(name: &str, content: &str) -> String {
     let content = content.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
     format!(r#"<meta name="{name}" content="{content}""#)
@@ -34,8 +58,6 @@ fn tag(name: &str, content: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use retcd_config::console::Color;
-
     use super::*;
 
     #[test]

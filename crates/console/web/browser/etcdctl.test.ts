@@ -184,3 +184,10 @@ test.skipIf(!ETCD)('plain etcd has the pages that its API can fill', async ({ op
   await confirm(page, 'Make leader');
   await row(page, name).getByRole('cell', { name: 'leader', exact: true }).waitFor();
 });
+
+test("the header has the members' name and color", async ({ open }) => {
+  const cluster = await startWithUsers([RETCD], ['--console-name=<"R&D">', '--console-color=0af']);
+  const page = await open(await cluster.serveConsole('billing').nextUrl());
+  await visible(page.getByRole('banner'), '<"R&D">');
+  expect(await page.getByRole('banner').getAttribute('style')).toContain('#00aaff');
+});

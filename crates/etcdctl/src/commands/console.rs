@@ -50,8 +50,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let port = listener.local_addr().map_err(cannot_listen)?.port();
         let cluster =
             Cluster::connect(session.connector()).await.map_err(|error| refused(&error))?;
-        let console =
+        let mut console =
             Console::new(port, cluster.clone(), user(&session), invocation.flags.bool("edit"));
+        Box::pin(console.read_label()).await;
         let mut interrupts = Interrupts::listen()?;
         eprintln!("Open this URL in a browser. It works once. Ctrl-C stops the console.");
         write_out(format!("{}\n", console.url()).as_bytes())?;

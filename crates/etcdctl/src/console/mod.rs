@@ -25,7 +25,7 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, HeaderValue, LOCATION};
 use http::{Method, Request, Response, StatusCode};
 use retcd_api::error::Code;
-use retcd_console::Mode;
+use retcd_console::{Label, Mode};
 use retcd_http_server::grpc::Body;
 use retcd_http_server::{http_response, http1};
 use serde_json::{Value, json};
@@ -42,6 +42,8 @@ use crate::doctor;
 /// Members and the client have lower limits, and report them.
 const LIMITS: retcd_gateway::Limits = retcd_gateway::Limits { message_bytes_max: 64 << 20 };
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The longest delay of the start for reading the cluster's name and color.
+const LABEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Console {
     port: u16,
@@ -75,6 +77,19 @@ impl Console {
             calls: Calls { cluster, may_edit },
             user,
             examination: Mutex::default(),
+        }
+    }
+
+    /// Takes `--console-name` and `--console-color` from the first member that serves a console.
+    pub(crate) async fn read_label(&mut self) {
+        let (connector, started) = (self.calls.cluster.connector(), Instant::now());
+        for (link, _) in self.calls.cluster.ranked(true) {
+            let Some(timeout) = LABEL_TIMEOUT.checked_sub(started.elapsed()) else { return };
+            let page = crate::http::get(&connector, &link.endpoint, "/console/", timeout).await;
+            if let Some(label) = page.ok().and_then(|page| Label::parse(&page.body)) {
+                label.apply(&mut self.settings);
+                return;
+            }
         }
     }
 
@@ -136,7 +151,7 @@ impl Console {
         response
     }
 
-    /// The files of the console. They are public: they say nothing about the cluster.
+    /// The files of the console. They are public: they show only the cluster's name and color.
     fn page<B>(&self, request: &Request<B>) -> Option<Response<Bytes>> {
         if request.uri().path() != "/" {
             return retcd_console::answer(request, &self.settings);
