@@ -1,13 +1,14 @@
 // The frame around all pages: header, login, and trouble of the member that affects every page.
 
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
-import { call, logOut, type Refused, whenLoginNeeded } from './api/client';
+import { call, logOut, type Refused, user, whenLoginNeeded } from './api/client';
 import { useRead } from './api/hooks';
 import { visible } from './api/invisible';
 import { LeaderContext } from './api/leader';
 import { alarmsOf, hex, type Reply, type Status } from './api/messages';
 import { readRights, RightsContext } from './api/rights';
 import { hideToken } from './api/session';
+import { discardDrafts, setDraftOwner } from './drafts';
 import { Header } from './header';
 import { linkTo, usePlace } from './location';
 import { Login } from './pages/login';
@@ -50,6 +51,10 @@ export function App({ clusterId }: { clusterId: string | undefined }) {
   useEffect(() => void setTimeout(hideToken, delay), []);
   useEffect(() => scrollTo(0, 0), [name]);
   if (denial && !(status.data && !status.error)) return <Denied error={denial} />;
+  const finishLogin = (): void => {
+    setDraftOwner(user());
+    setNeedsLogin(false);
+  };
   const trouble = !needsLogin && name !== 'cluster' && troubleOf(status.data, status.error);
   return (
     <RightsContext.Provider value={rights}>
@@ -57,6 +62,7 @@ export function App({ clusterId }: { clusterId: string | undefined }) {
         cluster={cluster}
         page={name}
         onLogOut={() => {
+          if (!discardDrafts()) return;
           logOut();
           setNeedsLogin(true);
         }}
@@ -73,7 +79,7 @@ export function App({ clusterId }: { clusterId: string | undefined }) {
           </p>
         )}
         <LeaderContext.Provider value={!status.data || (!status.error && status.data.leader !== undefined)}>
-          {needsLogin ? <Login trouble={status.error} onDone={() => setNeedsLogin(false)} /> : <Page key={name} name={name} query={query} />}
+          {needsLogin ? <Login trouble={status.error} onDone={finishLogin} /> : <Page key={name} name={name} query={query} />}
         </LeaderContext.Provider>
       </main>
     </RightsContext.Provider>

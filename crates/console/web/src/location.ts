@@ -1,6 +1,7 @@
 // The place in the console is the fragment of the address: `#/keys?key=app/color`.
 
 import { useEffect, useMemo, useState } from 'preact/hooks';
+import { discardDrafts } from './drafts';
 
 export interface Place {
   page: string;
@@ -12,10 +13,20 @@ function placeOf(hash: string): Place {
   return { page, query: new URLSearchParams(query.join('?')) };
 }
 
+function mayMove(from: Place, to: Place): boolean {
+  if (from.page !== to.page) return discardDrafts();
+  return from.query.get('key') === to.query.get('key') || discardDrafts(['edit']);
+}
+
 export function usePlace(): Place {
   const [hash, setHash] = useState(location.hash);
   useEffect(() => {
-    const follow = () => setHash(location.hash);
+    let shown = hash;
+    const follow = (): void => {
+      if (mayMove(placeOf(shown), placeOf(location.hash))) setHash((shown = location.hash));
+      // The event cannot be canceled. After Back, replacing would overwrite the previous entry.
+      else history.pushState(null, '', shown);
+    };
     // The place may have changed since it was first read.
     follow();
     addEventListener('hashchange', follow);

@@ -13,12 +13,14 @@ interface Props {
   isReady?: boolean;
   /** False for an action that a member performs on its own, such as defragmenting. */
   needsLeader?: boolean;
+  /** Called when Escape closes the dialog. If it returns false, the dialog opens again. */
+  mayDismiss?: () => boolean;
   onConfirm: () => Promise<unknown>;
   onClose: () => void;
   children?: ComponentChildren;
 }
 
-export function Question({ title, action, isDangerous, isReady = true, needsLeader = true, onConfirm, onClose, children }: Props) {
+export function Question({ title, action, isDangerous, isReady = true, needsLeader = true, mayDismiss, onConfirm, onClose, children }: Props) {
   const dialog = useRef<HTMLDialogElement>(null);
   const heading = useId();
   const [error, setError] = useState<Error>();
@@ -46,7 +48,7 @@ export function Question({ title, action, isDangerous, isReady = true, needsLead
     }
   };
   return (
-    <dialog ref={dialog} aria-labelledby={heading} onClose={onClose}>
+    <dialog ref={dialog} aria-labelledby={heading} onClose={() => (mayDismiss?.() === false ? dialog.current?.showModal() : onClose())}>
       <form onSubmit={confirm}>
         <h2 id={heading}>{title}</h2>
         {children}

@@ -7,6 +7,7 @@ import { useRead } from '../../api/hooks';
 import { useNeedsLeader } from '../../api/leader';
 import { type Child, type Children, hex, type KeyValue, number, type Range, type TimeToLive } from '../../api/messages';
 import { RightsContext, useMayWrite } from '../../api/rights';
+import { drafts } from '../../drafts';
 import { Question } from '../../parts/dialog';
 import { KeyName, NAME_MAX } from '../../parts/name';
 import { Fact, Problem } from '../../parts/notes';
@@ -41,7 +42,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
   const secrets = useSecrets();
   const [tab, setTab] = useState<'Value' | 'History'>('Value');
   const [isWhole, setWhole] = useState(false);
-  const [edited, setEdited] = useState<KeyValue>();
+  const [edited, setEdited] = useState<KeyValue | undefined>(drafts.edit?.base);
   const [deleted, setDeleted] = useState<KeyValue>();
   const [restored, setRestored] = useState<{ version: KeyValue; current: KeyValue }>();
   const kv = data?.kvs?.[0];
@@ -102,6 +103,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
           kv={edited}
           isHidden={tab !== 'Value'}
           onClose={() => {
+            drafts.edit = undefined;
             setEdited(undefined);
             refresh();
           }}

@@ -1,10 +1,11 @@
 // A new key, and the deletion of all keys under a prefix.
 
-import { useState } from 'preact/hooks';
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { type Base64, fromText, keyOf, prefixRange } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
 import { number, type Range, type Txn } from '../../api/messages';
+import { discardDrafts, drafts } from '../../drafts';
 import { Question } from '../../parts/dialog';
 import { KeyName } from '../../parts/name';
 import { Problem } from '../../parts/notes';
@@ -12,13 +13,17 @@ import { count, things } from '../../parts/text';
 import { putUnchanged } from './writes';
 
 export function NewKey({ beginning, onDone, onClose }: { beginning: string; onDone: (key: Base64) => void; onClose: () => void }) {
-  const [name, setName] = useState(beginning);
-  const [value, setValue] = useState('');
+  const [name, setName] = useState(drafts.newKey?.name ?? beginning);
+  const [value, setValue] = useState(drafts.newKey?.value ?? '');
+  useLayoutEffect(() => {
+    drafts.newKey = name === beginning && value === '' ? undefined : { name, value };
+  }, [name, value]);
   return (
     <Question
       title="New key"
       action="Create"
       isReady={name !== ''}
+      mayDismiss={() => discardDrafts(['newKey'])}
       onConfirm={async () => {
         const key = keyOf(name);
         if (await putUnchanged({ key }, fromText(value))) throw new Error('This key already exists.');

@@ -5,6 +5,7 @@ import { fromText } from '../../api/bytes';
 import { splitAtInvisible } from '../../api/invisible';
 import { useNeedsLeader } from '../../api/leader';
 import type { KeyValue } from '../../api/messages';
+import { drafts } from '../../drafts';
 import { Question } from '../../parts/dialog';
 import { TextDifferences } from '../../parts/differences';
 import { Text } from '../../parts/name';
@@ -17,25 +18,31 @@ const textOfKey = (kv: KeyValue) => storedText(kv.value ?? '') ?? '';
 
 export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: boolean; onClose: () => void }) {
   const original = textOfKey(kv);
-  const [text, setText] = useState(original);
+  const [text, setText] = useState(drafts.edit?.text ?? original);
   const [base, setBase] = useState(kv);
   const [theirs, setTheirs] = useState<KeyValue>();
   const [broken, setBroken] = useState<string>();
+  const [isSaving, setSaving] = useState(false);
   const [error, setError] = useState<Error>();
   const leaderGuard = useNeedsLeader();
   const field = useRef<HTMLTextAreaElement>(null);
   useLayoutEffect(() => field.current?.focus(), []);
+  useLayoutEffect(() => {
+    drafts.edit = text === textOfKey(base) ? undefined : { base, text };
+  }, [base, text]);
   // A text field turns every end of a line into a line feed.
   const hasCrLf = original.includes('\r\n') && !/[\r\n]/.test(original.replaceAll('\r\n', ''));
   const invisible = [...new Set(splitAtInvisible(text).filter((_, at) => at % 2 === 1))];
   const save = async () => {
-    const other = await putUnchanged(base, fromText(text));
+    // Text that is typed during the request would be lost when the editor closes.
+    setSaving(true);
+    const other = await putUnchanged(base, fromText(text)).finally(() => setSaving(false));
     setTheirs(other);
-    if (!other) onClose();
+    if (!other && field.current) onClose();
   };
   const submit = (event: Event) => {
     event.preventDefault();
-    if (theirs || leaderGuard.disabled) return;
+    if (theirs || isSaving || leaderGuard.disabled) return;
     setError(undefined);
     const wasJson = /^\s*[[{"]/.test(original) && jsonError(original) === undefined;
     const complaint = wasJson ? jsonError(text) : undefined;
@@ -49,11 +56,12 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
           ref={field}
           aria-label="Value"
           spellcheck={false}
+          readOnly={isSaving}
           value={text.replace(/\r\n?/g, '\n')}
           onInput={({ currentTarget: { value } }) => setText(hasCrLf ? value.replaceAll('\n', '\r\n') : value)}
           onKeyDown={(event) => {
             if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) submit(event);
-            if (event.key === 'Escape' && text === original) onClose();
+            if (event.key === 'Escape' && !drafts.edit) onClose();
           }}
         />
         {invisible.length > 0 && (

@@ -5,6 +5,7 @@ import { type Base64, keyOf, keyText } from '../../api/bytes';
 import { useNeedsLeader } from '../../api/leader';
 import type { Child } from '../../api/messages';
 import { useMayWrite } from '../../api/rights';
+import { drafts } from '../../drafts';
 import { go, linkTo, replace } from '../../location';
 import { KeyName } from '../../parts/name';
 import { Nothing } from '../../parts/notes';
@@ -25,7 +26,7 @@ export function Keys({ query }: { query: URLSearchParams }) {
   const mayWrite = useMayWrite();
   const leaderGuard = useNeedsLeader();
   const [round, setRound] = useState(0);
-  const [isNew, setNew] = useState(false);
+  const [isNew, setNew] = useState(drafts.newKey !== undefined);
   const [doomed, setDoomed] = useState<Base64>();
   const [listed, setListed] = useState<Child>();
   const panes = useRef<HTMLDivElement>(null);
@@ -108,7 +109,10 @@ export function Keys({ query }: { query: URLSearchParams }) {
             changed();
             choose(made);
           }}
-          onClose={() => setNew(false)}
+          onClose={() => {
+            drafts.newKey = undefined;
+            setNew(false);
+          }}
         />
       )}
       {doomed !== undefined && <DeletePrefix prefix={doomed} onDone={changed} onClose={() => setDoomed(undefined)} />}
