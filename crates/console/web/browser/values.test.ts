@@ -111,6 +111,10 @@ const jsonSecret = (password: string) => JSON.stringify({ apiVersion: 'v1', kind
 test.for([
   ['a Secret of Kubernetes', 'vault/protobuf', (password: string) => secret('db', password)],
   ['a Secret in JSON', 'vault/json', jsonSecret],
+  ['a field of JSON', 'vault/field', (password: string) => JSON.stringify({ db: { password }, age: password.slice(-3) })],
+  ['a field of YAML', 'vault/yaml', (password: string) => `db:\n  password: |\n    ${password}\n`],
+  ['a compressed field', 'vault/gzip', (password: string) => gzipSync(JSON.stringify({ password }))],
+  ['a URL in a Kubernetes object', 'vault/pod', (password: string) => pod('web', `https://me:${password}@registry`)],
   ['a password', 'vault/db-password', (password: string) => password],
 ] as const)('%s is hidden everywhere until it is asked for', async ([, key, valueOf], { open }) => {
   const page = await open(cluster, `watch?prefix=${key}`);
@@ -126,7 +130,7 @@ test.for([
   await visit(page, `keys?key=${key}`);
   const forms = page.getByRole('group', { name: 'Format' }).getByRole('button');
   await forms.first().waitFor();
-  if (key !== 'vault/json') await audit(page, `keys-secret-${key.slice(6)}`);
+  if (/protobuf|password/.test(key)) await audit(page, `keys-secret-${key.slice(6)}`);
   for (const form of await forms.all()) {
     await form.click();
     await concealed.first().waitFor();

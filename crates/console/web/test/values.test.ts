@@ -2,6 +2,7 @@ import { expect, test } from 'vitest';
 import { fromBytes, fromText } from '../src/api/bytes';
 import { hexForm, plainForms } from '../src/values/forms';
 import { parseJson, prettyJson, yamlOf } from '../src/values/json';
+import { readValue } from '../src/values/reading';
 import { isSecret, summary } from '../src/values/recognize';
 
 const bytes = (text: string) => new TextEncoder().encode(text);
@@ -46,4 +47,31 @@ test('a name says secret by whole words', () => {
   const secret = ['/registry/secrets/a/b', 'db/PASSWORD', 'dbpasswd', 'ci/authToken', 'tokenFile', 'tls/private_key', 'privateKey', 'API-KEY', 'aws/credentials'];
   const plain = ['tokenizer/model', 'secretary', 'passwordless', 'public-key', 'private/notes'];
   expect([...secret, ...plain].filter((name) => isSecret(fromText(name), ''))).toEqual(secret);
+});
+
+async function shown(text: string): Promise<string> {
+  const { forms, hidden } = await readValue('', fromText(text), { showsSecrets: false }, new AbortController().signal);
+  return [summary('', fromText(text)), ...forms.filter((form) => !hidden.includes(form)).map((form) => form.text())].join();
+}
+
+test.for([
+  '{"db.password":"31337"}',
+  '[{"a":[{"apiKey":31337}]}]',
+  '{"credentials":{"a":["31337"]}}',
+  '{"t\\u006fken":"31337"}',
+  '{"env":[{"value":"31337","name":"DB_PASS"}]}',
+  JSON.stringify({ inner: '{"password":"31337"}' }),
+  `${'['.repeat(300)}{"password":"31337"}${']'.repeat(300)}`,
+  'db:\n  password: |\n    31337\n',
+  '- name: DB_PASSWORD\n  value: 31337\n',
+  'export AWS_SECRET_ACCESS_KEY=31337',
+  '<password>31337</password>',
+  'postgres://app:31337@db/app',
+])('a secret field is in no visible form (%#)', async (text) => {
+  expect(await shown(text)).not.toContain('31337');
+});
+
+test('other fields stay visible', async () => {
+  expect(await shown('{"password":"x","host":"db1"}')).toContain('db1');
+  expect(await shown('{"secretName":"a","tokenizer":"b","useToken":true,"url":"http://a:1/@b"}')).not.toContain('hidden');
 });

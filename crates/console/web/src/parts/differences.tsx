@@ -77,7 +77,7 @@ export function Differences({ name, before, after, secrets }: Props) {
       const hiding = [old, next].filter(({ value, hidden }) => value !== '' && hidden.length > 0);
       if (hiding.some(({ forms, hidden }) => hidden.includes(forms[0]))) return { isHidden: true } as const;
       const fields = await changesByField(old, next, options, signal);
-      return { fields, before: old.forms[0].text(), after: next.forms[0].text(), isPartlyHidden: hiding.length > 0 };
+      return { fields, before: old.forms[0].text(), after: next.forms[0].text(), isPartlyHidden: hiding.length > 0, isMasked: old.isMasked || next.isMasked };
     },
     [name, before, after, secrets.areShown],
   );
@@ -95,6 +95,7 @@ export function Differences({ name, before, after, secrets }: Props) {
             </button>
           ))}
         {(isPartlyHidden || secrets.areShown) && <SecretsButton secrets={secrets} />}
+        {data.isMasked && <span class="dim">Hidden fields are not compared.</span>}
       </div>
       {fields && !isByLine ? (
         <Lines lines={fields.map((line) => ({ sign: line.slice(0, 1), text: line.slice(2) }))} />

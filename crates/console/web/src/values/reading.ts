@@ -4,8 +4,9 @@ import { type Base64, fromText, textOf, toBytes } from '../api/bytes';
 import { call } from '../api/client';
 import type { Decoded } from '../api/messages';
 import { type Form, hexForm, jsonForm, plainForms } from './forms';
-import { parseJson } from './json';
+import { parseJson, yamlOf } from './json';
 import { envelopeOf, isSecret } from './recognize';
+import { hasSecretField, maskSecrets } from './secret-fields';
 
 export interface Options {
   showsSecrets: boolean;
@@ -20,6 +21,8 @@ export interface Reading {
   forms: [Form, ...Form[]];
   /** The forms that would give a secret away. */
   hidden: Form[];
+  /** Whether the page has replaced secret fields in the other forms. */
+  isMasked?: boolean;
   /** What the value is, such as "Pod default/web", or why it is not decoded. */
   note: string;
 }
@@ -38,13 +41,32 @@ export async function readValue(key: Base64, value: Base64, options: Options, si
   }
   const summary = decoded?.format === 'KUBERNETES' || decoded?.format === 'BINARY' ? decoded.summary : '';
   const note = [summary, decoded?.compressed && `compressed with ${envelopeOf(value)}`].filter(Boolean).join(', ');
-  return { value, forms, hidden, note };
+  const reading = { value, forms, hidden, note };
+  return options.showsSecrets || hidden.length > 0 || decoded?.format === 'ENCRYPTED' ? reading : hideSecretFields(reading, decoded);
+}
+
+function hideSecretFields(reading: Reading, decoded: Decoded | undefined): Reading {
+  const { value, forms } = reading;
+  const json = forms.find((form) => form.json)?.json;
+  if (!json) return hasSecretField(forms[0].name === 'Hex' ? atob(value) : forms[0].text()) ? { ...reading, hidden: forms } : reading;
+  const masked = maskSecrets(json, decoded?.format === 'KUBERNETES' && !decoded.custom_resource);
+  if (!masked) return reading;
+  const replace = (form: Form): Form => {
+    if (form.name === 'JSON') return { ...form, ...jsonForm(masked) };
+    return form.name === 'YAML' ? { ...form, text: () => yamlOf(masked) } : form;
+  };
+  const hidden = forms.filter(({ name }) => name !== 'JSON' && name !== 'YAML');
+  return { ...reading, forms: [replace(forms[0]), ...forms.slice(1).map(replace)], hidden, isMasked: true };
 }
 
 /** The differences by field, a line each; undefined unless both values have fields and the member can compare them. */
 export async function changesByField(before: Reading, after: Reading, options: Options, signal: AbortSignal): Promise<string[] | undefined> {
-  if (![before, after].every(({ forms }) => forms.some(({ name }) => name === 'JSON'))) return undefined;
-  const request = { value: after.value, previous: before.value, show_secrets: options.showsSecrets };
+  const [old, next] = [before, after].map(({ forms }) => forms.find(({ name }) => name === 'JSON'));
+  if (!old || !next) return undefined;
+  const isMasked = before.isMasked || after.isMasked;
+  const [previous, value] = isMasked ? [fromText(old.text()), fromText(next.text())] : [before.value, after.value];
+  if (isMasked && previous === value) return undefined;
+  const request = { value, previous, show_secrets: options.showsSecrets };
   // Two large values do not fit into one request. They are still compared by line.
   return (await call<Decoded>('inspection/decode', request, signal).catch(() => undefined))?.changes;
 }

@@ -2,6 +2,8 @@
 
 import { type Base64, keyText, toBytes } from '../api/bytes';
 import { size } from '../parts/text';
+import { parseJson } from './json';
+import { hasSecretField, isSecretName, maskSecrets, mayHaveSecretField } from './secret-fields';
 
 /** The first bytes of what only the member can read, with what to call it until then. */
 const ENVELOPES = [
@@ -17,25 +19,32 @@ export function envelopeOf(value: Base64): (typeof ENVELOPES)[number][1] | undef
   return ENVELOPES.find(([magic]) => start.startsWith(magic))?.[1];
 }
 
-const SECRET_NAME = /(secret|passw(or)?d|passphrase|token|credential|(private|api|access)[-_. ]?key)s?(?![a-z])/i;
 /** The kind of a Kubernetes Secret in protobuf and CBOR, and in JSON and YAML. */
 const SECRET_KINDS = ['\x12\x06Secret', 'kindfSecret', 'kindFSecret'];
 const SECRET_TEXT = /"kind"\s*:\s*"Secret"|^[ -]*kind: ["']?Secret["']?\s*$/m;
 
 /** Whether the name of the key says that it holds a secret, or the value is a Secret of Kubernetes. */
 export function isSecret(key: Base64, value: Base64): boolean {
-  // A capital letter begins a word: `tokenFile` is a token's, `tokenizer` is not.
-  if (SECRET_NAME.test(keyText(key).replace(/([a-z])([A-Z])/g, '$1-$2'))) return true;
+  if (isSecretName(keyText(key))) return true;
   const letters = atob(value);
   return envelopeOf(value) ? SECRET_KINDS.some((kind) => letters.includes(kind)) : SECRET_TEXT.test(letters);
 }
 
-/** The beginning of a value in one line, unless it is a secret. */
+/** Whether a value that needs no decoding is a secret, or has one in a field. */
+export function holdsSecret(key: Base64, value: Base64): boolean {
+  if (isSecret(key, value)) return true;
+  const text = atob(value);
+  if (!mayHaveSecretField(text)) return false;
+  const json = parseJson(text);
+  return json ? maskSecrets(json) !== undefined : hasSecretField(text);
+}
+
+/** The beginning of a value in one line, unless it holds a secret. */
 export function summary(key: Base64, value: Base64, length = 200): string {
   if (value === '') return '';
   const envelope = envelopeOf(value);
   if (envelope) return `(${envelope}, ${size(atob(value).length)})`;
-  if (isSecret(key, value)) return '(hidden)';
+  if (holdsSecret(key, value)) return '(hidden)';
   const start = toBytes(value.slice(0, 4 * length));
   // As a stream, so that a character that is cut at the end is no error.
   const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(start, { stream: true });

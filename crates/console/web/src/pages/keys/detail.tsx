@@ -1,6 +1,6 @@
 // One key: its facts, its value and its versions.
 
-import { useContext, useEffect, useState } from 'preact/hooks';
+import { useContext, useEffect, useMemo, useState } from 'preact/hooks';
 import { type Base64, keyText } from '../../api/bytes';
 import { call } from '../../api/client';
 import { useRead } from '../../api/hooks';
@@ -16,7 +16,7 @@ import { count, duration, size } from '../../parts/text';
 import { ValueView } from '../../parts/value-view';
 import { canEdit } from '../../settings';
 import { storedText } from '../../values/reading';
-import { envelopeOf, isSecret } from '../../values/recognize';
+import { envelopeOf, holdsSecret } from '../../values/recognize';
 import { DeletedKey } from './deleted';
 import { Editor } from './editor';
 import { KeyHistory } from './history';
@@ -49,7 +49,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
   const value = kv?.value ?? '';
   const length = [...keyText(name)].length;
   const isText = storedText(value) !== undefined && !envelopeOf(value);
-  const hasHiddenSecret = !secrets.areShown && isSecret(name, value);
+  const hasHiddenSecret = useMemo(() => holdsSecret(name, value), [name, value]) && !secrets.areShown;
   const restore = mayWrite ? (version: KeyValue) => setRestored({ version, current: kv ?? { key: name } }) : undefined;
   return (
     <>
@@ -101,6 +101,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
       {edited && (
         <Editor
           kv={edited}
+          secrets={secrets}
           isHidden={tab !== 'Value'}
           onClose={() => {
             drafts.edit = undefined;

@@ -10,13 +10,15 @@ import { Question } from '../../parts/dialog';
 import { TextDifferences } from '../../parts/differences';
 import { Text } from '../../parts/name';
 import { Problem } from '../../parts/notes';
+import { Hidden, type Secrets } from '../../parts/secrets';
 import { jsonError } from '../../values/json';
 import { storedText } from '../../values/reading';
+import { holdsSecret } from '../../values/recognize';
 import { putUnchanged } from './writes';
 
 const textOfKey = (kv: KeyValue) => storedText(kv.value ?? '') ?? '';
 
-export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: boolean; onClose: () => void }) {
+export function Editor({ kv, secrets, isHidden, onClose }: { kv: KeyValue; secrets: Secrets; isHidden: boolean; onClose: () => void }) {
   const original = textOfKey(kv);
   const [text, setText] = useState(drafts.edit?.text ?? original);
   const [base, setBase] = useState(kv);
@@ -76,7 +78,7 @@ export function Editor({ kv, isHidden, onClose }: { kv: KeyValue; isHidden: bool
             <p>
               <strong>This key has {theirs.mod_revision ? 'changed' : 'been deleted'} since you opened it.</strong> Your version differs as follows:
             </p>
-            <TextDifferences before={textOfKey(theirs)} after={text} />
+            {!secrets.areShown && holdsSecret(kv.key, theirs.value ?? '') ? <Hidden secrets={secrets} /> : <TextDifferences before={textOfKey(theirs)} after={text} />}
             <div class="bar">
               {[text, textOfKey(theirs)].map((chosen, at) => (
                 <button
