@@ -62,12 +62,16 @@ describe('with authentication', () => {
     expect(await button(page, 'Edit').count()).toBe(0);
     await visit(page, 'keys?key=vault/color');
     await visible(page, 'Permission denied.');
-    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Leases: 'There are no locks', Access: 'read the prefix shared/', Load: 'Backend commits' };
+    const pages = { Watch: 'You may read shared/', Space: 'You may read app/', Leases: 'There are no locks or elections that you may read', Access: 'read the prefix shared/', Load: 'Backend commits' };
     for (const [name, text] of Object.entries(pages)) {
       await go(page, name);
       await visible(page, text);
       expect(await page.content()).not.toMatch(/vault|invisible/);
     }
+
+    await go(page, 'Access');
+    await visible(page, 'Only users with the role root see all limits.');
+    expect(await page.content()).not.toContain('There are no limits');
 
     // The same requests by hand: with billing's token none tells of other keys, and without one none is answered.
     const token = await cluster.tokenOf('billing');

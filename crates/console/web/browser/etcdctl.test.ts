@@ -191,3 +191,17 @@ test("the header has the members' name and color", async ({ open }) => {
   await visible(page.getByRole('banner'), '<"R&D">');
   expect(await page.getByRole('banner').getAttribute('style')).toContain('#00aaff');
 });
+
+test.skipIf(!ETCD)('a deleted key at an etcd member is not called compacted', async ({ open }) => {
+  const cluster = await Cluster.start(1, [], { programs: [ETCD ?? ''], hasTls: true });
+  await cluster.put('gone', 'precious');
+  await cluster.delete('gone');
+  const page = await open(await cluster.serveConsole('root').nextUrl());
+  await page.getByRole('banner').waitFor();
+  await visit(page, 'keys?key=gone');
+  for (const name of ['Value', 'History']) {
+    await page.getByRole('tab', { name }).click();
+    await visible(page, 'etcdctl get --rev');
+    expect(await page.content()).not.toMatch(/compacted|no history/);
+  }
+});

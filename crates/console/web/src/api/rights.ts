@@ -81,3 +81,8 @@ export async function readableBelow(prefix: Base64): Promise<{ name: Base64; isP
     ({ name }, at) => !places.slice(0, at).some((outer) => outer.name === name || (outer.isPrefix && startsWith(toBytes(name), toBytes(outer.name)))),
   );
 }
+
+/** Qualifies a statement such as "There are no keys", unless the user is known to see them all. */
+export function useReadScope(): string {
+  return useContext(RightsContext)?.isRoot ? '' : ' that you may read';
+}

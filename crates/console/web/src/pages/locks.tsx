@@ -4,7 +4,7 @@ import { type Base64, keyOf, keyText } from '../api/bytes';
 import { call, Refused } from '../api/client';
 import { useRead } from '../api/hooks';
 import { hex, type Lock, type Locks as Listed, number } from '../api/messages';
-import { readableBelow } from '../api/rights';
+import { readableBelow, useReadScope } from '../api/rights';
 import { linkTo, replace } from '../location';
 import { KeyName, Text } from '../parts/name';
 import { isUnsupported, Nothing, Problem } from '../parts/notes';
@@ -29,6 +29,7 @@ async function readLocks(prefix: Base64, signal: AbortSignal): Promise<Listed[]>
 
 export function Locks({ prefix }: { prefix: string }) {
   const { data, error } = useRead((signal) => readLocks(keyOf(prefix), signal), [prefix], { interval: 3000 });
+  const scope = useReadScope();
   const locks = data?.flatMap((reply) => reply.locks ?? []) ?? [];
   return (
     <section>
@@ -45,7 +46,7 @@ export function Locks({ prefix }: { prefix: string }) {
         </div>
       </div>
       {error && <Problem error={error} />}
-      {data && locks.length === 0 && <Nothing>There are no locks or elections.</Nothing>}
+      {data && locks.length === 0 && <Nothing>There are no locks or elections{prefix && ' with this prefix'}{scope}.</Nothing>}
       {locks.length > 0 && (
         <Table label="Locks and elections" kind="cards" head={['Name', 'Holder', 'Since', 'Waiters'].map((title) => <th key={title}>{title}</th>)}>
           {locks.map((lock) => (

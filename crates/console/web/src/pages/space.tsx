@@ -92,7 +92,7 @@ export function Space({ query }: { query: URLSearchParams }) {
           </Fact>
         </dl>
       )}
-      {data && parts.length === 0 && <Nothing>There are no keys.</Nothing>}
+      {data && parts.length === 0 && <Nothing>There are no keys{prefix && ' with this prefix'}.</Nothing>}
       {data && parts.length > 0 && (
         <>
           <SpaceMap parent={data.parent} parts={parts} bytes={bytesOf(total)} colors={colors} round={round} />

@@ -13,7 +13,7 @@ import { Limits } from './limits';
 import { Trial } from './trial';
 
 /** All users, or only the one who is logged in if more is not permitted. */
-async function readUsers(): Promise<Users> {
+async function readUsers(): Promise<Users & { isComplete: boolean }> {
   const { enabled = false } = await call<Reply & { enabled?: boolean }>('auth/status');
   let names: string[];
   let roleNames: string[] | undefined;
@@ -27,7 +27,7 @@ async function readUsers(): Promise<Users> {
   const users = await Promise.all(names.map(async (name) => ({ name, roles: await rolesOf(name) })));
   const wanted = roleNames ?? users.flatMap(({ roles }) => roles);
   const roles = await Promise.all(wanted.map(async (name) => ({ name, permissions: await permissionsOf(name) })));
-  return { isEnabled: enabled, users, roles };
+  return { isEnabled: enabled, users, roles, isComplete: roleNames !== undefined };
 }
 
 export function Access() {
@@ -53,6 +53,7 @@ export function Access() {
           {!data.isEnabled && <BeforeEnabling {...data} />}
           <section>
             <h2>Users</h2>
+            {!data.isComplete && <p class="dim">Only users with the role root see other users and their roles.</p>}
             <Table
               label="Users"
               head={
@@ -87,7 +88,7 @@ export function Access() {
                   <td>
                     {name === 'root' && 'full access'}
                     {name !== 'root' && permissions.length === 0 && <span class="dim">none</span>}
-                    {permissions.map((permission, at) => (
+                    {name !== 'root' && permissions.map((permission, at) => (
                       <div key={at} class="anywhere">
                         {described(permission)}
                       </div>
@@ -99,7 +100,7 @@ export function Access() {
           </section>
         </>
       )}
-      <Limits />
+      <Limits isComplete={data?.isComplete} />
     </>
   );
 }

@@ -24,7 +24,8 @@ export function withoutPassword(name: string, users: string[]): string {
   return rest.length > 0 && !users.includes(name) && (first === 'root' || users.includes(first)) ? `${first}:...` : name;
 }
 
-export function Limits() {
+/** `isComplete` is whether the user sees all limits; undefined if that is unknown. */
+export function Limits({ isComplete }: { isComplete: boolean | undefined }) {
   const { data, error } = useRead((signal) => call<Listed>('inspection/limits', {}, signal), [], { interval: 2000 });
   const hasColon = data?.limits?.some(({ limit }) => limit.user?.includes(':'));
   const readUsers = async (signal: AbortSignal) => (await call<Reply & { users?: string[] }>('auth/user/list', {}, signal)).users ?? [];
@@ -33,7 +34,9 @@ export function Limits() {
     <section aria-label="Limits">
       <h2>Limits</h2>
       {error && <Problem error={error} />}
-      {data && !data.limits && (
+      {data && isComplete === false && <p class="dim">Only users with the role root see all limits.</p>}
+      {data && !data.limits && !isComplete && <Nothing>No limits are visible to you.</Nothing>}
+      {data && !data.limits && isComplete && (
         <Nothing>
           There are no limits. <code>etcdctl limit set</code> creates one.
         </Nothing>

@@ -9,6 +9,7 @@ import { Nothing, Problem } from '../../parts/notes';
 import type { Secrets } from '../../parts/secrets';
 import { When, Who } from '../../parts/stamp';
 import { ValueView } from '../../parts/value-view';
+import { HistoryEnd } from './history-end';
 
 interface Props {
   name: Base64;
@@ -19,8 +20,8 @@ interface Props {
 /** The deletion and the version before it. Two calls, because a large value does not share an answer. */
 async function readDeletion(key: Base64, signal: AbortSignal) {
   const newestBefore = (revision?: string) => call<History>('inspection/history', { key, limit: 1, before_revision: revision }, signal);
-  const { versions: [deletion] = [], stamps: [stamp] = [] } = await newestBefore();
-  if (deletion?.type !== 'DELETE') return {};
+  const { versions: [deletion] = [], stamps: [stamp] = [], compact_revision } = await newestBefore();
+  if (deletion?.type !== 'DELETE') return { compacted: compact_revision };
   const revision = deletion.kv.mod_revision;
   const last = (await newestBefore(revision)).versions?.find(({ type }) => type !== 'DELETE')?.kv;
   return { revision, stamp, last };
@@ -32,7 +33,7 @@ export function DeletedKey({ name, secrets, onRestore }: Props) {
   if (error) return <Problem error={error} />;
   if (!data) return null;
   const { revision, stamp, last } = data;
-  if (!revision) return <Nothing>This key does not exist. If it was deleted, its history has been compacted.</Nothing>;
+  if (!revision) return [<Nothing key="note">This key does not exist.</Nothing>, <HistoryEnd key="end" compacted={data.compacted} />];
   return (
     <>
       <p class="notice warn">

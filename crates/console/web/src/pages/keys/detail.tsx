@@ -124,7 +124,7 @@ export function KeyDetail({ name, onBack, onChange, onListed }: Props) {
           }}
         >
           <KeyName name={name} />
-          <p>You can restore it until the next compaction.</p>
+          <p>Its value stays in the history until the next compaction.</p>
         </Question>
       )}
       {restored && (

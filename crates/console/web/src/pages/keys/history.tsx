@@ -12,6 +12,7 @@ import type { Secrets } from '../../parts/secrets';
 import { When, Who } from '../../parts/stamp';
 import { Table } from '../../parts/table';
 import { size } from '../../parts/text';
+import { HistoryEnd } from './history-end';
 
 interface Props {
   name: Base64;
@@ -40,7 +41,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
   const leaderGuard = useNeedsLeader();
   if (!data) return error ? <Problem error={error} /> : null;
   const { versions, stamps, hasMore, compacted } = data;
-  if (versions.length === 0) return <Nothing>This key has no history.</Nothing>;
+  if (versions.length === 0) return [<Nothing key="note">No versions were found.</Nothing>, <HistoryEnd key="end" compacted={compacted} />];
   // etcd does not record when and by whom a revision was written.
   const hasStamps = stamps.size > 0;
   const at = (mod: string | undefined) => versions.findIndex((event) => event.kv.mod_revision === mod);
@@ -108,7 +109,7 @@ export function KeyHistory({ name, revision, secrets, onRestore }: Props) {
           Show older versions
         </button>
       )}
-      {!hasMore && compacted && <p class="dim">History before revision {compacted} has been compacted.</p>}
+      {!hasMore && (compacted || !hasStamps) && <HistoryEnd compacted={compacted} />}
       <h2>{before ? `From revision ${before.mod_revision} to ${after?.mod_revision}` : `Revision ${after?.mod_revision}`}</h2>
       <Differences name={name} before={before?.value} after={after?.value} secrets={secrets} />
     </div>

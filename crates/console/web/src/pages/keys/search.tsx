@@ -4,6 +4,7 @@ import { useState } from 'preact/hooks';
 import { type Base64, keyOf, keyText } from '../../api/bytes';
 import { useRead } from '../../api/hooks';
 import type { Found } from '../../api/messages';
+import { useReadScope } from '../../api/rights';
 import { Escapes } from '../../parts/name';
 import { Problem } from '../../parts/notes';
 import { things } from '../../parts/text';
@@ -47,7 +48,8 @@ export function KeySearch({ round, chosen, linkOf, prefix, text, onlyDeleted }: 
     },
     [wanted, round],
   );
-  const noMatch = onlyDeleted ? 'No deleted keys match. Compaction removes them from the history.' : 'No keys match.';
+  const scope = useReadScope();
+  const noMatch = onlyDeleted ? `No deleted keys${scope} match. Compaction removes them from the history.` : `No keys${scope} match.`;
   const move = (event: KeyboardEvent) => {
     const item = (event.target as Element).closest('li');
     const next = { ArrowDown: item?.nextElementSibling, ArrowUp: item?.previousElementSibling }[event.key];

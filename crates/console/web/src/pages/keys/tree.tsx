@@ -5,7 +5,7 @@ import { type Base64, prefixRange } from '../../api/bytes';
 import { useRead } from '../../api/hooks';
 import { useNeedsLeader } from '../../api/leader';
 import { type Child, number } from '../../api/messages';
-import { useMayWrite } from '../../api/rights';
+import { useMayWrite, useReadScope } from '../../api/rights';
 import { Escapes } from '../../parts/name';
 import { Nothing, Problem } from '../../parts/notes';
 import { ReadTime } from '../../parts/read-time';
@@ -28,6 +28,7 @@ interface Props {
 
 export function KeyTree(props: Props) {
   const { prefix, separator } = props;
+  const scope = useReadScope();
   const { data, error, refresh } = useRead(async () => {
     const tree = new Tree(prefix, separator);
     await tree.start();
@@ -36,7 +37,7 @@ export function KeyTree(props: Props) {
   return (
     <>
       {error && <Problem error={error} what="Finding the keys that you may read" />}
-      {data && (data.tree.rows().length === 0 ? <Nothing>There are no keys.</Nothing> : <Rows key={data.time} tree={data.tree} {...props} />)}
+      {data && (data.tree.rows().length === 0 ? <Nothing>There are no keys{prefix && ' with this prefix'}{scope}.</Nothing> : <Rows key={data.time} tree={data.tree} {...props} />)}
       {data && <ReadTime time={data.time} onRefresh={refresh} />}
     </>
   );
