@@ -161,7 +161,7 @@ test('without --console=edit nothing can be changed, and without a name the clus
   expect(await page.getByRole('button', { name: /^(edit|delete|new)/i }).count()).toBe(0);
 });
 
-test('a shadow shows its verdict and the keys, and a voter whether a rollback is open', async ({ open }) => {
+test('a shadow shows its verdict and the keys', async ({ open }) => {
   const cluster = await Cluster.start(1, ['--console=edit']);
   await cluster.put('color', 'green');
   await cluster.join('trial', '--shadow');
@@ -173,5 +173,10 @@ test('a shadow shows its verdict and the keys, and a voter whether a rollback is
   await go(page, 'Keys');
   await item(page, 'color').click();
   await visible(page, 'green');
-  await visible(await open(cluster, ''), /Rollback of single members is open to etcd 3\.7/);
+});
+
+test.for([false, true])('the rollback is shown only during a migration (%s)', async (isHeld, { open }) => {
+  const page = await open(await Cluster.start(1, [`--hold-cluster-version=${isHeld}`]));
+  await visible(page, '1 of 1 voting member answers');
+  await expect.poll(() => page.getByRole('heading', { name: 'Rollback to etcd' }).count()).toBe(Number(isHeld));
 });

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { withoutPassword } from '../src/pages/access/limits';
 import { fromText, prefixRange } from '../src/api/bytes';
-import { explain, type Users } from '../src/pages/access/explain';
+import { described, explain, type Users } from '../src/pages/access/explain';
 
 const key = (name: string) => ({ key: fromText(name) });
 const prefix = (name: string) => prefixRange(fromText(name));
@@ -43,4 +43,8 @@ test('a range needs permission for all of it, which several roles may give', () 
 test('a password in the name of a limit is hidden', () => {
   const names = ['root:secret', 'billing:a:b', 'billing', 'billing:eu', 'system:node:a', '::1'];
   expect(names.map((name) => withoutPassword(name, ['billing', 'billing:eu']))).toEqual(['root:...', 'billing:...', ...names.slice(2)]);
+});
+
+test('a range from the empty key has all keys', () => {
+  expect(described({ ...between('', '\0'), permType: 'READWRITE', role: 'root' })).toBe('read and write all keys');
 });

@@ -89,8 +89,10 @@ async function post(url: string, body: object, signal: AbortSignal | undefined, 
 }
 
 const NO_GATEWAY = 'This member answers no requests of pages: it was started with --enable-grpc-gateway=false.';
+const NAMED_CERTIFICATE = `A member's console cannot log in with a certificate. Run "etcdctl console" with this certificate, and open the URL that it prints.`;
 
 function refusal(text: string, status: number): Refused {
+  if (text.startsWith('CommonName of client')) return new Refused(NAMED_CERTIFICATE, 2);
   let refused = new Refused(status === 404 ? NO_GATEWAY : text.trim() || `The member answers with status ${status}.`, 2);
   try {
     const { message, error, code } = JSON.parse(text) as { message?: string; error?: string; code?: number };

@@ -163,7 +163,7 @@ export interface ShadowReport {
 }
 
 export interface Migration extends Reply {
-  rollback?: { summary: string };
+  rollback?: { summary: string; etcd_version?: string; is_held?: boolean };
   shadow?: ShadowReport;
 }
 

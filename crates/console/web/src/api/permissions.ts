@@ -29,6 +29,8 @@ export function allows(permission: Permission, action: Action): boolean {
 
 /** The prefix whose keys are exactly this range, if there is one. */
 export function prefixOf({ key, range_end }: KeyRange): Base64 | undefined {
+  // The permission of the root role starts at the empty key.
+  if (key === '' && range_end === 'AA==') return '';
   return [key, ''].find((prefix) => prefixRange(prefix).key === key && prefixRange(prefix).range_end === range_end);
 }
 

@@ -88,6 +88,8 @@ function Shares({ title, column, shares, link }: { title: string; column: string
   );
 }
 
+export const successOf = (responseBytes: number): string => (responseBytes > 0 ? `OK, ${size(responseBytes)}` : 'OK');
+
 function SlowRequests({ requests, members }: { requests: SlowRequest[]; members: MemberOverview[] }) {
   const memberName = (id: string) => members.filter(({ state }) => state.member.ID === id).map(({ state }) => nameOf(state))[0] ?? hex(id);
   const head = ['Start', 'Latency', 'Method', 'Keys', 'Client', 'Member', 'Result'].map((label) => <th key={label}>{label}</th>);
@@ -113,7 +115,7 @@ function SlowRequests({ requests, members }: { requests: SlowRequest[]; members:
                 {user && <KeyName name={user} />} <span class="dim">{address}</span>
               </td>
               <td data-label="Member">{memberName(member)}</td>
-              <td data-label="Result">{code ? <span class="bad">{code}</span> : size(number(response_bytes))}</td>
+              <td data-label="Result">{code ? <span class="bad">{code}</span> : successOf(number(response_bytes))}</td>
             </tr>
           ))}
         </Table>

@@ -16,7 +16,7 @@ import { Doctor, useDoctor } from './doctor';
 import { Figures, RecentLoad } from './figures';
 import { readHealth } from './health';
 import { MemberTable, RoundTrips } from './members';
-import { Rollback, Shadow } from './migration';
+import { isMigrating, Rollback, Shadow } from './migration';
 import { MakeRoom } from './quota';
 import { readReplies } from './replies';
 import { Consoles, Unreachable, Verdict } from './verdict';
@@ -76,7 +76,7 @@ export function Cluster() {
             <Doctor {...examination} live={health} />
             {data.members.some((state) => state.round_trips) && <RoundTrips members={data.members} />}
           </div>
-          <Rollback {...data.migration} />
+          {isMigrating(data.migration, data.overview.members) && <Rollback {...data.migration} />}
         </>
       )}
       {change && (

@@ -6,7 +6,7 @@ import { type Alarm, number } from '../../api/messages';
 import { latestOf, type MemberOverview, nameOf, type Overview, valuesOf } from '../../api/overview';
 import { linkTo } from '../../location';
 import { Plot } from '../../parts/plot';
-import { count, duration, known, listed, perSecond, size, timestamp } from '../../parts/text';
+import { count, duration, known, listed, perSecond, size, things, timestamp } from '../../parts/text';
 import { summaryOf } from './doctor';
 import { colorOf, type Report } from './health';
 import { fullness, Meter, NEARLY_FULL } from './quota';
@@ -46,9 +46,6 @@ export function Figures({ overview, health, alarms, arbiters, report }: Props) {
     value: known(latestOf(overview, `${kind}s`), perSecond),
     detail: ['p50', 'p99'].map((name) => <div key={name}>{`${name} ${known(latestOf(overview, `${kind}_${name}_seconds`), duration)}`}</div>),
   });
-  const raised = [...new Set(alarms.map(({ alarm }) => alarm))];
-  const severity = report?.findings[0]?.severity;
-  const doctor = report && <div class={severity && { critical: 'bad', warning: 'warn' }[severity]}>{summaryOf(report)}</div>;
   return (
     <div class="tiles">
       <Tile name="Redundancy" {...redundancyOf(health)} />
@@ -58,9 +55,22 @@ export function Figures({ overview, health, alarms, arbiters, report }: Props) {
       <Tile name="Database" page="space" {...databaseOf(withKeys)} />
       <Tile name="Backup" {...backupOf(withKeys)} />
       <Tile name="Encryption at rest" {...encryptionOf(overview.members)} />
-      <Tile name="Alarms" value={raised.join(', ') || 'None'} level={raised.length > 0 ? 'bad' : undefined} detail={[raised.length > 0 && <div key="effect">writes are refused</div>, doctor]} />
+      <Tile {...problemsOf(alarms, health, report)} />
     </div>
   );
+}
+
+/** The large text is the worst that is known: alarms, then critical findings, then warnings. */
+export function problemsOf(alarms: Alarm[], health: Report | undefined, report: Report | undefined): Figure & { name: string } {
+  const raised = [...new Set(alarms.map(({ alarm }) => alarm))];
+  const doctor = report && <div key="doctor">{summaryOf(report)}</div>;
+  if (raised.length > 0) return { name: 'Alarms', value: raised.join(', '), level: 'bad', detail: ['writes are refused', doctor] };
+  const live = health?.findings ?? [];
+  const findings = [...live, ...(report?.findings.filter(({ id }) => !live.some((shown) => shown.id === id)) ?? [])];
+  if (findings.length === 0) return { name: 'Alarms', value: 'None', detail: doctor };
+  const critical = findings.filter(({ severity }) => severity === 'critical').length;
+  const value = critical > 0 ? `${critical} critical` : things(findings.length, 'warning');
+  return { name: 'Findings', value, level: critical > 0 ? 'bad' : 'warn', detail: doctor };
 }
 
 function redundancyOf(health: Report | undefined): Figure {

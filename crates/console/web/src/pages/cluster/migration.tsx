@@ -2,9 +2,16 @@
 
 import { visible } from '../../api/invisible';
 import { hex, type Migration, number, type ShadowReport } from '../../api/messages';
+import type { MemberOverview } from '../../api/overview';
 import { Table } from '../../parts/table';
 import { size } from '../../parts/text';
 import { isEtcdctl } from '../../settings';
+
+/** Whether the cluster has an etcd member, holds its version, or has that of an older etcd. */
+export function isMigrating({ rollback }: Migration, members: MemberOverview[]): boolean {
+  const isNewer = (version: string | undefined): boolean => version?.startsWith(`${rollback?.etcd_version}.`) === false;
+  return rollback?.is_held || members.some(({ release, state }) => release?.startsWith('etcd') || isNewer(state.status?.version));
+}
 
 export function Rollback({ rollback }: Migration) {
   return (
