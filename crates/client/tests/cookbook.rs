@@ -42,7 +42,7 @@ fn the_cookbook_shows_the_examples() {
         }
         pages += 1;
     }
-    assert_eq!(pages, 6);
+    assert_eq!(pages, 7);
 }
 
 #[test]

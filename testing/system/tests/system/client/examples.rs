@@ -48,6 +48,7 @@ fn every_example_prints_what_it_should(server: &Path) {
             "working with 1\nb\"example-config/workers\" has changed, working with 4\n",
         ),
         ("leader_job", " does round 1\n"),
+        ("peer_service", "10.0.1.1:80 leads round 2\n"),
         ("fenced_lock", "comes too late\nstored: \"from the second\"\n"),
         ("discover", "status 1\nregistered after the end: 0\n"),
         (
