@@ -2,6 +2,12 @@
 groups:
   - name: etcd
     rules:
+      - alert: EtcdNoQuorum
+        # Also fires if no member answers, or the job does not exist.
+        expr: absent(etcd_server_is_leader{job="etcd"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "Prometheus reaches no leader of the cluster"}
       - alert: EtcdMemberDown
         expr: up{job="etcd"} == 0
         for: 1m
@@ -17,8 +23,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} reports that only one voter has all data"}
+      - alert: EtcdMemberUnfit
+        expr: retcd_member_condition{job="etcd",severity="UNFIT"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} reports {{ $labels.code }}"}
       - alert: EtcdMemberCondition
-        expr: retcd_member_condition{job="etcd",severity!="NOTICE"} == 1
+        expr: retcd_member_condition{job="etcd",severity="WARNING"} == 1
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports {{ $labels.code }}"}

@@ -80,6 +80,7 @@ def migration(lab: Lab) -> None:
         lab.check()
     wait_until("the feature level rises", lambda: "RulesLevel" in lab.ask("m1", "endpoint status -w fields"))
     assert lab.follow(MIXED.under("Mixed"), on=["m1"]).count("Release") == 3
+    assert '"RollbackOpen" : true' not in lab.follow(VERSIONS.under("etcd versions"))
     lab.follow(VERSIONS.under("Return to 3.5"))
     lab.check()
     assert count_retcd_members(lab) == 0
@@ -120,3 +121,6 @@ def old_etcd(lab: Lab) -> None:
     lab["m1"].type("until etcdctl endpoint health --cluster; do sleep 1; done")
     assert lab.follow(MIXED.under("Mixed"), on=["m1"]).count("Release") == 3
     assert lab["m3"].type("etcdctl get color") == "color\nred\n"
+    lab["m1"].type("until etcdctl downgrade validate 3.6; do sleep 1; done")
+    lab.follow(VERSIONS.under("Return to 3.6"))
+    assert "Server version 3.6.0" in lab["m1"].run("etcdctl snapshot save snapshot.db").stdout

@@ -24,7 +24,6 @@ from pages import (
     PRODUCTION,
     REPOSITORY,
     STANDBY,
-    TLS,
     UPGRADE,
 )
 from transcript import assert_resembles
@@ -117,11 +116,10 @@ def membership(lab: Lab) -> None:
     assert_resembles(DOCTOR.sample("etcdctl doctor"), lab["m1"].type(f"! {doctor.commands} true"))
 
     lab["m3"].change_address("10.0.0.4")
-    lab.workstation.type("issue_host m3 10.0.0.4 m3.example.com; echo 10.0.0.4 m3.example.com >>/etc/hosts")
+    issue, *update = MEMBERSHIP.under("Change a host")
+    lab.workstation.type(f"{issue.commands.strip()} m3.example.com; echo 10.0.0.4 m3.example.com >>/etc/hosts")
     copy_archives(lab, "m3")
-    _, install = TLS.under("Renewal")
-    lab.follow([install], ["m3"], **{"etcdctl endpoint health --cluster": ""})
-    lab.follow(MEMBERSHIP.under("Change a host"))
+    lab.follow(update)
     lab["m1"].type("until etcdctl endpoint health --cluster; do sleep 1; done")
     by_name = lab.etcdctl("app", "m3").replace(ADDRESSES["m3"], "m3.example.com")
     assert lab.workstation.succeeds(f"{by_name} put app/moved yes")

@@ -54,14 +54,10 @@ def recovery_variants(lab: Lab) -> None:
     for name in MEMBERS:
         lab[name].type("sed -i 's/^#ETCD_JOIN/ETCD_JOIN/' /etc/default/etcd")
 
-    lab["m1"].type("""
-        systemctl stop etcd; mv /var/lib/etcd/default/member/wal /var/lib/etcd/wal
-        echo ETCD_WAL_DIR=/var/lib/etcd/wal >>/etc/default/etcd; systemctl start etcd""")
-    lab.follow(RECOVERY.under("1.", "2.") + VARIANTS.under("Separate WAL") + RECOVERY.under("3.", "4."))
-    lab.check()
-    lab["m1"].type("""
-        systemctl stop etcd; mv -T /var/lib/etcd/wal /var/lib/etcd/default/member/wal
-        sed -i /^ETCD_WAL_DIR/d /etc/default/etcd; systemctl start etcd""")
+    merge_wal, separate_wal = VARIANTS.under("Separate WAL")
+    for name in MEMBERS:
+        lab[name].type("install -d -o etcd /var/lib/etcd/wal; echo ETCD_WAL_DIR=/var/lib/etcd/wal >>/etc/default/etcd")
+    lab.follow([separate_wal])
 
     pack, plain = VARIANTS.under("Several survivors")
     for recover in plain, *VARIANTS.under("Encrypted"):
@@ -70,7 +66,8 @@ def recovery_variants(lab: Lab) -> None:
             shutil.copy(lab["m2"].file("/etc/etcd/data.key"), lab["m1"].file("m2.key"))
         lab["m1"].type("systemctl stop etcd; rm -rf m2-data")
         wait_until("there is a write that m1 lacks", lambda: lab.try_put("m2"))
-        lab.follow([*RECOVERY.under("1.", "2."), pack])
+        lab["m2"].type("systemctl kill --signal KILL etcd")
+        lab.follow([merge_wal, *RECOVERY.under("1.", "2."), pack])
         shutil.copy(lab["m2"].file("m2-data.tar"), lab["m1"].file("m2-data.tar"))
-        lab.follow([recover, *RECOVERY.under("3.", "4.")])
+        lab.follow([recover, *RECOVERY.under("3.", "4."), separate_wal])
         lab.check()

@@ -40,14 +40,18 @@ def credentials(lab: Lab) -> None:
     lab.workstation.type("issue_user billing")
     assert lab.workstation.succeeds(put)
 
-    lab.workstation.type("rm ca.key")
-    create, install = TLS.under("Change the CA")
+    lab.follow(LOST_CREDENTIALS.under("Lost key"))
+    assert "billing" in lab.ask("m1", "user list")
+
+    lab.workstation.type("rm ca.key; issue_user billing || true")
+    assert lab.workstation.succeeds(put), "a failed renewal destroys the old certificate"
+    create, install, drop_old = TLS.under("Change the CA")
     lab.follow([create])
     distribute(lab, "ca.crt")
     lab.follow([install])
     renew_certificates(lab)
     assert lab.workstation.succeeds(put), "the old CA is dropped too early"
-    lab.workstation.type("cp new-ca.crt ca.crt")
+    lab.follow([drop_old])
     distribute(lab, "ca.crt")
     lab.follow([install])
     assert not lab.workstation.succeeds(put), "the old CA is still trusted"
