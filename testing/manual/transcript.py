@@ -16,7 +16,7 @@ TYPED_INPUT = ("watch ", "progress\n")
 
 
 @dataclass
-class Step:
+class Example:
     command: str
     output: str
 
@@ -38,66 +38,66 @@ def assert_resembles(sample: str, actual: str) -> None:
     assert re.search(pattern, blur(actual)), f"the page shows\n{sample}\nbut the output is\n{actual}"
 
 
-def steps(block: Block) -> Iterator[Step]:
+def examples(block: Block) -> Iterator[Example]:
     """A command starts with `$ `, and continues for as long as Bash would ask for more."""
     for text in re.split(r"^\$ ", block.commands, flags=re.MULTILINE)[1:]:
         command, *lines = text.splitlines(keepends=True)
         while subprocess.run(["bash", "-n"], input=command, text=True, capture_output=True).stderr:
             command += lines.pop(0)
-        yield Step(command, "".join(lines))
+        yield Example(command, "".join(lines))
 
 
 def follow(host: Host, blocks: list[Block]) -> None:
     """A watch in a second terminal runs until the end of the next block."""
-    watching: Step | None = None
+    watching: Example | None = None
     for block in blocks:
         if block.commands.startswith(SECOND_TERMINAL):
-            [watching] = steps(block)
+            [watching] = examples(block)
             start(host, watching)
             wait_until("the watch exists", lambda: has_watcher(host))
             continue
-        for step in steps(block):
-            if step.output.endswith(INTERRUPT):
-                start(host, step)
-                interrupt(host, step)
+        for example in examples(block):
+            if example.output.endswith(INTERRUPT):
+                start(host, example)
+                interrupt(host, example)
             else:
-                run(host, step)
+                run(host, example)
         if watching:
             interrupt(host, watching)
             watching = None
     assert not watching, "no block follows the second terminal's"
 
 
-def run(host: Host, step: Step) -> None:
-    comparison = "!=" if "Error: " in step.output else "="
-    compare(step, host.type(f"set +e\n{step.command}code=$?; set -e; [ $code {comparison} 0 ]"))
+def run(host: Host, example: Example) -> None:
+    comparison = "!=" if "Error: " in example.output else "="
+    compare(example, host.type(f"set +e\n{example.command}code=$?; set -e; [ $code {comparison} 0 ]"))
 
 
 def has_watcher(host: Host) -> bool:
     return host.succeeds("curl --silent 127.0.0.1:2379/metrics | grep -x 'etcd_debugging_mvcc_watcher_total 1'")
 
 
-def start(host: Host, step: Step) -> None:
+def start(host: Host, example: Example) -> None:
     """Starts a command that ends only with Ctrl-C, in its own process group. Typed lines are echoed."""
     host.type(f"""
         rm -f /run/keyboard /run/screen; mkfifo /run/keyboard; touch /run/screen
-        set -m; ({step.command}) <>/run/keyboard >>/run/screen 2>&1 & running=$!; disown; set +m""")
-    for line in step.output.splitlines(keepends=True):
+        set -m; ({example.command}) <>/run/keyboard >>/run/screen 2>&1 & running=$!; disown; set +m""")
+    for line in example.output.splitlines(keepends=True):
         if line.startswith(TYPED_INPUT):
             host.type(f"printf %s {shlex.quote(line)} | tee -a /run/screen /run/keyboard")
             wait_until("the watch exists", lambda: has_watcher(host))
 
 
-def interrupt(host: Host, step: Step) -> None:
+def interrupt(host: Host, example: Example) -> None:
     def screen() -> str:
         return host.file("/run/screen").read_text() + INTERRUPT
 
     # The comparison below has the better message.
     with suppress(AssertionError):
-        wait_until("the output is complete", lambda: screen().count("\n") >= step.output.count("\n"))
-    compare(step, screen())
+        wait_until("the output is complete", lambda: screen().count("\n") >= example.output.count("\n"))
+    compare(example, screen())
     host.type("kill -- -$running")
 
 
-def compare(step: Step, actual: str) -> None:
-    assert matches(step.output, actual), f"$ {step.command}the page shows\n{step.output}\nbut the output is\n{actual}"
+def compare(example: Example, actual: str) -> None:
+    assert matches(example.output, actual), f"$ {example.command}the page shows\n{example.output}\nbut the output is\n{actual}"
