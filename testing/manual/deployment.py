@@ -4,11 +4,7 @@ import shutil
 
 from hosts import wait_until
 from lab import MEMBERS, Lab
-from pages import (
-    BACKUP,
-    PRODUCTION,
-    RECOVERY,
-)
+from pages import BACKUP, PRODUCTION, RECOVERY
 
 
 def copy_archives(lab: Lab, *names: str) -> None:

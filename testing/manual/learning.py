@@ -10,17 +10,7 @@ from pathlib import Path
 import transcript
 from hosts import Host, wait_until
 from lab import Lab
-from pages import (
-    AUTH,
-    CONFIGURATION,
-    COORDINATION,
-    CURL,
-    FIRST_STEPS,
-    GUIDE,
-    INSPECTING,
-    README,
-    REPOSITORY,
-)
+from pages import AUTH, CONFIGURATION, COORDINATION, CURL, FIRST_STEPS, GUIDE, INSPECTING, README, REPOSITORY
 
 PROGRAMS = Path(os.environ["PROGRAMS"])
 FAKE_CARGO = """

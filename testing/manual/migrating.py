@@ -8,16 +8,7 @@ import control_plane
 from deployment import configure, rebuild, revision
 from hosts import ADDRESSES, wait_until
 from lab import MEMBERS, Lab
-from pages import (
-    BOOTSTRAP,
-    CHECK,
-    CHECKLIST,
-    MIXED,
-    PRODUCTION,
-    SHADOW,
-    STATIC_PODS,
-    VERSIONS,
-)
+from pages import BOOTSTRAP, CHECK, CHECKLIST, MIXED, PRODUCTION, SHADOW, STATIC_PODS, VERSIONS
 from transcript import assert_resembles
 
 

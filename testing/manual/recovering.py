@@ -5,11 +5,7 @@ import shutil
 from deployment import configure, deploy, rebuild, revision, wait_for_backup
 from hosts import wait_until
 from lab import MEMBERS, Lab
-from pages import (
-    ENCRYPTION,
-    RECOVERY,
-    VARIANTS,
-)
+from pages import ENCRYPTION, RECOVERY, VARIANTS
 
 
 def recovery(lab: Lab) -> None:

@@ -7,12 +7,7 @@ import subprocess
 from deployment import copy_archives, deploy
 from hosts import TIMEOUT_SECONDS
 from lab import MEMBERS, Lab
-from pages import (
-    AUTH,
-    BACKUP,
-    GATEWAY,
-    TLS,
-)
+from pages import AUTH, BACKUP, GATEWAY, LOST_CREDENTIALS, TLS
 
 ACQUIRE_LEADER = """
 import sys, yaml
