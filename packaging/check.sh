@@ -59,7 +59,7 @@ check_links() {
   local document link broken=0
   while IFS=: read -r document link; do
     link=${link#](} link=${link%[)#]}
-    case $link in *crates/* | *testing/* | *proto/*) continue ;; esac
+    case $link in *crates/* | *fuzz/* | *testing/* | *proto/*) continue ;; esac
     [ -e "$(dirname "$document")/$link" ] || { echo "${document#"$1"/}: the link $link leads nowhere"; broken=1; }
   done < <(grep -roE --include='*.md' '\]\([^]):# ]+[)#]' "$1")
   return $broken
@@ -164,4 +164,4 @@ tags=$(tar xOf "$packages/$name-image.tar" manifest.json | json 'it[0]["RepoTags
 grep -qxF "retcd:$tag" <<<"$tags" || fail "image: the tag retcd:$tag is missing"
 PROGRAMS=$work/pulled/usr/local/bin packaging/check-operator.sh
 
-packaging/check-replacement.sh "$packages" "${CARGO_TARGET_DIR:-target}/tools/bin/nfpm"
+packaging/check-replacement.sh "$packages" "$(release_tools)/bin/nfpm"

@@ -30,13 +30,9 @@ packages=$target/packages
 rm -rf "$packages" "$target/package"
 mkdir -p "$packages"
 
-# zig is the C compiler for both processors and brings musl; nfpm writes the packages; certifi has the CA bundle for the image.
-python_tools=(cargo-zigbuild==0.24.1 ziglang==0.17.1 certifi==2026.10.19.post1)
-nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.0
-# shellcheck source=packaging/cache.sh
-. packaging/cache.sh
-install_tools() { python_environment "${python_tools[@]}" "$1" && GOBIN=$1/bin go install "$nfpm"; }
-tools=$(cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" install_tools)
+# shellcheck source=packaging/tools.sh
+. packaging/tools.sh
+tools=$(release_tools)
 export PATH=$tools/bin:$PATH
 CERTIFICATES=$("$tools/bin/python" -m certifi)
 export CERTIFICATES

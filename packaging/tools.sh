@@ -27,6 +27,18 @@ conda_environment() {
 provide_crane() { provide crane=0.21.6 crane; }
 provide_helm() { provide "kubernetes-helm=${HELM_VERSION:-4.2.0}" helm; }
 
+# Prints the directory of the tools that build a release. zig is the C compiler for both processors
+# and brings musl, nfpm writes the packages, and certifi has the CA bundle for the image.
+release_tools() {
+  local python_tools=(cargo-zigbuild==0.24.1 ziglang==0.17.1 certifi==2026.10.19.post1)
+  local nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.46.0
+  cached "release-tools-$(digest <<<"$(python3 --version) ${python_tools[*]} $nfpm")" \
+    install_release_tools "$nfpm" "${python_tools[@]}"
+}
+
+# install_release_tools GO-PACKAGE REQUIREMENT... DIRECTORY
+install_release_tools() { python_environment "${@:2}" && GOBIN=${!#}/bin go install "$1"; }
+
 # patroni_environment RELEASE: prints the directory of a Python environment with that Patroni.
 patroni_environment() {
   local key requirements=interop/patroni/requirements.txt
