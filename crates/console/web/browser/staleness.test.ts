@@ -37,7 +37,7 @@ test.for([
 test('one stall after a quick read does not slow down the Space page', async ({ open }) => {
   await cluster.put('once/a', 'x');
   const page = await open(cluster, 'space?prefix=other/', { hasClock: true });
-  await visible(page, 'There are no keys.');
+  await visible(page, 'There are no keys with this prefix.');
   // On a stopped clock, the first read takes no time.
   await page.clock.pauseAt(Date.now() + 60_000);
   await visit(page, 'space?prefix=once/');
