@@ -102,7 +102,10 @@ impl<R: Copy + Ord> Replica<R> {
         if !awaits_commit || committed != uncommitted.0 {
             uncommitted = (committed, now);
         }
-        let have_stalled = now >= uncommitted.1 + COMMIT_TIMEOUTS_MAX * timeout;
+        let limit = COMMIT_TIMEOUTS_MAX * timeout;
+        // A sole voter takes no turns while a write hangs. If that write has only a commit index,
+        // proposals wait in the queue, and the log has no uncommitted entry.
+        let have_stalled = now >= uncommitted.1 + limit || self.is_sole_voter() && stalled >= limit;
         self.disk_problems.have_commits_stalled.store(have_stalled, Ordering::Relaxed);
 
         let hands_over = is_leader && !is_on(Mutant::LeadWithoutDisk);

@@ -18,8 +18,7 @@ const SLOW_READ: Duration = Duration::from_secs(2);
 /// A write of the log that takes longer than this is reported.
 const SLOW_WRITE: Duration = Duration::from_secs(3);
 
-const COMMITS_STALL: &str =
-    "entries in this member's log are not committed; check the voters' disks and connections";
+const COMMITS_STALL: &str = "writes are not committed; check the voters' disks and connections";
 
 /// Why clients should not be sent to this member, although it serves linearizable reads. A leader
 /// with a full disk stays ready, since it has found no better member and deletes still work.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::lease_client::LeaseClient;
-use retcd_api::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest, RangeRequest};
+use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use retcd_api::etcdserverpb::{AlarmRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use retcd_client::Client;
 use retcd_testkit::wait::{Deadline, in_time, within};
 use retcd_testkit::{
@@ -71,6 +72,35 @@ fn a_single_member_reads_on_the_connection_of_a_put_that_hangs() {
             let old =
                 RangeRequest { key: "key".into(), revision, serializable: true, ..<_>::default() };
             assert_eq!(in_time(kv.range(old)).await.unwrap().get_ref().kvs[0].value, put(0).value);
+        };
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+    });
+}
+
+#[test]
+fn a_single_member_is_unhealthy_if_the_write_of_its_commit_index_hangs() {
+    if !is_ours() {
+        return skip("etcd does not report stalled commits");
+    }
+    hanging_disk(|disk| {
+        let test = async {
+            let mut cluster = Cluster::start(Plan::new(1)).await;
+            let mut kv = KvClient::new(cluster.channel(0));
+            kv.put(put(0)).await.unwrap();
+            let hang = disk.hang();
+            // An idle member writes its commit index 100 ms after the put. While that write hangs,
+            // the next put does not reach the Raft log.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            in_time(kv.put(put(1))).await.unwrap_err();
+
+            // `etcdctl endpoint health` lists the alarms.
+            let is_healthy = async |cluster: &Cluster| {
+                let mut maintenance = MaintenanceClient::new(cluster.channel(0));
+                maintenance.alarm(AlarmRequest::default()).await.is_ok()
+            };
+            cluster.until("the member is unhealthy", async |it| !is_healthy(it).await).await;
+            drop(hang);
+            cluster.until("the member is healthy", async |it| is_healthy(it).await).await;
         };
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
     });
