@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_conversion::{BboltFile, RecordReceiver, Replay};
@@ -14,6 +14,7 @@ use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::backend::Options;
 use retcd_storage::backend::stream::is_stream;
 use retcd_storage::encryption::{self, ScratchFile};
+use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
@@ -27,6 +28,8 @@ pub(crate) const COMPLETE: &str = "complete";
 pub(crate) const PROBE: &str = "probe";
 /// A part before it is compressed. A few of them are in memory.
 const PART_BYTES: usize = 8 << 20;
+/// How long a copy waits for the log. If the log cannot be written, the copy is needed all the more.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A database on its way to the backup.
 pub struct Snapshot {
@@ -61,14 +64,15 @@ pub(crate) async fn probe(
     Ok(())
 }
 
-/// Writes a copy, unless `is_given_up` becomes true. What is left of one that fails is removed.
+/// Writes a copy, and removes its parts if it fails. `logged_index` is the last entry in the
+/// backup's log. Dropping its sender cancels the copy.
 pub(crate) async fn write(
     store: &Store,
     keys: Option<&Keys>,
     history: History,
     snapshot: Snapshot,
     manifest: &Manifest,
-    is_given_up: &AtomicBool,
+    logged_index: &watch::Receiver<u64>,
 ) -> Result<CopyName, Error> {
     let Snapshot { index, term, revision, time_ms, .. } = snapshot;
     let name = CopyName { index, term, revision, time_ms };
@@ -77,7 +81,7 @@ pub(crate) async fn write(
         // The same state at the same time. What is removed below must not be this one.
         return Ok(name);
     }
-    let written = write_parts(store, keys, history, &dir, snapshot, manifest, is_given_up).await;
+    let written = write_parts(store, keys, history, &dir, snapshot, manifest, logged_index).await;
     if written.is_err()
         && let Err(error) = remove(store, &dir).await
     {
@@ -102,11 +106,11 @@ async fn write_parts(
     dir: &str,
     mut snapshot: Snapshot,
     manifest: &Manifest,
-    is_given_up: &AtomicBool,
+    logged_index: &watch::Receiver<u64>,
 ) -> Result<(), Error> {
     let (cluster_id, index) = (history.cluster_id, snapshot.index);
     let put = async |part: u32, object: &str, content: &[u8]| {
-        if is_given_up.load(Ordering::Relaxed) {
+        if logged_index.has_changed().is_err() {
             return Err(Error::GivenUp);
         }
         let mut sealed = Vec::new();
@@ -128,6 +132,10 @@ async fn write_parts(
         put(parts, &part_name(parts), &content).await?;
         parts += 1;
     }
+    // The next writer continues after the newest copy, so a copy ahead of the log would leave a
+    // gap if this member crashed.
+    let _ =
+        tokio::time::timeout(LOG_TIMEOUT, logged_index.clone().wait_for(|it| *it >= index)).await;
     // Another file system may have been mounted over the first parts.
     if store.list(dir).await?.len() < parts as usize {
         let reason = "parts of it have vanished while it was written";

@@ -552,7 +552,8 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
         let (store, history) = (cluster.store(), History { cluster_id: CLUSTER_ID, earlier: 1 });
         let member = FakeMember { id: 1, shared: cluster.shared.clone() };
         let snapshot = member.snapshot().await.unwrap();
-        copy::write(&store, None, history, snapshot, &Manifest::default(), &false.into())
+        let (_sender, logged_index) = tokio::sync::watch::channel(snapshot.index);
+        copy::write(&store, None, history, snapshot, &Manifest::default(), &logged_index)
             .await
             .unwrap();
         let unencrypted = cluster.unencrypted().await;

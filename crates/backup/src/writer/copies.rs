@@ -1,9 +1,9 @@
 //! Schedules the copies of the database.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -19,13 +19,18 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// A copy that is being written.
 pub(super) struct Copying {
     history: History,
-    is_given_up: Arc<AtomicBool>,
-    pub(super) task: JoinHandle<Result<CopyName, Error>>,
+    /// See [`copy::write`].
+    logged_index: watch::Sender<u64>,
+    task: JoinHandle<Result<CopyName, Error>>,
 }
 
 impl<M: Member> Writer<M> {
     /// Collects the result of the last copy of the database, and starts the next one in the background when it is due.
     pub(super) async fn copy_if_due(&mut self) {
+        let stored = self.stored.unwrap_or_default();
+        if let Some(copying) = &self.copying {
+            copying.logged_index.send_replace(stored.index);
+        }
         if let Some(copying) = self.copying.take_if(|copying| copying.task.is_finished()) {
             let result = copying.task.await;
             if self.history == Some(copying.history) {
@@ -45,8 +50,7 @@ impl<M: Member> Writer<M> {
         self.needs_copy = false;
         let (store, member, tail) = (store.clone(), self.member.clone(), self.tail.clone());
         let keys = self.settings.keys.clone();
-        let is_given_up = Arc::new(AtomicBool::new(false));
-        let given_up = is_given_up.clone();
+        let (logged_index, logged) = watch::channel(stored.index);
         let head = self.heads.first_attempt();
         let task = tokio::spawn(async move {
             copy::probe(&store, keys.as_deref(), history).await?;
@@ -56,17 +60,15 @@ impl<M: Member> Writer<M> {
             if let Some(revision) = tail.revision_at(snapshot.index) {
                 snapshot.revision = revision;
             }
-            copy::write(&store, keys.as_deref(), history, snapshot, &member.manifest(), &given_up)
+            copy::write(&store, keys.as_deref(), history, snapshot, &member.manifest(), &logged)
                 .await
         });
-        self.copying = Some(Copying { history, is_given_up, task });
+        self.copying = Some(Copying { history, logged_index, task });
     }
 
-    /// Its parts are removed by the task itself.
-    pub(super) fn give_up_copying(&mut self) -> Option<Copying> {
-        let copying = self.copying.take()?;
-        copying.is_given_up.store(true, Ordering::Relaxed);
-        Some(copying)
+    /// Cancels the running copy. Returns its task, which removes the parts.
+    pub(super) fn give_up_copying(&mut self) -> Option<JoinHandle<Result<CopyName, Error>>> {
+        self.copying.take().map(|copying| copying.task)
     }
 
     async fn note_copy(&mut self, copy: CopyName) {

@@ -221,7 +221,7 @@ impl<M: Member> Writer<M> {
                 self.write_last_head().await;
             }
             if let Some(copying) = copying {
-                let _ = copying.task.await;
+                let _ = copying.await;
             }
         })
         .await;

@@ -15,7 +15,11 @@ fn each_moment_comes_back_as_it_was() {
         let writer = writer_of(&member, &store, Some(key));
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let running = tokio::spawn(writer.run(async { drop(stopped.await) }));
-        for round in 0..30 {
+        let history = History { cluster_id: CLUSTER_ID, earlier: 0 };
+        for round in 0..1000 {
+            if round >= 30 && Catalog::read(&store, history).await.unwrap().copies.len() > 2 {
+                break;
+            }
             for _ in 0..20 {
                 let key = format!("key/{}", numbers.below(20));
                 match numbers.below(10) {
@@ -238,5 +242,25 @@ fn a_cluster_that_is_created_again_begins_another_history() {
         let past = restore(keys_of_file().allow_unencrypted()).await.unwrap();
         assert_eq!(past.point.revision, last_revision);
         assert_eq!(Catalog::histories(&store).await.unwrap().len(), 4);
+    });
+}
+
+#[test]
+fn a_crash_right_after_a_copy_leaves_no_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let member = Member::new(dir.path());
+    let store = Store::open(dir.path().join("backup").to_str().unwrap(), true).unwrap();
+    let history = History { cluster_id: CLUSTER_ID, earlier: 0 };
+    runtime().block_on(async {
+        member.put("key", String::new());
+        let running = tokio::spawn(writer_of(&member, &store, None).run(std::future::pending()));
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while Catalog::read(&store, history).await.unwrap().copies.is_empty() {
+            assert!(Instant::now() < deadline, "no copy was completed");
+            member.put("key", String::new());
+        }
+        running.abort();
+        let backup = Location::read(&store, None).await.unwrap().histories.remove(0);
+        assert_eq!(backup.extent.spans.len(), 1, "{:?}", backup.extent.spans);
     });
 }
