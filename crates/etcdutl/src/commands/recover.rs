@@ -51,6 +51,13 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let mut report = String::new();
     for (name, remains) in names.iter().zip(&remains) {
         report += &describe(name, remains);
+        if remains.log.is_err() {
+            log::warn(
+                "found no WAL, so the member's last writes may be missing; if it ran with \
+                 --wal-dir, pass <data directory>:<WAL directory>",
+                &[("data-dir", name)],
+            );
+        }
     }
     write_out(report.as_bytes())?;
     let Some(way) = furthest(&remains) else {

@@ -219,7 +219,12 @@ struct Revoked {
 
 impl Revoked {
     fn new(path: &std::path::Path) -> Self {
-        Self { path: path.to_owned(), current: Mutex::default() }
+        let revoked = Self { path: path.to_owned(), current: Mutex::default() };
+        // etcd starts too, and the file may appear later.
+        if let Err(error) = revoked.check(&[]) {
+            tracing::warn!(%error, "the CRL file is not usable; all certificates are refused");
+        }
+        revoked
     }
 
     /// A list that cannot be read refuses every certificate, as it might have named it.

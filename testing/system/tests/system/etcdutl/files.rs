@@ -335,6 +335,21 @@ fn recover_refuses_what_does_not_prove_a_state() {
 }
 
 #[test]
+fn recover_asks_for_a_separate_wal_directory() {
+    let (root, file) = snapshot();
+    let wal = root.path().join("wal").display().to_string();
+    let (old, _) = restore_snapshot(&root, &file, &["--wal-dir", &wal]);
+    let recover = |from: &str, to: &str| {
+        let outcome =
+            etcdutl(&["recover", from, "--data-dir", root.path().join(to).to_str().unwrap()]);
+        assert_eq!(outcome.code, 0, "{}", outcome.stderr);
+        outcome.stderr
+    };
+    assert!(recover(old.to_str().unwrap(), "without").contains("--wal-dir"));
+    assert!(!recover(&format!("{}:{wal}", old.display()), "with").contains("--wal-dir"));
+}
+
+#[test]
 fn recover_fills_an_empty_directory_or_leaves_none() {
     let (root, file) = snapshot();
     let (old, _) = restore_snapshot(&root, &file, &[]);

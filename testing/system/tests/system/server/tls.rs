@@ -8,7 +8,10 @@ use std::process::Command;
 use retcd_testkit::http::curl_command;
 use retcd_testkit::{
     Authority, Member, Outcome, Port, Process, TIMEOUT, Tool, binary, real_etcd, server_binary,
+    skip,
 };
+
+use crate::fixture::is_ours;
 
 /// The common names of the server's certificate and of a client's.
 const SERVER: &str = "server";
@@ -147,6 +150,17 @@ fn revoked_certificates_are_refused_without_a_restart() {
         assert!(line.contains(&format!("transport: certificate serial {serial:02x} revoked")));
         assert!(line.contains(r#""dns-names":["client.example.com"]"#), "{line}");
     }
+}
+
+#[test]
+fn an_unusable_revocation_list_is_reported_at_the_start() {
+    if !is_ours() {
+        return skip("etcd reads the list only for a connection");
+    }
+    let mut server = TlsMember::start(&["--client-crl-file=/dev/null"]);
+    let log = server.member.process().lines_after(0).concat();
+    assert!(log.contains("the CRL file is not usable"), "{log}");
+    assert_ne!(put(&server.etcdctl(&binary("etcdctl"), CLIENT)).code, 0);
 }
 
 #[test]
