@@ -38,7 +38,7 @@ pub(crate) fn of(error: &Error) -> Option<String> {
             format!("{address} refuses the handshake ({reason}): it may want --cert and --key")
         }
         ConnectFailureKind::ClosedAfterHandshake => format!(
-            "{address} closes the connection after the TLS handshake: the client certificate may be revoked"
+            "{address} closes the connection after the TLS handshake: its CRL file is unusable, or the client certificate may be revoked"
         ),
         _ => format!("cannot connect to {address} ({reason})"),
     };

@@ -33,6 +33,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if invocation.args.is_empty() {
         return Err(Failure::bad_args("recover needs the remaining data directories"));
     }
+    refuse_misplaced_wal(invocation)?;
     let to = layout(invocation)?;
     let keys = keys::read(invocation)?;
     let layouts: Vec<_> = invocation.args.iter().map(|it| old_layout(&path_of(it))).collect();
@@ -63,7 +64,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let Some(way) = furthest(&remains) else {
         return Err(Failure::error(
             &"these directories have no intact database, and no log has all writes: each was truncated or damaged, or begins after a \
-              restore. Add another member's directory, or restore a backup",
+              restore. Add a separate WAL directory or another member's directory, or restore a backup",
         ));
     };
     let work = WorkDir::make(to.data_dir())?;
@@ -103,6 +104,24 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         ],
     );
     Ok(())
+}
+
+/// Refuses an old WAL directory that is given as a data directory, or as the new `--wal-dir`.
+fn refuse_misplaced_wal(invocation: &Invocation) -> Result<(), Failure> {
+    let has_segments = |dir: &PathBuf| {
+        let mut entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        entries.any(|entry| entry.path().extension().is_some_and(|it| it == "wal"))
+    };
+    let operands = invocation.args.iter().map(|it| path_of(it));
+    let dirs = operands.filter(|dir| !Layout::new(dir, None).backend_path().exists());
+    match dirs.chain([invocation.flags.text(WAL_DIR.name).into()]).find(has_segments) {
+        Some(dir) => Err(Failure::error(&format!(
+            "{0} holds a WAL. To recover from it, pass <data directory>:{0} as one argument; \
+             --wal-dir names the new member's WAL directory",
+            dir.display()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The old cluster's ID. Warns if its members have no address of the new cluster.

@@ -347,6 +347,13 @@ fn recover_asks_for_a_separate_wal_directory() {
     };
     assert!(recover(old.to_str().unwrap(), "without").contains("--wal-dir"));
     assert!(!recover(&format!("{}:{wal}", old.display()), "with").contains("--wal-dir"));
+
+    let new = root.path().join("new").display().to_string();
+    for misplaced in [&wal, &format!("--wal-dir={wal}")] {
+        let outcome = etcdutl(&["recover", old.to_str().unwrap(), misplaced, "--data-dir", &new]);
+        let has_hint = outcome.stderr.contains(&format!("<data directory>:{wal}"));
+        assert!(outcome.code == 1 && has_hint, "{}", outcome.stderr);
+    }
 }
 
 #[test]
