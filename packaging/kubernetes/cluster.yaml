@@ -63,7 +63,7 @@ spec:
                 matchLabels: {app: etcd}
       containers:
         - name: etcd
-          image: retcd:0.2.3
+          image: retcd:0.2.4
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

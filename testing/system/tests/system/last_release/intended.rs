@@ -26,9 +26,4 @@ pub(super) struct Intended {
     pub(super) reason: &'static str,
 }
 
-pub(super) const INTENDED: &[Intended] = &[Intended {
-    area: Area::Files,
-    subject: "etcdutl check",
-    lines: "While the version is held",
-    reason: "the rollback advice uses `export --in-place`, which keeps etcd's settings valid",
-}];
+pub(super) const INTENDED: &[Intended] = &[];
