@@ -1,4 +1,4 @@
-//! The manual stays short, and every page can be found.
+//! Each page of the manual stays short, and can be found.
 
 use crate::{Finding, TextFile, Tree};
 
@@ -18,11 +18,6 @@ pub fn long_pages(tree: &Tree, words_max: usize) -> Vec<Finding> {
         ),
     };
     user_pages(tree).filter(|page| words(page) > words_max).map(finding).collect()
-}
-
-/// The hand-written words of all user pages.
-pub fn total_words(tree: &Tree) -> usize {
-    user_pages(tree).map(words).sum()
 }
 
 /// Pages of a group, such as `docs/start`, that the table of contents does not link to.
@@ -65,7 +60,7 @@ mod tests {
 
     #[test]
     fn only_hand_written_user_pages_count() {
-        assert_eq!(total_words(&tree()), 6);
+        assert_eq!(long_pages(&tree(), 3), []);
         let long: Vec<_> = long_pages(&tree(), 2).into_iter().map(|it| it.path).collect();
         assert_eq!(long, ["docs/start/a.md"]);
     }

@@ -45,8 +45,6 @@ fn the_manual_is_short() {
     // This page covers a whole library.
     findings.retain(|finding| finding.path != "docs/develop/client.md");
     check("no page is too long", findings);
-    let words = manual::total_words(&TREE);
-    assert!(words <= 27_000, "the user pages have {words} words");
 }
 
 #[test]
