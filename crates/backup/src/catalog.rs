@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::names::{CopyName, History, LogName, Position};
+use crate::names::{CopyName, HistoryName, LogName, Position};
 use crate::{Error, Store};
 
 /// A copy of the database.
@@ -39,7 +39,7 @@ pub(crate) struct LogObject {
 
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    pub history: History,
+    pub history: HistoryName,
     /// When the last object was written, by the store's clock. It only tells a member that another
     /// one is writing.
     pub(crate) changed_ms: Option<i64>,
@@ -56,9 +56,9 @@ impl Catalog {
     ///
     /// # Errors
     /// The store does not answer.
-    pub async fn histories(store: &Store) -> Result<Vec<History>, Error> {
+    pub async fn histories(store: &Store) -> Result<Vec<HistoryName>, Error> {
         let names = store.top().await?;
-        let mut histories: Vec<History> =
+        let mut histories: Vec<HistoryName> =
             names.iter().filter_map(|name| name.parse().ok()).collect();
         histories.sort();
         histories.dedup();
@@ -67,7 +67,7 @@ impl Catalog {
 
     /// # Errors
     /// The store does not answer.
-    pub async fn read(store: &Store, history: History) -> Result<Self, Error> {
+    pub async fn read(store: &Store, history: HistoryName) -> Result<Self, Error> {
         let mut copies: BTreeMap<String, (Copy, bool, i64)> = BTreeMap::new();
         let mut times = Vec::new();
         for object in store.list(&format!("{history}/copies")).await? {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 
 use crate::catalog::Copy;
-use crate::names::{CopyName, History};
+use crate::names::{CopyName, HistoryName};
 use crate::section::{self, Head, SectionType};
 use crate::{Error, Keys, Manifest, Store};
 
@@ -47,7 +47,7 @@ pub struct Snapshot {
 pub(crate) async fn probe(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
 ) -> Result<(), Error> {
     let mut sealed = Vec::new();
     let head = Head { kind: SectionType::Copy, cluster_id: history.cluster_id, index: 0, part: 0 };
@@ -69,7 +69,7 @@ pub(crate) async fn probe(
 pub(crate) async fn write(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     snapshot: Snapshot,
     manifest: &Manifest,
     logged_index: &watch::Receiver<u64>,
@@ -102,7 +102,7 @@ pub(crate) async fn remove(store: &Store, dir: &str) -> Result<(), Error> {
 async fn write_parts(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     dir: &str,
     mut snapshot: Snapshot,
     manifest: &Manifest,
@@ -146,7 +146,7 @@ async fn write_parts(
 
 pub(crate) async fn is_complete(
     store: &Store,
-    history: History,
+    history: HistoryName,
     copy: &CopyName,
 ) -> Result<bool, Error> {
     Ok(store.get(&format!("{history}/copies/{copy}/{COMPLETE}")).await?.is_some())
@@ -160,7 +160,7 @@ pub(crate) fn part_name(part: u32) -> String {
 pub(crate) async fn load(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     copy: &Copy,
     path: &Path,
     disk_keys: &encryption::Keys,
@@ -184,7 +184,7 @@ pub(crate) async fn load(
 pub(crate) async fn read_parts(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     copy: &Copy,
     take: &mut (dyn FnMut(Vec<u8>) -> Result<(), Error> + Send),
 ) -> Result<(), Error> {
@@ -199,7 +199,7 @@ pub(crate) async fn read_parts(
 pub(crate) async fn check(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     copy: &Copy,
     record: Option<&HistoryRecord>,
 ) -> Result<Option<Manifest>, Error> {
@@ -221,7 +221,7 @@ pub(crate) async fn check(
 async fn read_part(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     copy: &Copy,
     object: &str,
 ) -> Result<(u32, Vec<u8>), Error> {

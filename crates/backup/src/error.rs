@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use retcd_go_format::time::format_rfc3339;
 use retcd_state_machine::backend::Failure;
 
-use crate::names::History;
+use crate::names::HistoryName;
 use crate::plan::Point;
 
 /// Why a backup cannot be written or read.
@@ -55,7 +55,7 @@ pub enum Error {
     Nothing { location: String },
 
     #[error("there is no backup of cluster {history} at this location, only of {others}")]
-    NoSuchHistory { history: History, others: String },
+    NoSuchHistory { history: HistoryName, others: String },
 
     #[error(
         "there are backups of several clusters or histories that do not continue each other; \
@@ -70,16 +70,16 @@ pub enum Error {
         "{history} has the logs of two clusters from entry {index} on, as after a disk was cloned; \
          those entries are not used"
     )]
-    Forked { history: History, index: u64 },
+    Forked { history: HistoryName, index: u64 },
 
     #[error("the backup of cluster {history} has no usable copy of the database")]
-    NoCopy { history: History },
+    NoCopy { history: HistoryName },
 
     #[error(
         "cluster {history} can be restored, but has no hash to compare with: an older release has \
          written the backup, or its head is new or lost"
     )]
-    NoHash { history: History },
+    NoHash { history: HistoryName },
 
     #[error("the backup does not reach that far back: it begins at revision {revision}{}", time_ms.map(|it| format!(" of {}", format_time(it))).unwrap_or_default())]
     TooEarly { revision: i64, time_ms: Option<i64> },
@@ -89,7 +89,7 @@ pub enum Error {
         point.revision,
         format_time(point.time_ms)
     )]
-    Short { history: History, point: Point, shortfall: Shortfall },
+    Short { history: HistoryName, point: Point, shortfall: Shortfall },
 
     #[error("the usable part of the backup has no deletion of {key}: {shortfall}")]
     DeletionUnknown { key: String, shortfall: Shortfall },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use object_store::memory::InMemory;
 
 use crate::Store;
-use crate::names::{CopyName, History, LogName};
+use crate::names::{CopyName, HistoryName, LogName};
 use crate::store::{cause, profile};
 
 /// A store in memory. Objects with invalid names are left out.
@@ -19,7 +19,7 @@ pub async fn store(objects: impl IntoIterator<Item = (String, Vec<u8>)>) -> Stor
 
 /// Reads the text as an object name, an AWS profile file and an error of an object store.
 pub fn text(text: &str) {
-    round_trip::<History>(text);
+    round_trip::<HistoryName>(text);
     round_trip::<LogName>(text);
     round_trip::<CopyName>(text);
     profile::section(text, |heading| heading == "default");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use retcd_state_machine::history::{Conflict, HistoryRecord};
 use serde::{Deserialize, Serialize};
 
-use crate::names::{History, Position};
+use crate::names::{HistoryName, Position};
 use crate::section::{self, SectionType};
 use crate::{Error, Keys, Store};
 
@@ -57,7 +57,7 @@ pub(crate) enum Slot {
 impl Slot {
     pub(crate) const BOTH: [Slot; 2] = [Slot::Latest, Slot::Rival];
 
-    pub(crate) fn name(self, history: History) -> String {
+    pub(crate) fn name(self, history: HistoryName) -> String {
         match self {
             Slot::Latest => format!("{history}/head/latest"),
             Slot::Rival => format!("{history}/head/rival"),
@@ -69,7 +69,7 @@ impl Head {
     pub(crate) async fn read(
         store: &Store,
         keys: Option<&Keys>,
-        history: History,
+        history: HistoryName,
         slot: Slot,
     ) -> Result<Option<Head>, Error> {
         let name = slot.name(history);
@@ -83,7 +83,7 @@ impl Head {
     pub(crate) async fn read_if_usable(
         store: &Store,
         keys: Option<&Keys>,
-        history: History,
+        history: HistoryName,
         slot: Slot,
     ) -> Result<Option<Head>, Error> {
         match Head::read(store, keys, history, slot).await {
@@ -96,7 +96,7 @@ impl Head {
         &self,
         store: &Store,
         keys: Option<&Keys>,
-        history: History,
+        history: HistoryName,
         slot: Slot,
     ) -> Result<(), Error> {
         let json = serde_json::to_vec(self).expect("numbers have a JSON form");
@@ -126,7 +126,7 @@ impl Head {
 pub async fn is_running(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
 ) -> Result<bool, Error> {
     let time_ms = async || {
         let head = Head::read_if_usable(store, keys, history, Slot::Latest).await;
@@ -142,6 +142,6 @@ pub async fn is_running(
     Ok(false)
 }
 
-fn section_of(history: History) -> section::Head {
+fn section_of(history: HistoryName) -> section::Head {
     section::Head { kind: SectionType::Head, cluster_id: history.cluster_id, index: 0, part: 0 }
 }

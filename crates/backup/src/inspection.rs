@@ -1,6 +1,6 @@
 //! [`Inspection`]: compares what a writer believes to have stored with what can be restored.
 
-use crate::names::{History, Position};
+use crate::names::{HistoryName, Position};
 use crate::plan::Plan;
 use crate::writer::Member;
 use crate::{Catalog, Error, Keys, Store, lineage};
@@ -9,7 +9,7 @@ pub(crate) struct Inspection {
     /// How far the writer believed a restore to come.
     pub(crate) believed: Position,
     /// The earlier histories with the same cluster ID.
-    pub(crate) earlier: Vec<History>,
+    pub(crate) earlier: Vec<HistoryName>,
     /// The objects of the writer's history, except copies that were found unusable.
     pub(crate) catalog: Catalog,
     pub(crate) finding: Finding,
@@ -28,7 +28,7 @@ pub(crate) async fn inspect(
     store: &Store,
     keys: Option<&Keys>,
     member: &impl Member,
-    history: History,
+    history: HistoryName,
     believed: Position,
     believed_copy: Option<Position>,
 ) -> Result<Inspection, Error> {

@@ -10,7 +10,7 @@
 //! members that write at the same time do no harm, since committed entries are the same everywhere.
 //!
 //! A cluster that is created again, rolled back or cloned has the same ID, but other entries at the
-//! same indexes. It gets a directory of its own ([`History`], `lineage.rs`).
+//! same indexes. It gets a directory of its own ([`HistoryName`], `lineage.rs`).
 //!
 //! The [planner](plan) decides what can be restored. A [restore] loads a copy and applies the
 //! entries after it, with the same state machine as a member.
@@ -48,7 +48,7 @@ pub use catalog::{Catalog, Copy};
 pub use error::{Error, Shortfall, format_time};
 pub use head::{Manifest, Proof, is_running};
 pub use keys::Keys;
-pub use names::{History, Position};
+pub use names::{HistoryName, Position};
 pub use place::{BackupLocation, invite};
 pub use store::Store;
 pub use tail::{Batch, Logged, Tail};

@@ -10,14 +10,14 @@ use retcd_api::raftpb::Entry;
 use crate::catalog::Catalog;
 use crate::head::{Head, Slot};
 use crate::log::{LogReader, Sections};
-use crate::names::History;
+use crate::names::HistoryName;
 use crate::plan::Plan;
 use crate::tail::Tail;
 use crate::writer::Member;
 use crate::{Error, Keys, Store, copy, section};
 
 /// The histories of a cluster; the newest one comes last.
-pub(crate) async fn histories(store: &Store, cluster_id: u64) -> Result<Vec<History>, Error> {
+pub(crate) async fn histories(store: &Store, cluster_id: u64) -> Result<Vec<HistoryName>, Error> {
     let mut histories = Catalog::histories(store).await?;
     histories.retain(|history| history.cluster_id == cluster_id);
     Ok(histories)
@@ -28,8 +28,8 @@ pub(crate) async fn newest_possible(
     store: &Store,
     keys: Option<&Keys>,
     member: &impl Member,
-    histories: &[History],
-) -> Result<Option<History>, Error> {
+    histories: &[HistoryName],
+) -> Result<Option<HistoryName>, Error> {
     for history in histories.iter().copied().rev() {
         let is_foreign = match Head::read_if_usable(store, keys, history, Slot::Latest).await? {
             Some(head) => is_foreign(&head, member).await?,
@@ -138,7 +138,7 @@ async fn check_key(store: &Store, keys: Option<&Keys>, newest: &Catalog) -> Resu
         return Ok(());
     }
     for earlier in (0..newest.history.earlier).rev() {
-        let catalog = Catalog::read(store, History { earlier, ..newest.history }).await?;
+        let catalog = Catalog::read(store, HistoryName { earlier, ..newest.history }).await?;
         if is_encrypted(store, keys, &catalog).await? {
             break;
         }

@@ -4,7 +4,7 @@ use prost::Message;
 use retcd_api::raftpb::Entry;
 use retcd_state_machine::history::HistoryRecord;
 
-use crate::names::{History, LogName, Position};
+use crate::names::{HistoryName, LogName, Position};
 use crate::section::{self, SectionType};
 use crate::tail::{Batch, last_of};
 use crate::{Error, Keys, Store};
@@ -53,7 +53,7 @@ pub(crate) enum Sections {
 pub(crate) struct LogReader<'a> {
     pub(crate) store: &'a Store,
     pub(crate) keys: Option<&'a Keys>,
-    pub(crate) history: History,
+    pub(crate) history: HistoryName,
     /// Sections that contradict it are refused.
     pub(crate) record: Option<&'a HistoryRecord>,
 }

@@ -15,28 +15,28 @@ pub struct Position {
 /// The name of a history's directory. Several histories can have the same cluster ID:
 /// `48276a8f75b6a87-2` is the second one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct History {
+pub struct HistoryName {
     pub cluster_id: u64,
     /// How many were before.
     pub earlier: u32,
 }
 
-impl fmt::Display for History {
+impl fmt::Display for HistoryName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            History { cluster_id, earlier: 0 } => write!(f, "{cluster_id:x}"),
-            History { cluster_id, earlier } => write!(f, "{cluster_id:x}-{}", earlier + 1),
+            HistoryName { cluster_id, earlier: 0 } => write!(f, "{cluster_id:x}"),
+            HistoryName { cluster_id, earlier } => write!(f, "{cluster_id:x}-{}", earlier + 1),
         }
     }
 }
 
-impl FromStr for History {
+impl FromStr for HistoryName {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let (cluster_id, number) = text.split_once('-').unwrap_or((text, "1"));
         let earlier = number.parse::<u32>().ok().and_then(|number| number.checked_sub(1));
-        Ok(History { cluster_id: hexadecimal(cluster_id)?, earlier: earlier.ok_or(())? })
+        Ok(HistoryName { cluster_id: hexadecimal(cluster_id)?, earlier: earlier.ok_or(())? })
     }
 }
 
@@ -163,12 +163,12 @@ mod tests {
 
     #[test]
     fn a_history_is_named_by_its_cluster() {
-        let first = History { cluster_id: 0xabc, earlier: 0 };
-        let third = History { earlier: 2, ..first };
+        let first = HistoryName { cluster_id: 0xabc, earlier: 0 };
+        let third = HistoryName { earlier: 2, ..first };
         assert_eq!([first, third].map(|history| history.to_string()), ["abc", "abc-3"]);
         assert_eq!(["abc", "abc-3"].map(str::parse), [Ok(first), Ok(third)]);
         for strange in ["", "x", "abc-", "abc-0", "abc-x", "-2"] {
-            assert_eq!(strange.parse::<History>(), Err(()), "{strange:?}");
+            assert_eq!(strange.parse::<HistoryName>(), Err(()), "{strange:?}");
         }
     }
 

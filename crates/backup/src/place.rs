@@ -7,7 +7,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::names::History;
+use crate::names::HistoryName;
 use crate::{Catalog, Error, Store, store};
 
 /// An object with this name says that a backup may begin here, whatever the cluster remembers.
@@ -182,7 +182,7 @@ pub(crate) async fn content(store: &Store, cluster_id: u64) -> Result<Content, E
         return Ok(Content::Invitation);
     }
     let histories = Catalog::histories(store).await?;
-    let is_own = |history: &History| history.cluster_id == cluster_id;
+    let is_own = |history: &HistoryName| history.cluster_id == cluster_id;
     Ok(match &histories[..] {
         [] => Content::Nothing,
         histories if histories.iter().any(is_own) => Content::Backup,

@@ -17,7 +17,7 @@ use tokio_stream::StreamExt;
 use url::Url;
 
 use crate::Error;
-use crate::names::History;
+use crate::names::HistoryName;
 use bucket::Environment;
 
 pub(crate) use cause::cause;
@@ -127,7 +127,7 @@ impl Store {
         }
         for root in [&self.root, earlier] {
             let names = self.names_below(root).await?;
-            if names.iter().any(|name| name.parse::<History>().is_ok()) {
+            if names.iter().any(|name| name.parse::<HistoryName>().is_ok()) {
                 return Ok(self.found_root.get_or_init(|| root.clone()));
             }
         }
@@ -259,7 +259,7 @@ pub(crate) fn directory(location: &str) -> Result<Option<String>, String> {
     let has_backup = |dir: &str| {
         let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
         names.into_iter().any(|entry| {
-            entry.file_name().to_str().is_some_and(|name| name.parse::<History>().is_ok())
+            entry.file_name().to_str().is_some_and(|name| name.parse::<HistoryName>().is_ok())
         })
     };
     Ok(Some(if dir != earlier && !has_backup(&dir) && has_backup(&earlier) {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::catalog::{Catalog, Copy, LogObject};
 use crate::head::{Head, Slot};
 use crate::log::{LogReader, Sections};
-use crate::names::{History, LogName};
+use crate::names::{HistoryName, LogName};
 use crate::writer::now_ms;
 use crate::{Error, Keys, Store, copy, section};
 
@@ -64,7 +64,7 @@ pub(crate) async fn tidy(
     store: &Store,
     keys: Option<&Keys>,
     catalog: Catalog,
-    earlier: &[History],
+    earlier: &[HistoryName],
     leftovers: &[String],
     policy: Policy,
 ) -> Result<(), Error> {
@@ -122,7 +122,7 @@ pub(crate) async fn tidy(
 }
 
 /// Removes a history to which nothing is added any more.
-async fn remove_history(store: &Store, history: History) -> Result<(), Error> {
+async fn remove_history(store: &Store, history: HistoryName) -> Result<(), Error> {
     let catalog = Catalog::read(store, history).await?;
     tracing::info!(%history, "removing an old history from the backup");
     let copies = catalog.copies.iter().map(|copy| copy.name.to_string());
@@ -138,7 +138,7 @@ async fn remove_history(store: &Store, history: History) -> Result<(), Error> {
     Ok(())
 }
 
-fn log_name(history: History, name: &LogName) -> String {
+fn log_name(history: HistoryName, name: &LogName) -> String {
     format!("{history}/log/{name}")
 }
 
@@ -208,7 +208,7 @@ fn runs<'a, 'b>(log: &'a [&'b LogObject]) -> Vec<&'a [&'b LogObject]> {
 async fn join(
     store: &Store,
     keys: Option<&Keys>,
-    history: History,
+    history: HistoryName,
     run: &[&LogObject],
 ) -> Result<(), Error> {
     // What one key has encrypted stays apart from the rest, which nobody can read any more once its key is gone.

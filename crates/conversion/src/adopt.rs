@@ -20,7 +20,7 @@ use retcd_storage::backend::{Loader, Options};
 use retcd_storage::data_dir::{Layout, is_bbolt};
 
 use crate::check::Found;
-use crate::{BboltFile, Error, History, Version, convert};
+use crate::{BboltFile, Error, SnapshotAndLog, Version, convert};
 
 /// Steps of the migration. Tests simulate a crash after each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub(crate) fn adopt_in_steps(
     let new = with_suffix(&path, ".tmp.convert");
     let mut loader = Loader::create(&new, options)?;
     reached(Step::Started)?;
-    let history = History::read(layout, &options.keys, snapshot, entries)?;
+    let history = SnapshotAndLog::read(layout, &options.keys, snapshot, entries)?;
     let found = convert(&BboltFile::open(&path)?, &history, &mut loader)?;
     check_storage_version(&path, &found)?;
     loader.finish()?;

@@ -8,7 +8,7 @@ use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{Options, SizeEstimate, SizeEstimator};
 
 use crate::buckets::{Destination, load_some};
-use crate::{Error, Found, History, convert, restore};
+use crate::{Error, Found, SnapshotAndLog, convert, restore};
 
 /// The database that a conversion or a restore would write.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl DryRun {
     /// Those of [`convert`].
     pub fn of_conversion(
         database: &dyn Backend,
-        history: &History<'_>,
+        history: &SnapshotAndLog<'_>,
         options: &Options,
     ) -> Result<Self, Error> {
         Self::of(options, |counter| convert(database, history, counter))

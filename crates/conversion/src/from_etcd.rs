@@ -26,12 +26,12 @@ use crate::{BboltFile, Error, Found, Version};
 
 /// A Raft snapshot, the default for none, and the entries after it.
 #[derive(Debug, Clone, Default)]
-pub struct History<'a> {
+pub struct SnapshotAndLog<'a> {
     pub snapshot: raftpb::Snapshot,
     pub entries: &'a [Entry],
 }
 
-impl<'a> History<'a> {
+impl<'a> SnapshotAndLog<'a> {
     /// Reads the `.snap` file of a snapshot that the log confirms.
     ///
     /// # Errors
@@ -55,7 +55,7 @@ impl<'a> History<'a> {
         let walpb::Snapshot { index, term, conf_state } = record.clone();
         let metadata = Some(raftpb::SnapshotMetadata { conf_state, index, term });
         let snapshot = file.unwrap_or(raftpb::Snapshot { metadata, ..Default::default() });
-        Ok(History { snapshot, entries })
+        Ok(SnapshotAndLog { snapshot, entries })
     }
 
     /// What the conversion of a database at index `applied` would lose: at most one [`Error::V2Keys`] and one [`Error::PlainPassword`].
@@ -182,7 +182,7 @@ impl StoredMembers {
 /// Damage; I/O.
 pub fn convert(
     database: &dyn Backend,
-    history: &History<'_>,
+    history: &SnapshotAndLog<'_>,
     loader: &mut impl Destination,
 ) -> Result<Found, Error> {
     let number = |key| -> Result<_, Error> {
@@ -234,7 +234,7 @@ pub fn convert(
 }
 
 /// Whether an entry after `index` changes the member whose id is `key` in hexadecimal digits.
-fn is_changed_later(history: &History<'_>, index: u64, key: &[u8]) -> bool {
+fn is_changed_later(history: &SnapshotAndLog<'_>, index: u64, key: &[u8]) -> bool {
     let later = history.entries.iter().filter(|entry| entry.index > index);
     let changes = later.filter(|entry| entry.r#type() == EntryType::EntryConfChange);
     let mut changes = changes.filter_map(|it| prost::Message::decode(it.data.clone()).ok());
@@ -271,7 +271,7 @@ pub fn check_data_dir(layout: &Layout, keys: &Keys) -> Result<Vec<Member>, Error
     };
     let found = is_bbolt(&layout.backend_path())?.then(read);
     let Some(Ok((database, index, snapshot, entries))) = found else { return Ok(Vec::new()) };
-    let history = History { snapshot, entries: &entries };
+    let history = SnapshotAndLog { snapshot, entries: &entries };
     match history.losses(index).into_iter().next() {
         Some(loss) => Err(loss),
         None => history.old_members(&database),

@@ -48,7 +48,7 @@ pub use check::Found;
 pub use dry_run::{DryRun, RecordTotals};
 pub use error::Error;
 pub use export::{Exported, Target, export};
-pub use from_etcd::{History, check_data_dir, check_snapshot, convert};
+pub use from_etcd::{SnapshotAndLog, check_data_dir, check_snapshot, convert};
 pub use hash::hash_pinned;
 pub use in_place::{export_in_place, finish_export};
 pub use learner_limit::{LEARNER_LIMIT_GUESSES, LearnerLimit};

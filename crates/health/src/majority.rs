@@ -12,7 +12,7 @@ pub struct MemberHash<H> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Comparison {
+pub enum HashComparison {
     /// No two of the given hashes differ. That says nothing about members without one.
     Equal,
     /// These members differ from a majority.
@@ -21,31 +21,31 @@ pub enum Comparison {
     NoMajority { do_voters_differ: bool },
 }
 
-impl Comparison {
+impl HashComparison {
     /// `voter_count` counts all voters with keys, also those without a hash.
     pub fn of<H: PartialEq>(voter_count: usize, hashes: &[MemberHash<H>]) -> Self {
         let voters = || hashes.iter().filter(|it| it.is_voter);
         assert!(voters().count() <= voter_count, "a voter has one hash");
         if hashes.iter().all(|it| it.hash == hashes[0].hash) {
-            return Comparison::Equal;
+            return HashComparison::Equal;
         }
         let votes = |hash: &H| voters().filter(|it| it.hash == *hash).count();
         let Some(agreed) = voters().find(|it| votes(&it.hash) > voter_count / 2) else {
             let do_voters_differ = voters().any(|it| votes(&it.hash) < voters().count());
-            return Comparison::NoMajority { do_voters_differ };
+            return HashComparison::NoMajority { do_voters_differ };
         };
         let outliers = hashes.iter().filter(|it| it.hash != agreed.hash);
-        Comparison::Outliers(outliers.map(|it| it.id).collect())
+        HashComparison::Outliers(outliers.map(|it| it.id).collect())
     }
 
     pub fn names(&self, id: u64) -> bool {
-        matches!(self, Comparison::Outliers(ids) if ids.contains(&id))
+        matches!(self, HashComparison::Outliers(ids) if ids.contains(&id))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Comparison::{Equal, NoMajority, Outliers};
+    use super::HashComparison::{Equal, NoMajority, Outliers};
     use super::*;
 
     #[test]
@@ -70,7 +70,11 @@ mod tests {
                 hash: it.to_ascii_lowercase(),
             });
             let voters = members.chars().filter(|it| !it.is_uppercase()).count();
-            assert_eq!(Comparison::of(voters, &hashes.collect::<Vec<_>>()), expected, "{members}");
+            assert_eq!(
+                HashComparison::of(voters, &hashes.collect::<Vec<_>>()),
+                expected,
+                "{members}"
+            );
         }
     }
 }

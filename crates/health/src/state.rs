@@ -6,7 +6,7 @@ use retcd_api::retcdpb::VoterState;
 
 use crate::condition::{self, Code, ConditionSeverity};
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope};
-use crate::majority::{Comparison, MemberHash};
+use crate::majority::{HashComparison, MemberHash};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
@@ -126,11 +126,14 @@ impl Facts {
     }
 
     /// Members that are declared lost have no vote.
-    pub(crate) fn comparison(&self) -> Comparison {
+    pub(crate) fn comparison(&self) -> HashComparison {
         self.compare(self.with_keys().filter(|it| !self.is_lost(it)))
     }
 
-    pub(crate) fn compare<'a>(&self, members: impl Iterator<Item = &'a MemberFacts>) -> Comparison {
+    pub(crate) fn compare<'a>(
+        &self,
+        members: impl Iterator<Item = &'a MemberFacts>,
+    ) -> HashComparison {
         let hashes = members.filter_map(|it| {
             Some(MemberHash {
                 id: it.id(),
@@ -138,7 +141,7 @@ impl Facts {
                 hash: it.digest.as_ref().ok()?,
             })
         });
-        Comparison::of(self.voters_with_keys().count(), &hashes.collect::<Vec<_>>())
+        HashComparison::of(self.voters_with_keys().count(), &hashes.collect::<Vec<_>>())
     }
 
     /// The voters that work, but whose hash was requested in vain.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope, names};
-use crate::majority::Comparison;
+use crate::majority::HashComparison;
 use crate::state::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -133,7 +133,7 @@ fn outage(facts: &Facts) -> Option<&'static str> {
         "Writes wait: the cluster commits no entries"
     } else if facts.leader().is_some_and(|it| it.has(Code::DiskFull)) {
         "Puts are refused: the leader's disk is full"
-    } else if facts.comparison() == (Comparison::NoMajority { do_voters_differ: true }) {
+    } else if facts.comparison() == (HashComparison::NoMajority { do_voters_differ: true }) {
         "The members have different data, and no majority agrees"
     } else {
         return None;
@@ -144,7 +144,7 @@ fn inconsistency(facts: &Facts) -> Option<&'static str> {
     if !facts.foreign_endpoints.is_empty() {
         return Some("The endpoints belong to different clusters");
     }
-    (facts.comparison() != Comparison::Equal).then_some("The members have different data")
+    (facts.comparison() != HashComparison::Equal).then_some("The members have different data")
 }
 
 fn problems(facts: &Facts) -> Vec<String> {

@@ -82,7 +82,7 @@ fn distribution(curve: &DistributionCurve, point: Option<usize>) -> Option<&Dist
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::History;
+    use crate::LoadHistory;
     use crate::history::tests::{request, totals};
 
     #[test]
@@ -90,7 +90,7 @@ mod tests {
         let mut request = request(5, 1);
         // The members' clocks differ. The slow one serves 2 % of the requests, and the third one is down.
         let member = |start: f64, count: f64, latency: f64| {
-            let (mut history, mut overview) = (History::default(), MemberOverview::default());
+            let (mut history, mut overview) = (LoadHistory::default(), MemberOverview::default());
             history.record(start, totals(0.0, latency));
             history.record(start + 5.0, totals(count, latency));
             history.report(&request, start + 6.0, None, &mut overview);

@@ -13,7 +13,7 @@ use crate::histogram::Buckets;
 use crate::measures::{Counter, Gauge, Latency, Measure, Total, rounded};
 use crate::timeline::Timeline;
 
-/// The time between two calls of [`History::record`].
+/// The time between two calls of [`LoadHistory::record`].
 pub const INTERVAL: Duration = Duration::from_secs(5);
 /// The `latest` value of a rate or a percentile covers this time.
 const LATEST_SECONDS: f64 = 30.0;
@@ -39,13 +39,13 @@ pub struct Sample {
 }
 
 #[derive(Debug, Default)]
-pub struct History {
+pub struct LoadHistory {
     /// Oldest first.
     samples: Vec<Sample>,
     last: Option<(f64, Totals)>,
 }
 
-impl History {
+impl LoadHistory {
     /// Adds a sample. The first one has only gauges, since the counters of a member that has just started come from replaying its
     /// log. The same holds after the counters were reset by a restart.
     pub fn record(&mut self, now: f64, totals: Totals) {
@@ -196,7 +196,7 @@ pub(crate) mod tests {
         request
     }
 
-    fn writes(history: &History, request: &OverviewRequest, now: f64) -> String {
+    fn writes(history: &LoadHistory, request: &OverviewRequest, now: f64) -> String {
         let mut overview = MemberOverview::default();
         history.report(request, now, None, &mut overview);
         let curve = overview.curves.iter().find(|curve| curve.name == "writes").unwrap();
@@ -205,7 +205,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_day_keeps_its_shape_and_its_sum_in_few_samples() {
-        let mut history = History::default();
+        let mut history = LoadHistory::default();
         // Ten writes per second, but none in the second quarter of the day.
         let mut count = 0.0;
         for step in 0..=17_280 {
@@ -227,7 +227,7 @@ pub(crate) mod tests {
 
     #[test]
     fn the_time_before_the_start_and_an_outage_are_gaps() {
-        let mut history = History::default();
+        let mut history = LoadHistory::default();
         history.record(100.0, totals(1000.0, 0.001));
         history.record(105.0, totals(1010.0, 0.001));
         history.interrupt();
@@ -243,7 +243,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_restart_gives_no_negative_rate() {
-        let mut history = History::default();
+        let mut history = LoadHistory::default();
         for (time, count) in [(0.0, 100.0), (5.0, 110.0), (10.0, 3.0), (15.0, 13.0)] {
             history.record(time, totals(count, 0.001));
         }

@@ -1,11 +1,11 @@
 //! The load of members and of their cluster, as `Inspection.Overview` reports it.
 //!
 //! ```text
-//!   Totals ──record──► History ──report──► MemberOverview ──combine──► OverviewResponse
-//!   every 5 seconds    of one member       on a Timeline               with the cluster's curves
+//!   Totals ──record──► LoadHistory ──report──► MemberOverview ──combine──► OverviewResponse
+//!   every 5 seconds    of one member           on a Timeline               with the cluster's curves
 //! ```
 //!
-//! A retcd member keeps its own [`History`]. For an etcd member, etcdctl keeps one from its metrics. Both use the same code, so
+//! A retcd member keeps its own [`LoadHistory`]. For an etcd member, etcdctl keeps one from its metrics. Both use the same code, so
 //! the console and `etcdctl top` show the same figures. An unknown value is NaN everywhere.
 
 mod clients;
@@ -18,7 +18,7 @@ mod timeline;
 pub use self::clients::{busiest, merge_clients};
 pub use self::cluster::{combine, latest};
 pub use self::histogram::Buckets;
-pub use self::history::{History, INTERVAL, Sample, Totals};
+pub use self::history::{INTERVAL, LoadHistory, Sample, Totals};
 pub use self::measures::{Counter, Gauge, Latency};
 pub use self::timeline::Timeline;
 

@@ -49,7 +49,7 @@ pub enum Error {
 
 /// The members of a cluster, as one of them knows them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Membership {
+pub struct PeerMemberList {
     pub cluster_id: u64,
     pub members: Vec<Member>,
 }
@@ -64,13 +64,13 @@ pub struct Client<'a> {
 
 impl Client<'_> {
     /// `GET /members`.
-    pub async fn members(&self) -> Result<Membership, Error> {
+    pub async fn members(&self) -> Result<PeerMemberList, Error> {
         let answer =
             self.call(Method::GET, "/members", Some((KNOWS_KINDS, 1.into())), Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
         let cluster_id = headers::text(answer.headers(), &CLUSTER_ID).and_then(headers::parse_id);
         let cluster_id = cluster_id.ok_or_else(|| self.unreadable(&"no cluster id"))?;
-        Ok(Membership { cluster_id, members: self.parse(&answer)? })
+        Ok(PeerMemberList { cluster_id, members: self.parse(&answer)? })
     }
 
     /// `GET /version`.

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use retcd_api::etcdserverpb::AlarmType;
 use retcd_api::walpb;
 use retcd_config::Config;
-use retcd_conversion::{DryRun, History, LiveFile, check_storage_version, open_stored};
+use retcd_conversion::{DryRun, LiveFile, SnapshotAndLog, check_storage_version, open_stored};
 use retcd_replica::start;
 use retcd_startup::bootstrap;
 use retcd_startup::files::{database_options, state_machine_config};
@@ -77,7 +77,10 @@ pub(crate) fn check_data_dir(
     let Files { database, log } = Files::read_until_stable(&layout, keys);
     let (database, log) = (report.require(Topic::Data, database), report.require(Topic::Data, log));
     let history = log.as_ref().and_then(|log| {
-        report.require(Topic::Data, History::load(&log.snapshots, &log.from, &log.replayed.entries))
+        report.require(
+            Topic::Data,
+            SnapshotAndLog::load(&log.snapshots, &log.from, &log.replayed.entries),
+        )
     });
     let history = history.unwrap_or_default();
     for loss in history.losses(database.as_ref().map_or(u64::MAX, |it| it.applied)) {

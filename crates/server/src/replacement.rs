@@ -9,7 +9,7 @@ use retcd_storage::data_dir::Layout;
 
 use crate::node::leader_requests::Unknown;
 use crate::services::Services;
-use retcd_startup::replacement::{History, PAUSE, ask_vacancy, forget, load, save};
+use retcd_startup::replacement::{PAUSE, ReplacementHistory, ask_vacancy, forget, load, save};
 
 const WAITING_FOR_DATA: &str =
     "this member has joined, and waits until it has all data from the others";
@@ -45,7 +45,7 @@ pub(crate) async fn until_replaceable(services: &Services) -> String {
 
 async fn check_replaceable(services: &Services) -> Result<(), String> {
     let Services { node, reader, config, .. } = services;
-    if History::load(&config.data_dir).is_too_often() {
+    if ReplacementHistory::load(&config.data_dir).is_too_often() {
         return Err(Refusal::TooOften.to_string());
     }
     let members = reader.members();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use retcd_conversion::{BboltFile, History};
+use retcd_conversion::{BboltFile, SnapshotAndLog};
 use retcd_http_server::memory_budget::{MemoryBudget, Use};
 use retcd_peer::wire::own::Row;
 use retcd_peer::{BoxFuture, Download, IncomingSnapshot, SnapshotReceiver, chunks};
@@ -128,7 +128,8 @@ impl Importer {
             // Never synced, and removed when this returns: only the converted database is kept.
             let temporary = self.received.temporary("snap.db");
             let file = save(&temporary, pieces, &self.received.options.keys)?;
-            self.received.convert(&BboltFile::of(file)?, &History { snapshot, entries: &[] })?
+            self.received
+                .convert(&BboltFile::of(file)?, &SnapshotAndLog { snapshot, entries: &[] })?
         };
         self.note_saved(started, sync_took);
         Ok(())

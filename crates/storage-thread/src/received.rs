@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use retcd_api::walpb;
 use retcd_consensus::InitialState;
-use retcd_conversion::{BboltFile, Found, History, RecordReceiver};
+use retcd_conversion::{BboltFile, Found, RecordReceiver, SnapshotAndLog};
 use retcd_peer::Chunks;
 use retcd_peer::wire::own::Row;
 use retcd_replica::start::{Databases, open_database};
@@ -119,7 +119,7 @@ impl Received {
     pub(crate) fn convert(
         &self,
         database: &BboltFile,
-        history: &History<'_>,
+        history: &SnapshotAndLog<'_>,
     ) -> Result<Duration, Error> {
         let temporary = self.temporary("snap.lmdb");
         let mut loader = Loader::create(temporary.path(), &self.options)?;
@@ -218,7 +218,10 @@ impl Databases for Received {
         let bbolt_path = self.dir.join(format!("{index:016x}{BBOLT_SUFFIX}"));
         if !self.converted_path(index).exists() && bbolt_path.exists() {
             let file = BboltFile::open(&bbolt_path)?;
-            self.convert(&file, &History::read(&self.layout, &self.options.keys, snapshot, &[])?)?;
+            self.convert(
+                &file,
+                &SnapshotAndLog::read(&self.layout, &self.options.keys, snapshot, &[])?,
+            )?;
         }
         if !self.converted_path(index).exists() {
             return Err(Error::Missing { applied, snapshot: index });

@@ -86,7 +86,7 @@ pub(crate) struct Compare {
 
 /// The results of a comparison.
 #[derive(Debug, Serialize)]
-pub(crate) struct Comparison {
+pub(crate) struct ComparedServers {
     a: Side,
     b: Side,
     #[serde(skip_serializing_if = "Conditions::is_default")]
@@ -117,7 +117,7 @@ struct Row {
 }
 
 impl Compare {
-    pub(crate) fn run(&self) -> Result<Comparison> {
+    pub(crate) fn run(&self) -> Result<ComparedServers> {
         let steps = self.steps()?;
         self.check_conditions(&steps)?;
         let mut rows = Vec::new();
@@ -139,7 +139,7 @@ impl Compare {
             }
         }
         ensure!(!rows.is_empty(), "no workload was run: check the names in --only and --skip");
-        Ok(Comparison {
+        Ok(ComparedServers {
             a: side(&self.a),
             b: side(&self.b),
             conditions: self.conditions,
@@ -455,7 +455,7 @@ fn better_by(better: Better, a: f64, b: f64) -> Option<f64> {
     (more > 0.0 && less > 0.0).then(|| more / less)
 }
 
-impl Comparison {
+impl ComparedServers {
     /// The number of failed requests in all runs.
     pub(crate) fn errors(&self) -> u64 {
         self.errors_by_workload().values().map(|(errors, _)| errors.iter().sum::<u64>()).sum()
@@ -469,7 +469,7 @@ impl Comparison {
     }
 }
 
-impl fmt::Display for Comparison {
+impl fmt::Display for ComparedServers {
     /// Prints a Markdown table with the median (minimum–maximum) of each metric.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (a, b) = (&self.a.name, &self.b.name);
@@ -512,7 +512,7 @@ mod tests {
         Report { figures, ..Report::empty("put") }
     }
 
-    fn comparison() -> Comparison {
+    fn comparison() -> ComparedServers {
         let mut runs = Runs::default();
         for (a, b) in [(100.0, 300.0), (120.0, 280.0), (110.0, 330.0)] {
             runs.add(0, report(a, 4.0));
@@ -522,7 +522,7 @@ mod tests {
             );
         }
         let side = |name: &str| Side { name: name.to_owned(), command: vec![] };
-        Comparison {
+        ComparedServers {
             a: side("old"),
             b: side("new"),
             conditions: Conditions::default(),

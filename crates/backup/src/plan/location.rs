@@ -3,7 +3,7 @@
 use retcd_state_machine::history::HistoryRecord;
 
 use super::{Extent, Plan};
-use crate::names::{History, Position};
+use crate::names::{HistoryName, Position};
 use crate::{Catalog, Error, Keys, Store};
 
 /// A history with what it covers.
@@ -18,7 +18,7 @@ pub struct Location<'a> {
     /// Oldest first, by the members' clocks.
     pub histories: Vec<Surveyed<'a>>,
     /// An [`Error::Unencrypted`] for each history that the keys do not trust.
-    pub untrusted: Vec<(History, Error)>,
+    pub untrusted: Vec<(HistoryName, Error)>,
 }
 
 impl<'a> Location<'a> {
@@ -56,7 +56,7 @@ impl<'a> Location<'a> {
     ///
     /// # Errors
     /// The history is missing, unreadable or untrusted.
-    pub fn select(&mut self, history: History) -> Result<(), Error> {
+    pub fn select(&mut self, history: HistoryName) -> Result<(), Error> {
         if let Some((_, error)) = self.untrusted.drain(..).find(|(name, _)| *name == history) {
             return Err(error);
         }
@@ -74,7 +74,7 @@ impl<'a> Location<'a> {
     }
 
     /// The pairs of different clusters that have written at the same time.
-    pub fn concurrent(&self) -> Vec<[History; 2]> {
+    pub fn concurrent(&self) -> Vec<[HistoryName; 2]> {
         let pairs = self.histories.iter().enumerate().filter_map(|(at, later)| {
             let is_concurrent = |it: &&Surveyed<'_>| later.overlaps(it) && !later.follows(it);
             let earlier = self.histories[..at].iter().rfind(is_concurrent)?;
@@ -85,7 +85,11 @@ impl<'a> Location<'a> {
 }
 
 impl<'a> Surveyed<'a> {
-    async fn read(store: &'a Store, keys: Option<&'a Keys>, name: History) -> Result<Self, Error> {
+    async fn read(
+        store: &'a Store,
+        keys: Option<&'a Keys>,
+        name: HistoryName,
+    ) -> Result<Self, Error> {
         let mut plan = Plan::read(store, keys, name).await?;
         let extent = plan.extent().await?;
         let unreadable = if extent.spans.is_empty() { plan.take_obstacle() } else { None };

@@ -28,7 +28,7 @@ pub use self::extent::{Extent, Point, Span};
 pub use self::location::{Location, Surveyed};
 use crate::catalog::{Catalog, Copy};
 use crate::head::{Head, Manifest, Proof, Slot};
-use crate::names::{History, LogName, Position};
+use crate::names::{HistoryName, LogName, Position};
 use crate::{Error, Keys, Store};
 
 /// What one history can restore.
@@ -103,7 +103,7 @@ impl<'a> Plan<'a> {
     async fn read(
         store: &'a Store,
         keys: Option<&'a Keys>,
-        history: History,
+        history: HistoryName,
     ) -> Result<Self, Error> {
         // The head is read first, so that a running writer's head is not ahead of the listing.
         let latest = Head::read(store, keys, history, Slot::Latest).await;
@@ -132,7 +132,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The directory's name.
-    pub fn name(&self) -> History {
+    pub fn name(&self) -> HistoryName {
         self.listed.history
     }
 

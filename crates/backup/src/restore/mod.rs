@@ -14,7 +14,7 @@ use retcd_storage::encryption;
 
 use self::deletion::last_deletion;
 use self::replay::{State, replay};
-use crate::names::History;
+use crate::names::HistoryName;
 use crate::plan::{Location, Plan, Point, Surveyed, Target};
 use crate::{Error, Manifest, Proof, Shortfall, format_time};
 
@@ -43,7 +43,7 @@ pub enum Moment {
 pub struct Restored {
     /// A database in the work directory.
     pub backend: Arc<dyn Backend>,
-    pub history: History,
+    pub history: HistoryName,
     /// The revision, and the time of the last entry or of the copy.
     pub point: Point,
     /// Whether [`Moment::Revision`] selects the same state. Changes of leases, users and limits

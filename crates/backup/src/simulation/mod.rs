@@ -23,8 +23,8 @@ use self::faulty_store::{Faults, FaultyStore};
 use crate::plan::{Location, Start, Target};
 use crate::writer::{Member, Memory, Retention, Settings, Snapshot, Status, Writer, now_ms};
 use crate::{
-    BackupLocation, Catalog, Error, History, Keys, Logged, Manifest, Position, Proof, Store, Tail,
-    copy, place,
+    BackupLocation, Catalog, Error, HistoryName, Keys, Logged, Manifest, Position, Proof, Store,
+    Tail, copy, place,
 };
 
 const CLUSTER_ID: u64 = 0xabc;
@@ -362,7 +362,7 @@ fn a_copy_that_has_lost_an_object_is_replaced() {
             cluster.start(1, &[]).await;
             cluster.run(MINUTE / 2, Duration::from_secs(5)).await;
             let (store, history) =
-                (cluster.store(), History { cluster_id: CLUSTER_ID, earlier: 0 });
+                (cluster.store(), HistoryName { cluster_id: CLUSTER_ID, earlier: 0 });
             let copy = Catalog::read(&store, history).await.unwrap().copies[0].name;
             store.remove(&format!("{history}/copies/{copy}/{object}")).await.unwrap();
             cluster.run(MINUTE * 5, Duration::from_secs(5)).await;
@@ -549,7 +549,8 @@ fn without_a_key_nothing_is_written_beside_any_encrypted_object() {
         cluster.start(1, &[1]).await;
         cluster.run(MINUTE, Duration::from_secs(1)).await;
         cluster.stop(1).await;
-        let (store, history) = (cluster.store(), History { cluster_id: CLUSTER_ID, earlier: 1 });
+        let (store, history) =
+            (cluster.store(), HistoryName { cluster_id: CLUSTER_ID, earlier: 1 });
         let member = FakeMember { id: 1, shared: cluster.shared.clone() };
         let snapshot = member.snapshot().await.unwrap();
         let (_sender, logged_index) = tokio::sync::watch::channel(snapshot.index);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::{Member, Memory, Writer};
 use crate::Error;
 use crate::copy;
-use crate::names::{CopyName, History};
+use crate::names::{CopyName, HistoryName};
 use crate::place::{self, Sight};
 
 /// How long the cluster may take to remember something.
@@ -18,7 +18,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A copy that is being written.
 pub(super) struct Copying {
-    history: History,
+    history: HistoryName,
     /// See [`copy::write`].
     logged_index: watch::Sender<u64>,
     task: JoinHandle<Result<CopyName, Error>>,

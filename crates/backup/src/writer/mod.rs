@@ -28,7 +28,7 @@ use self::copies::Copying;
 use self::heads::Heads;
 use self::neighbours::Neighbours;
 use crate::inspection::Inspection;
-use crate::names::{History, Position};
+use crate::names::{HistoryName, Position};
 use crate::place::{BackupLocation, Sight};
 use crate::retry::Retry;
 use crate::tail::Tail;
@@ -81,7 +81,7 @@ pub struct Writer<M> {
     is_invited: bool,
     refusal: Option<Refusal>,
     /// The one that this member's log belongs to, once it is known. A member that must not write looks at the newest one.
-    history: Option<History>,
+    history: Option<HistoryName>,
     /// Since when that is the same.
     history_since: Instant,
     /// The last entry in the store, if this member writes.

@@ -14,21 +14,21 @@ use super::{INSPECTION_INTERVAL, Member, Writer};
 use crate::Error;
 use crate::catalog::Catalog;
 use crate::head::{Head, Slot};
-use crate::names::History;
+use crate::names::HistoryName;
 
 /// The second scan comes early, but after a running writer has replaced its head.
 const FIRST_INTERVAL: Duration = Duration::from_secs(12);
 
-type Scan = Result<Vec<(History, Head)>, Error>;
+type Scan = Result<Vec<(HistoryName, Head)>, Error>;
 
 #[derive(Default)]
 pub(super) struct Neighbours {
     scanning: Option<AbortOnDropHandle<Scan>>,
     next_scan: Option<Instant>,
     /// The times of the heads at the last scan.
-    times: Option<BTreeMap<History, i64>>,
-    unrelated: Vec<History>,
-    related: Option<History>,
+    times: Option<BTreeMap<HistoryName, i64>>,
+    unrelated: Vec<HistoryName>,
+    related: Option<HistoryName>,
 }
 
 impl Neighbours {
@@ -41,7 +41,7 @@ impl Neighbours {
         })
     }
 
-    fn note(&mut self, heads: &[(History, Head)], cluster_id: u64, own: &HistoryRecord) {
+    fn note(&mut self, heads: &[(HistoryName, Head)], cluster_id: u64, own: &HistoryRecord) {
         let times = heads.iter().map(|(history, head)| (*history, head.time_ms)).collect();
         let Some(before) = self.times.replace(times) else { return };
         let reported = self.related.take();

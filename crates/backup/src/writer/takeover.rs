@@ -11,7 +11,7 @@ use super::neighbours::Neighbours;
 use super::{Member, Writer, now_ms};
 use crate::catalog::{Catalog, LogObject};
 use crate::lineage::{self, Found};
-use crate::names::{History, LogName, Position};
+use crate::names::{HistoryName, LogName, Position};
 use crate::tail::Next;
 use crate::{Copy, Error};
 
@@ -65,7 +65,7 @@ impl<M: Member> Writer<M> {
     }
 
     /// The newest history that may be this member's, and the last one with its cluster ID.
-    async fn newest(&mut self) -> Result<(Option<Catalog>, Option<History>), Error> {
+    async fn newest(&mut self) -> Result<(Option<Catalog>, Option<HistoryName>), Error> {
         let Some(store) = &self.store else { return Ok((None, None)) };
         let histories = lineage::histories(store, self.settings.cluster_id).await?;
         let (keys, last) = (self.settings.keys.as_deref(), histories.last().copied());
@@ -91,7 +91,7 @@ impl<M: Member> Writer<M> {
         self.set_history(None);
     }
 
-    pub(super) fn set_history(&mut self, history: Option<History>) {
+    pub(super) fn set_history(&mut self, history: Option<HistoryName>) {
         if self.history != history {
             self.history_since = Instant::now();
         }
@@ -188,7 +188,7 @@ impl<M: Member> Writer<M> {
                 catalog
             }
             Found::Nothing { earlier } => {
-                Catalog { history: History { cluster_id, earlier }, ..Catalog::default() }
+                Catalog { history: HistoryName { cluster_id, earlier }, ..Catalog::default() }
             }
         };
         if self.store.is_none() {

@@ -20,7 +20,8 @@ use retcd_backup::plan::{Location, Span};
 use retcd_backup::restore::{Moment, Restored, Work, restore};
 use retcd_backup::writer::{self, Memory, Retention, Settings, Snapshot, Status, Writer};
 use retcd_backup::{
-    BackupLocation, Catalog, Error, History, Keys, Logged, Manifest, Position, Proof, Store, Tail,
+    BackupLocation, Catalog, Error, HistoryName, Keys, Logged, Manifest, Position, Proof, Store,
+    Tail,
 };
 use retcd_bbolt::{PageSize, Writer as FileWriter};
 use retcd_conversion::Recipient;
@@ -235,7 +236,7 @@ async fn restore_in(
     dir: &Path,
     store: &Store,
     key: Option<&Keys>,
-    only: Option<History>,
+    only: Option<HistoryName>,
     moment: &Moment,
     accepts_loss: bool,
 ) -> Result<Restored, Error> {

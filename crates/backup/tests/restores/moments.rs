@@ -15,7 +15,7 @@ fn each_moment_comes_back_as_it_was() {
         let writer = writer_of(&member, &store, Some(key));
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let running = tokio::spawn(writer.run(async { drop(stopped.await) }));
-        let history = History { cluster_id: CLUSTER_ID, earlier: 0 };
+        let history = HistoryName { cluster_id: CLUSTER_ID, earlier: 0 };
         for round in 0..1000 {
             if round >= 30 && Catalog::read(&store, history).await.unwrap().copies.len() > 2 {
                 break;
@@ -150,7 +150,7 @@ fn a_deleted_key_comes_back_also_after_a_compaction() {
         })
         .await;
         let histories = Catalog::histories(&store).await.unwrap();
-        assert_eq!(histories, [History { cluster_id: CLUSTER_ID, earlier: 0 }]);
+        assert_eq!(histories, [HistoryName { cluster_id: CLUSTER_ID, earlier: 0 }]);
         let moment = Moment::BeforeDelete(b"lost".to_vec());
         let keys = restored(&store, None, &moment).await.unwrap();
         assert_eq!(keys[&b"lost"[..]], b"precious");
@@ -223,7 +223,7 @@ fn a_cluster_that_is_created_again_begins_another_history() {
             assert!(question.contains("--cluster abc-2: 4 keys"), "{question}");
         }
         let to = tempfile::tempdir().unwrap();
-        let only = Some("abc".parse::<History>().unwrap());
+        let only = Some("abc".parse::<HistoryName>().unwrap());
         let oldest =
             restore_in(to.path(), &store, None, only, &Moment::Newest, false).await.unwrap();
         assert_eq!(oldest.point.revision, last_revision);
@@ -250,7 +250,7 @@ fn a_crash_right_after_a_copy_leaves_no_gap() {
     let dir = tempfile::tempdir().unwrap();
     let member = Member::new(dir.path());
     let store = Store::open(dir.path().join("backup").to_str().unwrap(), true).unwrap();
-    let history = History { cluster_id: CLUSTER_ID, earlier: 0 };
+    let history = HistoryName { cluster_id: CLUSTER_ID, earlier: 0 };
     runtime().block_on(async {
         member.put("key", String::new());
         let running = tokio::spawn(writer_of(&member, &store, None).run(std::future::pending()));

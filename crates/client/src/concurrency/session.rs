@@ -58,7 +58,7 @@ struct Shared {
     renewing: AbortHandle,
     runtime: Handle,
     key_owners: KeyOwners,
-    history: Arc<History>,
+    newest_write: Arc<NewestWrite>,
 }
 
 /// Until when a session's lease exists for certain. The channel closes when the session ends.
@@ -69,7 +69,7 @@ pub(super) struct Liveness(watch::Receiver<Instant>);
 /// The newest write of a session's recipes, and its key. A restore that undoes this write may have
 /// removed a held lock or revived a released one, so it ends the session.
 #[derive(Debug, Default)]
-struct History(Mutex<(Seen, Bytes)>);
+struct NewestWrite(Mutex<(Seen, Bytes)>);
 
 impl Drop for Shared {
     fn drop(&mut self) {
@@ -103,8 +103,9 @@ impl Session {
         let patient = Client { needs_leader: false, ..client.without_timeout() };
         let mut renewals = patient.lease_keep_alive(lease);
         renewals.granted_until(certain_until);
-        let ((sender, alive), history) = (watch::channel(certain_until), Arc::<History>::default());
-        let checked = history.clone();
+        let ((sender, alive), newest_write) =
+            (watch::channel(certain_until), Arc::<NewestWrite>::default());
+        let checked = newest_write.clone();
         let renewing = tokio::spawn(async move {
             let reason = renew(&patient, renewals, &sender, &checked).await;
             tracing::warn!(lease = format_args!("{lease:x}"), reason, "session lost");
@@ -116,7 +117,7 @@ impl Session {
             renewing: renewing.abort_handle(),
             runtime: Handle::current(),
             key_owners: KeyOwners::default(),
-            history,
+            newest_write,
         };
         Session { shared: Arc::new(shared) }
     }
@@ -166,10 +167,10 @@ impl Session {
         self.done().await;
     }
 
-    /// Records a write of `key` that a recipe relies on; see [`History`].
+    /// Records a write of `key` that a recipe relies on; see [`NewestWrite`].
     pub(crate) fn depends_on(&self, key: &[u8], header: Option<ResponseHeader>) {
         if let Some(header) = header {
-            let (seen, newest_key) = &mut *self.shared.history.lock();
+            let (seen, newest_key) = &mut *self.shared.newest_write.lock();
             seen.advance(&header);
             *newest_key = namespace::joined(&self.client().namespace, key);
         }
@@ -211,7 +212,7 @@ impl Liveness {
     }
 }
 
-impl History {
+impl NewestWrite {
     fn lock(&self) -> MutexGuard<'_, (Seen, Bytes)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -232,7 +233,7 @@ async fn renew(
     client: &Client,
     mut renewals: KeepAlive,
     alive: &watch::Sender<Instant>,
-    history: &History,
+    newest_write: &NewestWrite,
 ) -> String {
     let (mut breaks, mut renewed) = (client.renewals.breaks.subscribe(), Instant::now());
     loop {
@@ -255,7 +256,7 @@ async fn renew(
             }
             Err(error) => return error.to_string(),
         };
-        if Box::pin(history.is_undone(client, &reply.header.unwrap_or_default())).await {
+        if Box::pin(newest_write.is_undone(client, &reply.header.unwrap_or_default())).await {
             return retcd_api::RESTORED_REASON.to_owned();
         }
         let ttl = Duration::from_secs(reply.ttl.unsigned_abs());

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use retcd_api::retcdpb::{MemberOverview, OverviewRequest};
-use retcd_load::{Buckets, Counter, Gauge, History, Latency, Totals};
+use retcd_load::{Buckets, Counter, Gauge, Latency, LoadHistory, Totals};
 
 use retcd_health::metrics::{Metrics, Sample};
 
@@ -12,14 +12,14 @@ const READS: [&str; 2] = ["Range", "ReadonlyTxn"];
 
 pub(crate) struct Scraped {
     started: Instant,
-    history: History,
+    history: LoadHistory,
     /// Why the last scrape has failed.
     error: String,
 }
 
 impl Default for Scraped {
     fn default() -> Self {
-        Scraped { started: Instant::now(), history: History::default(), error: String::new() }
+        Scraped { started: Instant::now(), history: LoadHistory::default(), error: String::new() }
     }
 }
 

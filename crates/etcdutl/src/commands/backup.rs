@@ -1,7 +1,7 @@
 //! `backup list` and `backup init`, and the flags and warnings of all commands that read a backup.
 
 use retcd_backup::plan::{Location, Point, Span, Surveyed};
-use retcd_backup::{History, Keys, Store, format_time};
+use retcd_backup::{HistoryName, Keys, Store, format_time};
 use retcd_command_line::table::draw;
 use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Exit, Failure, Flag, Invocation, write_out};
@@ -60,7 +60,7 @@ pub(super) fn wait_for<T>(
 }
 
 /// The flag `--cluster`.
-pub(super) fn selected(invocation: &Invocation) -> Result<Option<History>, Failure> {
+pub(super) fn selected(invocation: &Invocation) -> Result<Option<HistoryName>, Failure> {
     let name = invocation.flags.text(CLUSTER.name);
     let parsed = (!name.is_empty()).then(|| name.to_lowercase().trim_start_matches("0x").parse());
     parsed.transpose().map_err(|()| {
@@ -120,7 +120,7 @@ pub(super) fn shortfall(surveyed: &Surveyed<'_>) -> Option<String> {
 }
 
 struct Row {
-    history: History,
+    history: HistoryName,
     span: Span,
     bytes: u64,
 }

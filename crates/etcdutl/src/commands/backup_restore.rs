@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use retcd_backup::plan::Location;
 use retcd_backup::restore::{self, Moment, Restored, Work};
-use retcd_backup::{History, Keys, Manifest, Store, format_time, is_running};
+use retcd_backup::{HistoryName, Keys, Manifest, Store, format_time, is_running};
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation};
 use retcd_conversion::NewCluster;
 use retcd_go_format::{duration, time};
@@ -115,7 +115,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
 struct UsedRevisions {
     newest: i64,
     /// Oldest first.
-    manifests: Vec<(History, Manifest)>,
+    manifests: Vec<(HistoryName, Manifest)>,
 }
 
 impl UsedRevisions {
@@ -160,7 +160,7 @@ impl UsedRevisions {
     }
 
     /// A late host without a target restores the backup of the cluster that it meant to join.
-    fn warn_if_incomplete(&self, source: History, cluster: &NewCluster) {
+    fn warn_if_incomplete(&self, source: HistoryName, cluster: &NewCluster) {
         let manifest = self.manifests.iter().find(|(history, _)| *history == source);
         let fork =
             manifest.filter(|(_, it)| !it.unstarted.is_empty()).and_then(|it| it.1.history.fork());

@@ -4,7 +4,7 @@ use super::replacement::{disarm, rebuild, replace, save, stop};
 use super::{Action, Step};
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, MemberFacts, Scope, names};
-use crate::majority::Comparison;
+use crate::majority::HashComparison;
 use crate::notes::REPLACED_CLUSTER_ADVICE;
 use crate::state::have_equal_data;
 
@@ -41,7 +41,7 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
                     serve: declare the arbiter lost too, to rebuild the cluster from older data.";
         return vec![Step::new(Action::Wait, text + if has_arbiter { hint } else { "" }, [])];
     }
-    if comparison == (Comparison::NoMajority { do_voters_differ: true }) {
+    if comparison == (HashComparison::NoMajority { do_voters_differ: true }) {
         return choose_copy(facts, &copies, "No majority shows which data is right.");
     }
     if !have_equal_data(&copies) {

@@ -2,7 +2,7 @@
 
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, names};
-use crate::majority::Comparison;
+use crate::majority::HashComparison;
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -129,12 +129,12 @@ fn doubt_loss(facts: &Facts, member: &MemberFacts, check: &mut Check) {
         {
             return;
         }
-        Comparison::Equal => "it serves, and no difference in its data is known".to_owned(),
-        Comparison::Outliers(ids) if !ids.contains(&member.id()) => {
+        HashComparison::Equal => "it serves, and no difference in its data is known".to_owned(),
+        HashComparison::Outliers(ids) if !ids.contains(&member.id()) => {
             let outliers = names(ids.iter().filter_map(|id| facts.member(*id)));
             format!("it serves, and a majority shows that the wrong data is that of {outliers}")
         }
-        Comparison::Outliers(_) | Comparison::NoMajority { .. } => return,
+        HashComparison::Outliers(_) | HashComparison::NoMajority { .. } => return,
     };
     let message = format!("{} is declared lost, but {evidence}.", member.name);
     let text = "Stop here, and check the IDs in --lost: they name a member that looks healthy. \

@@ -2,7 +2,7 @@
 
 use crate::condition::Code;
 use crate::facts::{Facts, MemberFacts, configuration};
-use crate::majority::Comparison;
+use crate::majority::HashComparison;
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -74,8 +74,8 @@ pub(super) fn hashes(facts: &Facts, check: &mut Check) {
     let digests = members.iter().filter_map(|it| check.require(it, &it.digest));
     let Some(revision) = digests.map(|digest| digest.revision).max() else { return };
     match facts.comparison() {
-        Comparison::Equal => {}
-        Comparison::Outliers(ids) => {
+        HashComparison::Equal => {}
+        HashComparison::Outliers(ids) => {
             for member in ids.into_iter().filter_map(|id| facts.member(id)) {
                 let name = &member.name;
                 let message =
@@ -83,7 +83,7 @@ pub(super) fn hashes(facts: &Facts, check: &mut Check) {
                 check.report("hash-mismatch", Critical, message, Remedy::Data).about(member);
             }
         }
-        Comparison::NoMajority { .. } => {
+        HashComparison::NoMajority { .. } => {
             let message =
                 format!("The members' data differs at revision {revision}, and no quorum agrees.");
             check.report("hash-mismatch", Critical, message, Remedy::Data);

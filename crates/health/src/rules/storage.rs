@@ -46,7 +46,7 @@ pub(super) fn compaction(facts: &Facts, check: &mut Check) {
     // Compactions are replicated, and the member with the longest uptime has seen the most.
     let Some(history) = facts
         .with_keys()
-        .filter_map(History::of)
+        .filter_map(RevisionHistory::of)
         .min_by_key(|it| it.started.unwrap_or(facts.request.now))
     else {
         check.skip("the metrics of no member show its history");
@@ -93,7 +93,7 @@ pub(super) fn compaction(facts: &Facts, check: &mut Check) {
     check.report("compaction-missing", Warning, message, fix);
 }
 
-struct History {
+struct RevisionHistory {
     revisions: i64,
     was_compacted: bool,
     /// Whether a quarter of the quota is in use, with far more revisions than keys.
@@ -104,14 +104,14 @@ struct History {
     started: Option<i64>,
 }
 
-impl History {
+impl RevisionHistory {
     fn of(member: &MemberFacts) -> Option<Self> {
         let compacted = member.metric("etcd_debugging_mvcc_compact_revision")?.max(0);
         let revisions =
             member.metric("etcd_debugging_mvcc_current_revision")?.saturating_sub(compacted);
         let keys = member.metric("etcd_debugging_mvcc_keys_total")?;
         let in_use = member.metric("etcd_mvcc_db_total_size_in_use_in_bytes")?;
-        Some(History {
+        Some(RevisionHistory {
             revisions,
             was_compacted: compacted > 0,
             fills_quota: revisions / 2 > keys

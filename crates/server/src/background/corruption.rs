@@ -18,7 +18,7 @@ use std::time::Duration;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_config::logging;
-use retcd_health::majority::{Comparison, MemberHash};
+use retcd_health::majority::{HashComparison, MemberHash};
 use retcd_net::{Dialer, Url};
 use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
@@ -78,14 +78,17 @@ pub(crate) async fn check_before_start(
 }
 
 /// Applies the majority rule to the hash of member `id` and those that are comparable with it.
-fn compare(id: u64, is_voter: bool, own: &HashKv, peers: &[PeerHash]) -> Comparison {
+fn compare(id: u64, is_voter: bool, own: &HashKv, peers: &[PeerHash]) -> HashComparison {
     let mut hashes = vec![MemberHash { id, is_voter, hash: own.hash }];
     hashes.extend(peers.iter().filter_map(|peer| {
         let answer = peer.answer.as_ref().ok()?;
         let hash = MemberHash { id: peer.id, is_voter: peer.is_voter, hash: answer.hash };
         (answer.compact_revision == own.compact_revision).then_some(hash)
     }));
-    Comparison::of(peers.iter().filter(|it| it.is_voter).count() + usize::from(is_voter), &hashes)
+    HashComparison::of(
+        peers.iter().filter(|it| it.is_voter).count() + usize::from(is_voter),
+        &hashes,
+    )
 }
 
 /// Stops this member as damaged if it has the CORRUPT alarm and a majority of the voters agrees on other data. Otherwise it
@@ -193,7 +196,7 @@ async fn compare_data(node: &Node, reader: &Reader, limit: Duration) -> Result<(
         if id == node.local.member_id() {
             // The leader's own two hashes contradict each other.
             raise_alarm(&node.proposer, id);
-        } else if let Comparison::Outliers(mut ids) =
+        } else if let HashComparison::Outliers(mut ids) =
             compare(node.local.member_id(), true, &before, &peers)
             && ids.iter().any(|id| has_vote(&peers, *id))
         {
@@ -426,9 +429,9 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
         return Verdict::Unknown;
     }
     let outliers = match compare(leader, true, own, peers) {
-        Comparison::Outliers(ids) => Some(ids),
-        Comparison::NoMajority { do_voters_differ: true } => None,
-        Comparison::NoMajority { do_voters_differ: false } | Comparison::Equal => {
+        HashComparison::Outliers(ids) => Some(ids),
+        HashComparison::NoMajority { do_voters_differ: true } => None,
+        HashComparison::NoMajority { do_voters_differ: false } | HashComparison::Equal => {
             return Verdict::Unknown;
         }
     };

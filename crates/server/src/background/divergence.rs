@@ -21,7 +21,7 @@ const PAUSE_FACTOR: u32 = 30;
 
 /// The result of one round, by member ids.
 #[derive(Debug, Default)]
-struct Comparison {
+struct DivergenceRound {
     equal: BTreeSet<u64>,
     different: BTreeSet<u64>,
     /// The highest revision that a voter has reported.
@@ -68,9 +68,9 @@ pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
 }
 
 /// Compares each other member's hash with the local one. Also returns how long the slowest request took.
-async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (Comparison, Duration) {
+async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (DivergenceRound, Duration) {
     let (dialer, cluster) = (node.membership.network().dialer(), node.local.cluster_id());
-    let (mut comparison, mut answers) = (Comparison::default(), Vec::new());
+    let (mut comparison, mut answers) = (DivergenceRound::default(), Vec::new());
     // One at a time, since etcd applies no write while it hashes.
     for member in reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
         let began = Instant::now();

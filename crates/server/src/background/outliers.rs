@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::AlarmType;
-use retcd_health::majority::{Comparison, MemberHash};
+use retcd_health::majority::{HashComparison, MemberHash};
 use retcd_peer::client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::{Member, MemberKind};
@@ -32,17 +32,17 @@ pub(super) async fn raise_alarms(node: &Node, reader: &Reader, revision: i64, li
     for _ in 0..ATTEMPTS {
         let revision = revision.max(reader.revision());
         match compare(node, reader, revision, limit).await {
-            Some(Comparison::Outliers(ids)) => {
+            Some(HashComparison::Outliers(ids)) => {
                 return ids.into_iter().for_each(|id| raise_alarm(&node.proposer, id));
             }
             // The differing voter has stopped, as for a self-repair. An alarm for member 0 would
             // outlast that repair.
-            Some(Comparison::Equal) => {
+            Some(HashComparison::Equal) => {
                 return tracing::warn!(
                     "a difference was not confirmed; the next check tries again"
                 );
             }
-            Some(Comparison::NoMajority { .. }) | None => {}
+            Some(HashComparison::NoMajority { .. }) | None => {}
         }
     }
     if reader.has_alarm(AlarmType::Corrupt) {
@@ -58,7 +58,7 @@ async fn compare(
     reader: &Reader,
     revision: i64,
     limit: Duration,
-) -> Option<Comparison> {
+) -> Option<HashComparison> {
     let mut voters = reader.members();
     voters.retain(|it| !it.is_learner && it.kind != MemberKind::Arbiter);
     let mut hashes = Vec::new();
@@ -67,7 +67,7 @@ async fn compare(
             let own = own_digest(node, reader, revision).await;
             // Without keys, healthy etcd members may have different hashes after a compaction.
             if own.as_ref().is_some_and(|(it, has_keys)| it.has_revision && !has_keys) {
-                return Some(Comparison::Equal);
+                return Some(HashComparison::Equal);
             }
             own.map(|(digest, _)| digest)
         } else {
@@ -77,7 +77,7 @@ async fn compare(
     }
     let compacted = hashes.first()?.hash.compact_revision;
     let are_comparable = hashes.iter().all(|it| it.hash.compact_revision == compacted);
-    are_comparable.then(|| Comparison::of(voters.len(), &hashes))
+    are_comparable.then(|| HashComparison::of(voters.len(), &hashes))
 }
 
 /// Also returns whether any key exists at the hashed revision.

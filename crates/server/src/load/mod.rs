@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
 use retcd_api::retcdpb::{LoadResponse, MemberOverview, OverviewRequest, Series};
-use retcd_load::{Buckets, Counter, Gauge, History, INTERVAL, Latency, Sample, Totals};
+use retcd_load::{Buckets, Counter, Gauge, INTERVAL, Latency, LoadHistory, Sample, Totals};
 use retcd_telemetry::metrics::registry::Histogram;
 use retcd_telemetry::metrics::{Hop, Metrics, Sources, resident_bytes};
 use rustix::time::{ClockId, clock_gettime};
@@ -17,7 +17,7 @@ pub(crate) use self::clients::{Clients, CountedCall};
 #[derive(Debug)]
 pub(crate) struct Load {
     started: Instant,
-    history: Mutex<History>,
+    history: Mutex<LoadHistory>,
     pub(crate) clients: Clients,
 }
 

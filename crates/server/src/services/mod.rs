@@ -38,7 +38,7 @@ use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_config::Config;
-use retcd_startup::replacement::History;
+use retcd_startup::replacement::ReplacementHistory;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_telemetry::reminder::Reminder;
@@ -76,7 +76,7 @@ pub(crate) struct Services {
     /// One permit: overviews are computed one at a time.
     reporting: Arc<Semaphore>,
     join_tokens: JoinTokens,
-    replacements: History,
+    replacements: ReplacementHistory,
     rollback: migration::DiskFacts,
     backup: Option<backup::BackupStatus>,
     forwarder: lease::Forwarder,
@@ -95,7 +95,7 @@ impl Services {
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
         let large_answers =
             LargeAnswers::new(node.local.clone(), node.failures.clone(), node.disk_reads.clone());
-        let replacements = History::load(&config.data_dir);
+        let replacements = ReplacementHistory::load(&config.data_dir);
         let rollback = migration::DiskFacts::read(&node.local.profile().layout);
         let calls = Arc::new(CallContext {
             config: config.clone(),

@@ -6,7 +6,7 @@ use std::time::Instant;
 use retcd_config::Config;
 use retcd_net::{DNS_TIMEOUT, UrlList, are_same};
 use retcd_peer::Ids;
-use retcd_peer::client::Membership;
+use retcd_peer::client::PeerMemberList;
 use retcd_state_machine::cluster::{Member, MemberKind};
 
 use super::checks::{check_pin, refuse_old_members};
@@ -62,9 +62,9 @@ pub(super) async fn find_running_cluster(
 fn find_own_member(
     config: &Config,
     kind: MemberKind,
-    running: Membership,
+    running: PeerMemberList,
 ) -> Result<(Ids, Vec<Member>), Error> {
-    let Membership { cluster_id, members } = running;
+    let PeerMemberList { cluster_id, members } = running;
     let other = |reason: String| Error::OtherCluster {
         urls: members
             .iter()

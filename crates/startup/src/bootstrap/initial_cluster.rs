@@ -7,7 +7,7 @@ use retcd_config::{Config, Discovery, InitialCluster};
 use retcd_consensus::{FirstMember, InitialState};
 use retcd_net::Dialer;
 use retcd_peer::Ids;
-use retcd_peer::client::{Client, Membership};
+use retcd_peer::client::{Client, PeerMemberList};
 use retcd_state_machine::cluster::{self, Member};
 use retcd_storage::wal::{EntryRef, Wal};
 use tokio::task::JoinSet;
@@ -75,7 +75,7 @@ impl FirstMembers {
     }
 }
 
-type MemberRequests = JoinSet<Result<Membership, retcd_peer::client::Error>>;
+type MemberRequests = JoinSet<Result<PeerMemberList, retcd_peer::client::Error>>;
 
 /// Requests the member list from all other members of `--initial-cluster` concurrently.
 pub(super) fn request_members(config: &Config, dialer: &Dialer) -> MemberRequests {
@@ -89,7 +89,7 @@ pub(super) fn request_members(config: &Config, dialer: &Dialer) -> MemberRequest
 }
 
 /// The member list of the next member that answers.
-pub(super) async fn next_members(requests: &mut MemberRequests) -> Option<Membership> {
+pub(super) async fn next_members(requests: &mut MemberRequests) -> Option<PeerMemberList> {
     while let Some(answer) = requests.join_next().await {
         match answer {
             Ok(Ok(membership)) => return Some(membership),

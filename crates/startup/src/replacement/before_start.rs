@@ -9,7 +9,7 @@ use retcd_config::Config;
 use retcd_conversion::Remains;
 use retcd_net::Url;
 use retcd_peer::Ids;
-use retcd_peer::client::{Client, Membership};
+use retcd_peer::client::{Client, PeerMemberList};
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::schema::Bucket;
@@ -20,7 +20,8 @@ use retcd_telemetry::reminder::Reminder;
 
 use super::search::{Search, waiting_host};
 use super::{
-    Error, History, PAUSE, Prepared, ask_vacancy, forget, joined, load, new_id, save, urls_of,
+    Error, PAUSE, Prepared, ReplacementHistory, ask_vacancy, forget, joined, load, new_id, save,
+    urls_of,
 };
 use crate::context::StartContext;
 use crate::member_profile::own_id;
@@ -140,7 +141,7 @@ impl Replacement<'_> {
                 Step::Start | Step::StartEmpty => return Ok(Prepared::Joined(joined(&plan))),
                 Step::Save(next) => {
                     if next.stage() == Stage::Added && !plan.is_newcomer() {
-                        History::add(layout.data_dir())?;
+                        ReplacementHistory::add(layout.data_dir())?;
                     }
                     save(&next, layout)?;
                     (plan, is_saved) = (*next, true);
@@ -219,7 +220,7 @@ impl Replacement<'_> {
     /// Finds this member in the other members' lists, and plans its replacement.
     async fn begin(&mut self) -> Result<Plan, Error> {
         let layout = self.data_dir.layout();
-        if History::load(layout.data_dir()).is_too_often() {
+        if ReplacementHistory::load(layout.data_dir()).is_too_often() {
             return Err(self.refused(Refusal::TooOften));
         }
         let remains = Remains::read(layout, self.context.keys);
@@ -247,7 +248,7 @@ impl Replacement<'_> {
                 continue;
             }
             let answers = self.ask_others(own.as_ref().map_or(0, |own| own.cluster_id), &[]).await;
-            let find = |answer: &Membership| {
+            let find = |answer: &PeerMemberList| {
                 let own = answer.members.iter().find(|member| is_own(answer.cluster_id, member));
                 Some((answer.cluster_id, own?.clone()))
             };
@@ -270,7 +271,7 @@ impl Replacement<'_> {
     }
 
     /// Fetches the member list from each other member of `cluster` (0 for any cluster). `own` are the members on this host.
-    async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<Membership> {
+    async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<PeerMemberList> {
         let mut requests = tokio::task::JoinSet::new();
         for urls in self.others.clone() {
             let (dialer, limit) = (self.context.dialer.clone(), self.config.peer_timeout());
@@ -294,7 +295,7 @@ impl Replacement<'_> {
             );
         }
         let answers = answers.into_iter().flatten();
-        let answers: Vec<Membership> =
+        let answers: Vec<PeerMemberList> =
             answers.filter(|answer| cluster == 0 || answer.cluster_id == cluster).collect();
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
         if let Some(longest) = longest.filter(|_| !own.is_empty()) {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 const REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct History {
+pub struct ReplacementHistory {
     /// In seconds since 1970.
     times: Vec<u64>,
 }
@@ -24,7 +24,7 @@ fn now_secs() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-impl History {
+impl ReplacementHistory {
     /// An unreadable file counts as an empty history.
     pub fn load(data_dir: &Path) -> Self {
         let json = std::fs::read(path(data_dir)).unwrap_or_default();
@@ -33,7 +33,7 @@ impl History {
 
     /// Adds a replacement, durably.
     pub(crate) fn add(data_dir: &Path) -> Result<(), data_dir::Error> {
-        let mut history = History::load(data_dir);
+        let mut history = ReplacementHistory::load(data_dir);
         history.times.push(now_secs());
         let json = serde_json::to_vec(&history).expect("plain data has a JSON form");
         data_dir::write_durably(&path(data_dir), &json)
@@ -64,17 +64,17 @@ mod tests {
     #[test]
     fn a_replacement_is_reported_for_a_day_and_counted_for_ever() {
         let dir = tempfile::tempdir().unwrap();
-        let history = History::load(dir.path());
+        let history = ReplacementHistory::load(dir.path());
         assert!(history.problem().is_none() && history.count() == 0);
         for count in 1..=3 {
-            assert!(!History::load(dir.path()).is_too_often());
-            History::add(dir.path()).unwrap();
-            assert_eq!(History::load(dir.path()).count(), count);
+            assert!(!ReplacementHistory::load(dir.path()).is_too_often());
+            ReplacementHistory::add(dir.path()).unwrap();
+            assert_eq!(ReplacementHistory::load(dir.path()).count(), count);
         }
-        let history = History::load(dir.path());
+        let history = ReplacementHistory::load(dir.path());
         assert!(history.is_too_often());
         assert!(history.problem().unwrap().contains("replaced 0 h ago"));
-        let old = History { times: vec![now_secs() - 25 * 60 * 60; 5] };
+        let old = ReplacementHistory { times: vec![now_secs() - 25 * 60 * 60; 5] };
         assert!(old.problem().is_none() && !old.is_too_often() && old.count() == 5);
     }
 }

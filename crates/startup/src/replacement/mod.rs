@@ -28,7 +28,7 @@ use retcd_storage::data_dir::{self, Layout};
 
 use crate::bootstrap::Joined;
 pub(crate) use before_start::prepare;
-pub use history::History;
+pub use history::ReplacementHistory;
 pub(crate) use search::bootstrap_config;
 
 /// The pause between two steps, each of which waits for its responses.

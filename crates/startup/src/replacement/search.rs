@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_net::{Dialer, InitialCluster, Url};
-use retcd_peer::client::{Client, Membership};
+use retcd_peer::client::{Client, PeerMemberList};
 use retcd_peer::joining::{Applicant, Denial, JoinRequest, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
@@ -59,7 +59,7 @@ pub(super) struct Search<'a> {
 
 /// The result of probing a peer URL.
 enum Answer {
-    Member(Membership),
+    Member(PeerMemberList),
     Applicant(Applicant),
     Nothing(String),
 }
@@ -171,7 +171,7 @@ impl<'a> Search<'a> {
     }
 
     /// Requests admission to the cluster found at `url`, and returns the plan to join it. `None` if no member answered the request.
-    async fn ask_to_join(&self, url: &Url, found: &Membership) -> Result<Option<Plan>, Error> {
+    async fn ask_to_join(&self, url: &Url, found: &PeerMemberList) -> Result<Option<Plan>, Error> {
         let (urls, kind) = (&self.peer_urls, self.context.profile.kind);
         let name =
             Some(self.config.name.clone()).filter(|name| name != DEFAULT_NAME).unwrap_or_default();
@@ -213,7 +213,7 @@ impl<'a> Search<'a> {
 
     /// Checks admission on behalf of the etcd member at `url`: without peer certificates, new hosts are refused if authentication is
     /// enabled. Only the client ports report whether it is; if none answers, the host is admitted.
-    async fn check_etcd(&self, url: &Url, found: &Membership) -> Result<(), Error> {
+    async fn check_etcd(&self, url: &Url, found: &PeerMemberList) -> Result<(), Error> {
         // The start would refuse such a member too, but only after the cluster has added a learner.
         if let Some((url, version)) =
             etcd_members::find_old(&found.members, self.config, self.context.dialer).await
@@ -273,7 +273,7 @@ fn waiting(Applicant { url, kind, sign_of_cluster, .. }: &Applicant) -> Waiting 
 
 impl Answer {
     /// The member list, unless it is empty, as on a member that has just joined.
-    fn list(&self) -> Option<&Membership> {
+    fn list(&self) -> Option<&PeerMemberList> {
         match self {
             Answer::Member(found) => Some(found).filter(|found| !found.members.is_empty()),
             Answer::Applicant(_) | Answer::Nothing(_) => None,

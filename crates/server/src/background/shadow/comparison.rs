@@ -51,7 +51,7 @@ pub(crate) async fn compare(
         for voter in
             voters(&reader, node.local.member_id()).into_iter().filter(|it| known.insert(it.id))
         {
-            let comparison = Comparison {
+            let comparison = VoterCheck {
                 node: node.clone(),
                 reader: reader.clone(),
                 shadow: shadow.clone(),
@@ -75,7 +75,7 @@ pub(crate) async fn compare(
 }
 
 /// The comparison with one voter. Each has its own task, so that an unreachable voter does not delay the others.
-struct Comparison {
+struct VoterCheck {
     node: Node,
     reader: Reader,
     shadow: Arc<Shadow>,
@@ -91,7 +91,7 @@ struct Comparison {
     reason: Reason,
 }
 
-impl Comparison {
+impl VoterCheck {
     async fn run(mut self, id: u64) {
         while let Some(voter) = self.reader.member(id)
             && !self.shadow.differs_from(id)
@@ -114,7 +114,7 @@ impl Comparison {
             voter_barrier(&self.node.local, &self.node.membership, voter).await?;
             self.open_watch(voter).await;
         }
-        let Comparison { node, reader, shadow, hash_lock, budget, reason, .. } = self;
+        let VoterCheck { node, reader, shadow, hash_lock, budget, reason, .. } = self;
         let delay = budget.delay(*reason, Instant::now());
         if delay.is_zero() {
             Hashes { node, reader, shadow, voter, lock: hash_lock, budget }
