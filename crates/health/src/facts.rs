@@ -227,7 +227,7 @@ impl Facts {
         self.members.iter().filter(|it| it.kind != Kind::Arbiter)
     }
 
-    pub(crate) fn voters_with_keys(&self) -> impl Iterator<Item = &MemberFacts> {
+    pub(crate) fn full_voters(&self) -> impl Iterator<Item = &MemberFacts> {
         self.with_keys().filter(|it| it.is_voter())
     }
 

@@ -141,12 +141,12 @@ impl Facts {
                 hash: it.digest.as_ref().ok()?,
             })
         });
-        HashComparison::of(self.voters_with_keys().count(), &hashes.collect::<Vec<_>>())
+        HashComparison::of(self.full_voters().count(), &hashes.collect::<Vec<_>>())
     }
 
     /// The voters that work, but whose hash was requested in vain.
     pub(crate) fn unhashed_voters(&self) -> Vec<&MemberFacts> {
-        let mut working: Vec<_> = self.voters_with_keys().filter(|it| self.works(it)).collect();
+        let mut working: Vec<_> = self.full_voters().filter(|it| self.works(it)).collect();
         let is_requested = self.request.scope == Scope::Data && working.len() > 1;
         working.retain(|it| is_requested && it.digest.is_err());
         working

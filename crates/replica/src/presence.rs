@@ -112,7 +112,7 @@ impl Presence {
     }
 
     pub(crate) fn is_full_voter(&self, id: u64) -> bool {
-        self.member(id).is_some_and(|member| !member.is_learner && member.kind.is_full())
+        self.member(id).is_some_and(Member::is_full_voter)
     }
 
     pub(crate) fn is_arbiter(&self, id: u64) -> bool {

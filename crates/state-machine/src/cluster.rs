@@ -143,6 +143,15 @@ impl Member {
         !self.client_urls.is_empty() || may_lack_urls && self.is_started()
     }
 
+    /// Whether the member votes and holds keys: it is not a learner, an observer or an arbiter.
+    pub fn is_full_voter(&self) -> bool {
+        !self.is_learner && self.kind.is_full()
+    }
+
+    pub fn holds_keys(&self) -> bool {
+        self.kind != MemberKind::Arbiter
+    }
+
     /// Whether it is a learner that may become a voter. Only these count for the limit of learners.
     pub fn is_promotable(&self) -> bool {
         self.is_learner && self.kind != MemberKind::Observer
@@ -346,9 +355,8 @@ impl Cluster {
     /// The server refuses the last voter's removal, too, but not with `--strict-reconfig-check=false`. Raft cannot apply
     /// it, and arbiters alone could serve nothing.
     fn check_removal(&self, id: u64) -> Result<(), Rejection> {
-        let is_voter = |member: &Member| !member.is_learner && member.kind.is_full();
-        let has_other = self.members.values().any(|member| is_voter(member) && member.id != id);
-        if is_voter(self.known(id)?) && !has_other {
+        let has_other = self.members.values().any(|it| it.is_full_voter() && it.id != id);
+        if self.known(id)?.is_full_voter() && !has_other {
             return Err(Rejection::LastVoter(id));
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use retcd_command_line::{Action, Command, EXTRA, Failure, Flag, Invocation, write_out};
 use retcd_conversion::{NewCluster, Recovered, Remains, Way, furthest, read_all, recover};
-use retcd_state_machine::cluster::{Member, MemberKind};
+use retcd_state_machine::cluster::Member;
 use retcd_storage::data_dir::Layout;
 
 use super::restore::{
@@ -154,7 +154,7 @@ fn old_layout(path: &Path) -> Layout {
 
 /// The first member with keys whose directory is given.
 fn former_member<'a>(remains: &[Remains], members: &'a [Member]) -> Option<&'a Member> {
-    let with_keys = |id| members.iter().find(|it| it.id == id && it.kind != MemberKind::Arbiter);
+    let with_keys = |id| members.iter().find(|it| it.id == id && it.holds_keys());
     remains.iter().find_map(|remains| with_keys(remains.member()?))
 }
 

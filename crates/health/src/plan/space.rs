@@ -16,7 +16,7 @@ pub(super) fn steps<'a>(facts: &Facts, remedies: impl Iterator<Item = &'a Remedy
             ids.extend(defragments);
         }
     }
-    let working: Vec<_> = facts.voters_with_keys().filter(|it| facts.works(it)).collect();
+    let working: Vec<_> = facts.full_voters().filter(|it| facts.works(it)).collect();
     let is_full = !facts.alarms(Code::AlarmNospace).is_empty();
     let Some(source) = working.iter().find(|it| it.serves_reads()) else { return Vec::new() };
     if facts.list.is_none() || must_rebuild(facts) || !facts.alarms(Code::AlarmCorrupt).is_empty() {

@@ -81,7 +81,7 @@ pub(super) fn compaction(facts: &Facts, check: &mut Check) {
         return;
     }
     // A member that was not examined may compact automatically, or may have seen a compaction.
-    for member in facts.voters_with_keys() {
+    for member in facts.full_voters() {
         check.require(member, &member.seen.settings);
         check.require(member, &member.seen.metrics);
     }

@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use retcd_api::etcdserverpb as pb;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::MemberKind;
 
 use crate::node::{LocalMember, Proposer, Request, Status};
 
 /// The alarms of removed members that this member may disarm. Only full voters may.
 pub(super) fn of_removed_members(status: &Status, reader: &Reader) -> Vec<pb::AlarmMember> {
     let mut alarms = reader.alarms();
-    let may_disarm = !status.is_learner() && status.kind() == MemberKind::Full;
     // A restored CORRUPT alarm stays: the data may be that of the corrupt member.
     let is_removed = |alarm: &pb::AlarmMember| {
         let id = alarm.member_id;
@@ -22,7 +20,7 @@ pub(super) fn of_removed_members(status: &Status, reader: &Reader) -> Vec<pb::Al
             && reader.history_record().has_restored_alarm(id);
         reader.removed_members().contains(&id) || is_restored && reader.member(id).is_none()
     };
-    alarms.retain(|alarm| may_disarm && is_removed(alarm));
+    alarms.retain(|alarm| status.is_full_voter() && is_removed(alarm));
     alarms
 }
 

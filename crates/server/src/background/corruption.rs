@@ -24,7 +24,6 @@ use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::damage;
 
@@ -493,8 +492,7 @@ async fn fetch_hashes(
 ) -> Vec<PeerHash> {
     let mut hashes = Vec::new();
     for member in reader.members() {
-        let has_keys = member.kind != MemberKind::Arbiter;
-        if member.id == local.member_id() || member.peer_urls.is_empty() || !has_keys {
+        if member.id == local.member_id() || member.peer_urls.is_empty() || !member.holds_keys() {
             continue;
         }
         let (dialer, cluster_id) = (membership.network().dialer(), local.cluster_id());

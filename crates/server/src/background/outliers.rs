@@ -8,7 +8,7 @@ use retcd_api::etcdserverpb::AlarmType;
 use retcd_health::majority::{HashComparison, MemberHash};
 use retcd_peer::client;
 use retcd_state_machine::Reader;
-use retcd_state_machine::cluster::{Member, MemberKind};
+use retcd_state_machine::cluster::Member;
 
 use super::corruption::{fetch_hash, raise_alarm};
 use super::shadow::voter_barrier;
@@ -60,7 +60,7 @@ async fn compare(
     limit: Duration,
 ) -> Option<HashComparison> {
     let mut voters = reader.members();
-    voters.retain(|it| !it.is_learner && it.kind != MemberKind::Arbiter);
+    voters.retain(Member::is_full_voter);
     let mut hashes = Vec::new();
     for voter in &voters {
         let digest = if voter.id == node.local.member_id() {

@@ -19,7 +19,6 @@ use retcd_peer::{BoxFuture, DatabaseFiles, Download, Leadership, snapshot_index}
 use retcd_replica::with_snapshot;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
-use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::schema::{Bucket, is_kept_by_arbiter};
 use retcd_storage::backend::{Format, Pinned, PinnedFile};
 use retcd_storage::encryption::KeyId;
@@ -232,8 +231,7 @@ impl Leadership for Leader {
     fn followers(&self) -> Vec<u64> {
         let mut peers = self.node.replica.status().progress;
         peers.retain(|peer| {
-            let holds_keys =
-                self.reader.member(peer.id).is_some_and(|it| it.kind != MemberKind::Arbiter);
+            let holds_keys = self.reader.member(peer.id).is_some_and(|it| it.holds_keys());
             peer.id != self.node.local.member_id()
                 && peer.state == ProgressState::Replicate
                 && holds_keys

@@ -78,6 +78,12 @@ impl Status {
         self.replica.is_learner()
     }
 
+    /// Whether this member votes and holds keys. The member list may not show yet that it is an
+    /// arbiter.
+    pub(crate) fn is_full_voter(&self) -> bool {
+        !self.is_learner() && self.kind().is_full()
+    }
+
     /// Whether this member is a learner other than an observer.
     pub(crate) fn is_promotable(&self) -> bool {
         self.is_learner() && self.kind() != MemberKind::Observer

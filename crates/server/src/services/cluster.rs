@@ -268,7 +268,7 @@ fn check_removal(services: &Services, id: u64) -> Result<(), RpcError> {
 /// Checks that the other voters can continue without member `id`. The last data copy is protected even without `--strict-reconfig-check`.
 async fn check_redundancy(services: &Services, id: u64) -> Result<(), RpcError> {
     let voters = voters(services);
-    let has_successor = voters.iter().any(|voter| voter.id != id && voter.kind.is_full());
+    let has_successor = voters.iter().any(|voter| voter.id != id && voter.is_full_voter());
     // The state machine refuses the removal of the last voter with keys.
     if !has_successor || voters.iter().all(|voter| voter.id != id) {
         return Ok(());

@@ -148,7 +148,7 @@ async fn transfer(
     request: &pb::MoveLeaderRequest,
 ) -> Result<Answer, RpcError> {
     let (node, to) = (&services.node, request.target_id);
-    if services.reader.member(to).is_none_or(|member| member.is_learner || !member.kind.is_full()) {
+    if services.reader.member(to).is_none_or(|member| !member.is_full_voter()) {
         return Err(RpcError::BadLeaderTransferee);
     }
     if node.status.leader() != Some(to)

@@ -53,10 +53,10 @@ pub(crate) struct Usage {
     pub(crate) database_bytes: u64,
 }
 
-/// The voters that hold keys, except `own`.
+/// The full voters, except `own`.
 pub(crate) fn voters(reader: &Reader, own: u64) -> Vec<Member> {
     let mut voters = reader.members();
-    voters.retain(|member| !member.is_learner && member.kind.is_full() && member.id != own);
+    voters.retain(|member| member.is_full_voter() && member.id != own);
     voters
 }
 

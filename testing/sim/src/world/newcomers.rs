@@ -438,7 +438,7 @@ impl World {
             return Some(format!("{id} cannot be removed"));
         }
         let members = self.newest_members();
-        let full_voters = members.iter().filter(|it| !it.is_learner && it.kind.is_full()).count();
+        let full_voters = members.iter().filter(|it| it.is_full_voter()).count();
         let agreed = self.environment.checkers.agreement.len();
         let processes = self.members.values().filter_map(|member| member.process.as_ref());
         let removed: Vec<u64> = processes.flat_map(|it| it.local.removed.iter().copied()).collect();
