@@ -1,4 +1,5 @@
-//! The client for non-Raft requests to another member's peer port. [`requests`](super::requests) is the server side.
+//! The client for non-Raft requests to one peer URL. [`requests`](super::requests) is the server
+//! side, and [`MemberClient`](crate::MemberClient) chooses among the URLs of a member.
 //!
 //! Most requests are rare, so each opens its own connection. Lease requests use a [connection pool](ConnectionPool).
 
@@ -29,7 +30,9 @@ use super::joining::{Applicant, Denial, JoinRequest};
 use super::kept_connections::ConnectionPool;
 use super::pipeline::{self, PROTOBUF};
 use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER};
-use super::wire::headers::{self, CLUSTER_ID, Identity, KNOWS_KINDS};
+use super::wire::headers::{
+    self, CLUSTER_ID, Identity, KNOWS_KINDS, Mismatch, OTHER_ADDRESSEE, RAFT_TO,
+};
 use super::wire::own;
 
 /// Why a request failed.
@@ -45,6 +48,36 @@ pub enum Error {
     Lease(#[from] LeaseError),
     #[error(transparent)]
     Rpc(#[from] RpcError),
+    #[error("a member of another cluster answers at its peer URL")]
+    OtherCluster,
+    #[error("another member answers at its peer URL")]
+    OtherMember,
+    #[error("the member has no usable peer URL")]
+    NoUrl,
+}
+
+impl Error {
+    /// Whether the member has understood the request and refused it.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Error::Lease(_) | Error::Rpc(_))
+    }
+}
+
+/// Who must answer a request. `None` accepts any cluster or member.
+///
+/// A request names these IDs in its headers, and a retcd member refuses it if they are not its own.
+/// etcd and releases before 0.2.4 do not, so the IDs in a response are checked too: the cluster ID
+/// of member lists, hashes, promotions and barriers, and the member ID of states and overviews.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ExpectedIds {
+    pub cluster: Option<u64>,
+    pub member: Option<u64>,
+}
+
+impl From<Ids> for ExpectedIds {
+    fn from(ids: Ids) -> Self {
+        ExpectedIds { cluster: Some(ids.cluster), member: Some(ids.member) }
+    }
 }
 
 /// The members of a cluster, as one of them knows them.
@@ -57,14 +90,24 @@ pub struct PeerMemberList {
 /// A client for one peer URL. `limit` is the timeout of each request, including the time to connect.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
-    pub dialer: &'a Dialer,
+    dialer: &'a Dialer,
     pub url: &'a Url,
     pub limit: Duration,
+    expected: ExpectedIds,
 }
 
-impl Client<'_> {
+impl<'a> Client<'a> {
+    /// Accepts the answer of any host at `url`.
+    pub fn new(dialer: &'a Dialer, url: &'a Url, limit: Duration) -> Self {
+        Client { dialer, url, limit, expected: ExpectedIds::default() }
+    }
+
+    pub(crate) fn expecting(self, expected: ExpectedIds) -> Self {
+        Client { expected, ..self }
+    }
+
     /// `GET /members`.
-    pub async fn members(&self) -> Result<PeerMemberList, Error> {
+    pub async fn members(self) -> Result<PeerMemberList, Error> {
         let answer =
             self.call(Method::GET, "/members", Some((KNOWS_KINDS, 1.into())), Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
@@ -74,23 +117,28 @@ impl Client<'_> {
     }
 
     /// `GET /version`.
-    pub async fn version(&self) -> Result<Version, Error> {
+    pub async fn version(self) -> Result<Version, Error> {
         let answer = self.call(Method::GET, "/version", None, Bytes::new()).await?;
         self.parse(&self.expect_ok(answer)?)
     }
 
-    /// `GET /retcd/state`.
-    pub async fn state(&self, credential: Credential) -> Result<MemberConditions, Error> {
+    /// `GET /retcd/state`. `None` if the peer does not support the request.
+    pub async fn state(self, credential: Credential) -> Result<Option<MemberConditions>, Error> {
         let answer = self
             .call(Method::GET, PeerRoute::State.path(), Some(credential.header()), Bytes::new())
             .await?;
-        let answer = self.expect_ok(answer)?;
-        MemberConditions::decode(answer.into_body()).map_err(|error| self.unreadable(&error))
+        if answer.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let state = MemberConditions::decode(self.expect_ok(answer)?.into_body());
+        let state = state.map_err(|error| self.unreadable(&error))?;
+        self.check_member(state.member.as_ref())?;
+        Ok(Some(state))
     }
 
     /// `POST /retcd/overview`. `None` if the peer does not support the request.
     pub async fn overview(
-        &self,
+        self,
         request: &OverviewRequest,
         credential: Credential,
     ) -> Result<Option<MemberOverview>, Error> {
@@ -100,11 +148,13 @@ impl Client<'_> {
             return Ok(None);
         }
         let overview = MemberOverview::decode(self.expect_ok(answer)?.into_body());
-        overview.map(Some).map_err(|error| self.unreadable(&error))
+        let overview = overview.map_err(|error| self.unreadable(&error))?;
+        self.check_member(overview.state.as_ref().and_then(|state| state.member.as_ref()))?;
+        Ok(Some(overview))
     }
 
     /// The host at this URL, if it has no data and waits for a cluster.
-    pub async fn applicant(&self) -> Result<Applicant, Error> {
+    pub async fn applicant(self) -> Result<Applicant, Error> {
         let answer =
             self.call(Method::GET, PeerRoute::Applicant.path(), None, Bytes::new()).await?;
         self.parse(&self.expect_ok(answer)?)
@@ -112,14 +162,14 @@ impl Client<'_> {
 
     /// Whether a host may join. `None` from an etcd member, which does not support the request.
     pub async fn admission(
-        &self,
+        self,
         application: &JoinRequest,
     ) -> Result<Option<Result<(), Denial>>, Error> {
         self.post_json(PeerRoute::Join, None, application).await
     }
 
     /// Whether an etcd member says that authentication is enabled. This request goes to a client URL.
-    pub async fn has_authentication(&self) -> Result<bool, Error> {
+    pub async fn has_authentication(self) -> Result<bool, Error> {
         let answer =
             self.call(Method::POST, "/v3/auth/status", None, Bytes::from_static(b"{}")).await?;
         let status: serde_json::Value = self.parse(&answer)?;
@@ -128,20 +178,20 @@ impl Client<'_> {
     }
 
     /// `GET /metrics`. This request goes to a client URL.
-    pub async fn metrics(&self) -> Result<String, Error> {
+    pub async fn metrics(self) -> Result<String, Error> {
         let answer = self.call(Method::GET, "/metrics", None, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(self.expect_ok(answer)?.body()).into_owned())
     }
 
     /// Asks which member a joining member replaces. `None` if the peer does not support the request.
-    pub async fn place(&self, request: VacancyRequest) -> Result<Option<Vacancy>, Error> {
+    pub async fn place(self, request: VacancyRequest) -> Result<Option<Vacancy>, Error> {
         self.post_json(PeerRoute::Vacancy, None, &request).await
     }
 
     /// The state of the voters. `None` if the peer does not support the request, and `Some(None)` if the member does not lead
     /// or cannot tell yet.
     pub async fn redundancy(
-        &self,
+        self,
         credential: Credential,
     ) -> Result<Option<Option<Redundancy>>, Error> {
         self.post_json(PeerRoute::Redundancy, Some(credential), &()).await
@@ -163,7 +213,7 @@ impl Client<'_> {
     }
 
     /// `GET /downgrade/enabled`.
-    pub async fn downgrade_enabled(&self) -> Result<bool, Error> {
+    pub async fn downgrade_enabled(self) -> Result<bool, Error> {
         let answer = self.call(Method::GET, "/downgrade/enabled", None, Bytes::new()).await?;
         let answer = self.expect_ok(answer)?;
         match &**answer.body() {
@@ -173,12 +223,18 @@ impl Client<'_> {
         }
     }
 
+    /// Waits until the member has applied all committed entries. The downgrade state is the only
+    /// linearizable read on etcd's peer port.
+    pub async fn read_barrier(self) -> Result<(), Error> {
+        self.downgrade_enabled().await.map(drop)
+    }
+
     /// `POST /members/promote/<id>`, with the caller's auth token.
     ///
     /// # Errors
     /// [`Error::Rpc`] when the leader refuses.
     pub async fn promote(
-        &self,
+        self,
         id: u64,
         token: Option<&str>,
         credential: Credential,
@@ -211,7 +267,7 @@ impl Client<'_> {
     /// `POST /retcd/leases`: renews leases at the leader, for the member `ids` in `term`. Returns the time to live of each in
     /// seconds, 0 if it was not renewed. `None` from a leader that does not know the request.
     pub async fn renew_leases(
-        &self,
+        self,
         ids: Ids,
         term: u64,
         leases: &[i64],
@@ -240,7 +296,7 @@ impl Client<'_> {
     ///
     /// # Errors
     /// [`Error::Lease`] when the leader refuses.
-    pub async fn renew_lease(&self, id: i64, kept: &ConnectionPool) -> Result<i64, Error> {
+    pub async fn renew_lease(self, id: i64, kept: &ConnectionPool) -> Result<i64, Error> {
         let body = Bytes::from(pb::LeaseKeepAliveRequest { id }.encode_to_vec());
         let answer = self.send_on_kept(|| post("/leases", body.clone()), kept).await?;
         let answer = pb::LeaseKeepAliveResponse::decode(self.expect_lease(answer)?);
@@ -252,7 +308,7 @@ impl Client<'_> {
     /// # Errors
     /// [`Error::Lease`] when the leader refuses.
     pub async fn lease_time_to_live(
-        &self,
+        self,
         id: i64,
         keys: bool,
         kept: &ConnectionPool,
@@ -269,26 +325,21 @@ impl Client<'_> {
         answer.ok_or_else(|| self.unreadable(&"an empty answer"))
     }
 
-    /// `GET /members/hashkv`, for members of the cluster `cluster_id` only.
+    /// `GET /members/hashkv`. Revision 0 stands for the member's current revision.
     ///
     /// # Errors
-    /// [`Error::Rpc`] when the revision is compacted or in the future, or the member is of another cluster.
-    pub async fn hash_kv(&self, cluster_id: u64, revision: i64) -> Result<HashAnswer, Error> {
+    /// [`Error::Rpc`] when the revision is compacted or in the future.
+    pub async fn hash_kv(self, revision: i64) -> Result<HashAnswer, Error> {
         let request = serde_json::to_vec(&HashRequest { revision });
         let request = request.expect("plain data has a JSON form");
-        let header = Some((CLUSTER_ID, headers::id_value(cluster_id)));
-        let answer = self.call(Method::GET, "/members/hashkv", header, request.into()).await?;
+        let answer = self.call(Method::GET, "/members/hashkv", None, request.into()).await?;
         let text = String::from_utf8_lossy(answer.body());
         // Errors between members lack the "etcdserver: " prefix.
         let says =
             |error: &RpcError| text.contains(error.message().trim_start_matches("etcdserver: "));
-        let reasons: &[RpcError] = match answer.status() {
-            StatusCode::BAD_REQUEST => &[RpcError::Compacted, RpcError::FutureRev],
-            StatusCode::PRECONDITION_FAILED => &[RpcError::ClusterIdMismatch],
-            _ => &[],
-        };
-        match reasons.iter().find(|error| says(error)) {
-            Some(error) => Err(error.clone().into()),
+        let reason = [RpcError::Compacted, RpcError::FutureRev].into_iter().find(says);
+        match reason.filter(|_| answer.status() == StatusCode::BAD_REQUEST) {
+            Some(error) => Err(error.into()),
             None => self.parse(&self.expect_ok(answer)?),
         }
     }
@@ -296,7 +347,7 @@ impl Client<'_> {
     /// Proposes a membership change on behalf of a member that does not run yet. `to` is the member at this URL, which forwards
     /// the proposal. Success does not mean that the change was accepted.
     pub async fn propose(
-        &self,
+        self,
         ids: Ids,
         to: u64,
         change: &raftpb::ConfChange,
@@ -347,9 +398,9 @@ impl Client<'_> {
     }
 
     async fn send(&self, request: Request<RequestBody>) -> Result<Response<Bytes>, Error> {
-        let exchange = async { self.open().await?.call(request).await };
+        let exchange = async { self.open().await?.call(self.addressed(request)).await };
         let answer = timeout(self.limit, exchange).await;
-        Ok(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
+        self.check_responder(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
     }
 
     /// Sends a request on a pooled connection, and retries if a reused connection fails. So the request may arrive more than once.
@@ -364,7 +415,7 @@ impl Client<'_> {
                     Some(connection) => (connection, true),
                     None => (self.open().await?, false),
                 };
-                match connection.call(request()).await {
+                match connection.call(self.addressed(request())).await {
                     // The peer may have closed the idle connection; retry.
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
@@ -376,7 +427,40 @@ impl Client<'_> {
             }
         };
         let answer = timeout(self.limit, exchange).await;
-        Ok(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
+        self.check_responder(answer.unwrap_or(Err(connection::Error::Timeout(self.limit)))?)
+    }
+
+    fn addressed(&self, mut request: Request<RequestBody>) -> Request<RequestBody> {
+        let ids = [(CLUSTER_ID, self.expected.cluster), (RAFT_TO, self.expected.member)];
+        let known = ids.into_iter().filter_map(|(name, id)| Some((name, headers::id_value(id?))));
+        request.headers_mut().extend(known);
+        request
+    }
+
+    /// Rejects a response that comes from another cluster or member, as far as its head shows.
+    fn check_responder(&self, answer: Response<Bytes>) -> Result<Response<Bytes>, Error> {
+        let cluster = headers::text(answer.headers(), &CLUSTER_ID).and_then(headers::parse_id);
+        let refusal = (answer.status() == StatusCode::PRECONDITION_FAILED)
+            .then(|| String::from_utf8_lossy(answer.body()));
+        let refusal = refusal.as_deref().unwrap_or_default();
+        if cluster.zip(self.expected.cluster).is_some_and(|(found, expected)| found != expected)
+            || Mismatch::from_text(refusal) == Some(Mismatch::ClusterId)
+        {
+            Err(Error::OtherCluster)
+        } else if refusal.trim_end() == OTHER_ADDRESSEE {
+            Err(Error::OtherMember)
+        } else {
+            Ok(answer)
+        }
+    }
+
+    /// Rejects a response whose body describes another member.
+    fn check_member(&self, described: Option<&pb::Member>) -> Result<(), Error> {
+        match (self.expected.member, described) {
+            (Some(_), None) => Err(self.unreadable(&"no member id")),
+            (Some(id), Some(member)) if member.id != id => Err(Error::OtherMember),
+            _ => Ok(()),
+        }
     }
 
     async fn open(&self) -> Result<Connection, connection::Error> {

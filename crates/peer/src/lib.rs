@@ -33,7 +33,8 @@
 //! | `stream_writer`, `pipeline`, `snapshot_stream` | sending: streams, POSTs, databases |
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
-//! | [`client`], `kept_connections` | the client for these requests |
+//! | `member_client` | sends such a request to a member, at whichever of its URLs works |
+//! | [`client`], `kept_connections` | the requests, at one URL |
 //! | [`joining`] | requests of hosts that use `--join` |
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | retcd only: transfers of raw database files |
@@ -55,6 +56,7 @@ mod histories;
 mod ids;
 pub mod joining;
 mod kept_connections;
+mod member_client;
 mod metrics;
 mod minor_version;
 mod network;
@@ -87,6 +89,7 @@ pub use chunks::{ChunkSender, Chunks, chunks};
 pub use credentials::Credential;
 pub use ids::Ids;
 pub use kept_connections::ConnectionPool;
+pub use member_client::MemberClient;
 pub use minor_version::Minor;
 pub use network::Network;
 pub use shared::Settings;

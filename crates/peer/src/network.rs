@@ -24,7 +24,7 @@ use super::outbox::{MessageKind, Waiting};
 use super::shared::{Settings, Shared};
 use super::urls::parse_urls;
 use super::wire::headers::Identity;
-use super::{read_notices, server, tasks};
+use super::{Ids, MemberClient, read_notices, server, tasks};
 
 /// The transport. Cheap to clone; any thread may use it.
 ///
@@ -262,6 +262,17 @@ impl Network {
         limit: ConnectionLimit,
     ) {
         server::accept(self.shared.clone(), listener, tls_mode, limit).await;
+    }
+
+    /// A client for the member `id` of this cluster. It begins with the URL that Raft's messages
+    /// use, which is the most likely to work.
+    pub fn client(&self, id: u64, urls: &[String]) -> MemberClient {
+        let ids = Ids { cluster: self.shared.identity.cluster, member: id };
+        let mut client = MemberClient::new(self.dialer(), urls, ids.into());
+        if let Some(peer) = self.shared.member(id) {
+            client.prefer(&peer.urls.pick());
+        }
+        client
     }
 
     /// The credential for retcd's own routes at a member's peer URL.

@@ -33,7 +33,9 @@ use super::shared::{Peer, Refusal, Shared};
 use super::snapshot_stream::{self, ReceiveError};
 use super::stream_response::write_headers;
 use super::wire::frame::MESSAGE_BYTES_MAX;
-use super::wire::headers::{self, CLUSTER_ID, Mismatch, RAFT_TO, SERVER_VERSION, with_cluster_id};
+use super::wire::headers::{
+    self, CLUSTER_ID, Mismatch, OTHER_ADDRESSEE, RAFT_TO, SERVER_VERSION, with_cluster_id,
+};
 use super::wire::stream_kind::StreamKind;
 use super::{body, credentials, histories, own_requests, probe, requests, stream_writer, tasks};
 
@@ -166,6 +168,12 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
     let Some(route) = PeerRoute::from_path(head.uri.path()) else {
         return Answer::Response(not_found());
     };
+    // A stream has the same checks, in etcd's order.
+    if route != PeerRoute::Stream
+        && let Some(refusal) = check_addressee(shared, &head.headers)
+    {
+        return Answer::Response(with_cluster_id(cluster, refusal));
+    }
     // The credential of an `Open` may be in its body, so its handler makes this check.
     if route != PeerRoute::DatabaseOpen
         && let Some(refusal) = credentials::refuse(shared, route, &head.headers, b"")
@@ -218,6 +226,17 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
         PeerRoute::State => own_requests::encoded(&member.state().await),
         PeerRoute::Redundancy => requests::json_line(&member.redundancy()),
     })
+}
+
+/// Returns an error response if the request is addressed to a member, and that is not this one.
+fn check_addressee(shared: &Shared, request: &HeaderMap) -> Option<Response<Bytes>> {
+    let id = |name| headers::text(request, &name).and_then(headers::parse_id);
+    let (member, cluster) = (id(RAFT_TO)?, id(CLUSTER_ID));
+    if cluster.is_some_and(|cluster| cluster != shared.identity.cluster) {
+        return Some(error(StatusCode::PRECONDITION_FAILED, &Mismatch::ClusterId.to_string()));
+    }
+    (member != shared.identity.member)
+        .then(|| error(StatusCode::PRECONDITION_FAILED, OTHER_ADDRESSEE))
 }
 
 /// Returns the stream to serve, or a refusal with the headers that etcd expects.
@@ -409,7 +428,7 @@ fn stream(shared: &Arc<Shared>, path: &str, head: &Parts) -> Answer {
                 "ignored streaming request; ID mismatch"
             );
         }
-        return refusal(StatusCode::PRECONDITION_FAILED, "to field mismatch");
+        return refusal(StatusCode::PRECONDITION_FAILED, OTHER_ADDRESSEE);
     }
     if head.version != Version::HTTP_11 {
         // Chunked transfer encoding requires HTTP/1.1.

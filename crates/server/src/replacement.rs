@@ -70,13 +70,7 @@ async fn ask_leader(services: &Services, request: VacancyRequest) -> Vacancy {
     if node.status.is_leader() {
         return node.leader_requests.vacancy_for(request, config.joining.replace_after);
     }
-    ask_vacancy(
-        node.membership.network().dialer(),
-        &node.membership.leader_urls(),
-        request,
-        config.peer_timeout(),
-    )
-    .await
+    ask_vacancy(&node.membership.leader_client(), request, config.peer_timeout()).await
 }
 
 /// Finishes the plan, then keeps removing unstarted learners that have this member's peer URL. Runs until it is dropped.

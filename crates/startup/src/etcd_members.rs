@@ -24,7 +24,7 @@ pub(crate) async fn find_old(
     for url in urls.filter_map(|url| Url::parse(url).ok()) {
         let dialer = dialer.clone();
         requests.spawn(async move {
-            let client = Client { dialer: &dialer, url: &url, limit: VERSION_TIMEOUT };
+            let client = Client::new(&dialer, &url, VERSION_TIMEOUT);
             Some((url.to_string(), client.version().await.ok()?.etcdserver))
         });
     }

@@ -206,8 +206,8 @@ fn etcd_commits_with_this_transport_as_half_of_its_quorum() {
 
         // Requests that are not Raft's.
         let url = Url::parse(&etcd.server.flags.advertised_peer_url).unwrap();
-        let client =
-            Client { dialer: &Dialer::default(), url: &url, limit: Duration::from_secs(5) };
+        let dialer = Dialer::default();
+        let client = Client::new(&dialer, &url, Duration::from_secs(5));
         let membership = client.members().await.unwrap();
         assert_eq!(membership.cluster_id, plan.cluster);
         let mut ids: Vec<_> = membership.members.iter().map(|member| member.id).collect();

@@ -192,8 +192,8 @@ fn calls_between_members_are_answered() {
     run(async {
         let a = Member::start(1, CLUSTER);
         let url = Url::parse(&a.url).unwrap();
-        let client =
-            Client { dialer: &Dialer::default(), url: &url, limit: Duration::from_secs(5) };
+        let dialer = Dialer::default();
+        let client = Client::new(&dialer, &url, Duration::from_secs(5));
         let membership = client.members().await.unwrap();
         assert_eq!(membership.cluster_id, CLUSTER);
         assert_eq!(membership.members.len(), 2);
@@ -262,16 +262,46 @@ fn calls_between_members_are_answered() {
         let refused = client.lease_time_to_live(2, false, &kept).await.unwrap_err();
         assert_eq!(lease(refused), LeaseError::NotPrimary);
 
-        let hash = client.hash_kv(CLUSTER, 5).await.unwrap();
+        let hash = client.hash_kv(5).await.unwrap();
         assert_eq!((hash.hash, hash.hash_revision, hash.header.revision), (123, 5, 9));
         let refused = |error| match error {
             client::Error::Rpc(error) => error,
             other => panic!("{other}"),
         };
-        let compacted = refused(client.hash_kv(CLUSTER, 1).await.unwrap_err());
+        let compacted = refused(client.hash_kv(1).await.unwrap_err());
         assert_eq!(compacted, RpcError::Compacted);
-        let other = refused(client.hash_kv(CLUSTER + 1, 1).await.unwrap_err());
-        assert_eq!(other, RpcError::ClusterIdMismatch);
+    });
+}
+
+#[test]
+fn only_the_addressed_member_answers() {
+    run(async {
+        let a = Member::start(1, CLUSTER);
+        let (dialer, url) = (Dialer::default(), Url::parse(&a.url).unwrap());
+        let kept = ConnectionPool::default();
+        let client = |cluster, member| {
+            Client::new(&dialer, &url, DEADLINE).expecting(client::ExpectedIds { cluster, member })
+        };
+        for (cluster, member, expected) in [
+            (Some(CLUSTER), Some(1), None),
+            (Some(CLUSTER), Some(2), Some(client::Error::OtherMember)),
+            (Some(CLUSTER + 1), Some(1), Some(client::Error::OtherCluster)),
+        ] {
+            let client = client(cluster, member);
+            for error in [
+                client.members().await.err(),
+                client.version().await.err(),
+                client.hash_kv(5).await.err(),
+                client.read_barrier().await.err(),
+                client.renew_lease(7, &kept).await.err(),
+            ] {
+                assert_eq!(format!("{error:?}"), format!("{expected:?}"));
+            }
+        }
+        // Without a member ID the request is served, as by etcd, and the response is checked.
+        let stranger = client(Some(CLUSTER + 1), None);
+        assert!(matches!(stranger.members().await, Err(client::Error::OtherCluster)));
+        assert!(matches!(stranger.hash_kv(5).await, Err(client::Error::OtherCluster)));
     });
 }
 
@@ -324,7 +354,8 @@ fn renewals_use_a_connection_as_long_as_it_lasts() {
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let client = Client { dialer: &Dialer::default(), url: &url, limit: DEADLINE };
+        let dialer = Dialer::default();
+        let client = Client::new(&dialer, &url, DEADLINE);
         let kept = ConnectionPool::default();
         let renew = async {
             for _ in 0..5 {

@@ -19,6 +19,9 @@ pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// A retcd extension: the sender's term.
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
+/// The refusal of a request whose [`RAFT_TO`] names another member.
+pub const OTHER_ADDRESSEE: &str = "to field mismatch";
+
 /// The minimum cluster version, as in etcd 3.x.
 const MIN_CLUSTER: &str = "3.0.0";
 /// The version that is assumed if a version header is missing.

@@ -19,11 +19,11 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
 use retcd_config::logging;
 use retcd_health::majority::{HashComparison, MemberHash};
-use retcd_net::{Dialer, Url};
-use retcd_peer::client::{self, Client};
+use retcd_peer::client;
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
 use retcd_state_machine::backend::Failure;
+use retcd_state_machine::cluster::Member;
 use retcd_state_machine::mvcc::HashKv;
 use retcd_storage_thread::damage;
 
@@ -130,7 +130,7 @@ fn differs_at_start(member: u64, own: &HashKv, peer: &PeerHash) -> bool {
         Err(client::Error::Rpc(RpcError::Compacted)) => {
             ("cannot fetch hash from remote peer; local member is behind", None)
         }
-        Err(client::Error::Rpc(RpcError::ClusterIdMismatch)) => ("cluster ID mismatch", None),
+        Err(client::Error::OtherCluster) => ("cluster ID mismatch", None),
         Err(_) => return false,
     };
     tracing::warn!(
@@ -495,8 +495,7 @@ async fn fetch_hashes(
         if member.id == local.member_id() || member.peer_urls.is_empty() || !member.holds_keys() {
             continue;
         }
-        let (dialer, cluster_id) = (membership.network().dialer(), local.cluster_id());
-        let answer = fetch_hash(dialer, cluster_id, &member.peer_urls, revision, limit).await;
+        let answer = fetch_hash(membership, &member, revision, limit).await;
         if let Err(error) = &answer {
             tracing::warn!(
                 requested_revision = revision,
@@ -515,22 +514,17 @@ async fn fetch_hashes(
     hashes
 }
 
-/// Requests a member's hash, trying its URLs in order.
+/// Requests a member's hash. `limit` is the timeout per peer URL, so that a member does not hash
+/// twice at once only because it is slow.
 pub(super) async fn fetch_hash(
-    dialer: &Dialer,
-    cluster_id: u64,
-    urls: &[String],
+    membership: &Membership,
+    member: &Member,
     revision: i64,
     limit: Duration,
 ) -> Result<HashAnswer, client::Error> {
-    let mut answer = Err(client::Error::Rpc(RpcError::MemberBadUrls));
-    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        answer = Client { dialer, url: &url, limit }.hash_kv(cluster_id, revision).await;
-        if answer.is_ok() {
-            break;
-        }
-    }
-    answer
+    let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
+    let other = membership.client_of(member);
+    other.ask(limit.saturating_mul(urls), |client| client.hash_kv(revision)).await
 }
 
 #[cfg(test)]

@@ -69,12 +69,11 @@ pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
 
 /// Compares each other member's hash with the local one. Also returns how long the slowest request took.
 async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (DivergenceRound, Duration) {
-    let (dialer, cluster) = (node.membership.network().dialer(), node.local.cluster_id());
     let (mut comparison, mut answers) = (DivergenceRound::default(), Vec::new());
     // One at a time, since etcd applies no write while it hashes.
     for member in reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
         let began = Instant::now();
-        let answer = fetch_hash(dialer, cluster, &member.peer_urls, 0, limit).await.ok();
+        let answer = fetch_hash(&node.membership, &member, 0, limit).await.ok();
         if let Some(answer) = answer.filter(|_| !member.is_learner) {
             comparison.revision = comparison.revision.max(answer.header.revision);
         }

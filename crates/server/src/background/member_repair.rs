@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use retcd_api::raftpb::{ConfChange, ConfChangeType};
 use retcd_config::Config;
-use retcd_net::Url;
 use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -74,22 +73,14 @@ pub(super) async fn repair(node: Node, reader: Reader) {
     }
 }
 
-/// Fetches a member's member list. The list must belong to this cluster and contain that member.
+/// Fetches a member's member list, which must contain that member.
 async fn fetch_list(
     local: &LocalMember,
     membership: &Membership,
     member: &Member,
 ) -> Option<Vec<Member>> {
-    let (dialer, limit) = (membership.network().dialer(), local.peer_timeout());
-    for url in member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        if let Ok(list) = (Client { dialer, url: &url, limit }).members().await
-            && list.cluster_id == local.cluster_id()
-            && list.members.iter().any(|listed| listed.id == member.id)
-        {
-            return Some(list.members);
-        }
-    }
-    None
+    let list = membership.client_of(member).ask(local.peer_timeout(), Client::members).await;
+    Some(list.ok()?.members).filter(|list| list.iter().any(|listed| listed.id == member.id))
 }
 
 /// The additions and promotions that are in the list `own` but missing from `other`.

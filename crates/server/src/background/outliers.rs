@@ -11,7 +11,6 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 
 use super::corruption::{fetch_hash, raise_alarm};
-use super::shadow::voter_barrier;
 use crate::node::Node;
 
 /// A compaction may spoil an attempt.
@@ -96,9 +95,8 @@ async fn peer_digest(
     limit: Duration,
 ) -> Option<Digest> {
     // After this, lag cannot explain a missing revision.
-    voter_barrier(&node.local, &node.membership, voter).await.ok()?;
-    let (dialer, cluster) = (node.membership.network().dialer(), node.local.cluster_id());
-    let fetch = |revision| fetch_hash(dialer, cluster, &voter.peer_urls, revision, limit);
+    node.membership.client_of(voter).ask(limit, client::Client::read_barrier).await.ok()?;
+    let fetch = |revision| fetch_hash(&node.membership, voter, revision, limit);
     let (has_revision, answer) = match fetch(revision).await {
         Err(client::Error::Rpc(RpcError::FutureRev)) => (false, fetch(0).await.ok()?),
         answer => (true, answer.ok()?),

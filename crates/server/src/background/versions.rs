@@ -9,7 +9,6 @@
 use std::time::{Duration, Instant};
 
 use retcd_api::{ETCD_VERSION, membershippb};
-use retcd_net::{Dialer, Url};
 use retcd_peer::Minor;
 use retcd_peer::client::Client;
 use retcd_state_machine::Reader;
@@ -169,24 +168,15 @@ async fn versions(
 ) -> Vec<(u64, Option<Minor>)> {
     let mut requests = tokio::task::JoinSet::new();
     for member in members.iter().filter(|member| member.id != local.member_id()) {
-        let urls: Vec<Url> =
-            member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        let id = member.id;
-        let (dialer, limit) = (membership.network().dialer().clone(), local.peer_timeout());
-        requests.spawn(async move { (id, fetch_version(&dialer, &urls, limit).await) });
+        let (id, other, limit) = (member.id, membership.client_of(member), local.peer_timeout());
+        requests.spawn(async move {
+            let answer = other.ask(limit, Client::version).await;
+            (id, answer.ok().and_then(|version| Minor::parse(&version.etcdserver)))
+        });
     }
     let mut versions = vec![(local.member_id(), Minor::parse(ETCD_VERSION))];
     versions.extend(requests.join_all().await);
     versions
-}
-
-async fn fetch_version(dialer: &Dialer, urls: &[Url], limit: Duration) -> Option<Minor> {
-    for url in urls {
-        if let Ok(answer) = (Client { dialer, url, limit }).version().await {
-            return Minor::parse(&answer.etcdserver);
-        }
-    }
-    None
 }
 
 #[cfg(test)]

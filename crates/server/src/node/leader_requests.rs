@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use retcd_peer::client::Client;
 use retcd_replica::redundancy::Redundancy;
 use retcd_replica::{Command, Replica, VacancyRequest};
 use retcd_state_machine::cluster::Vacancy;
@@ -51,19 +50,16 @@ impl LeaderRequests {
             if let Some(redundancy) = self.own_redundancy() {
                 return Ok(redundancy);
             }
-            for url in &self.membership.leader_urls() {
-                let client = Client {
-                    dialer: self.membership.network().dialer(),
-                    url,
-                    limit: self.local.peer_timeout(),
-                };
-                match client.redundancy(self.membership.network().credential(url)).await {
-                    Ok(Some(Some(redundancy))) => return Ok(redundancy),
-                    Ok(Some(None)) => break,
-                    Ok(None) => return Err(Unknown::Unsupported),
-                    Err(error) => {
-                        tracing::debug!(%error, "could not ask the leader for the redundancy");
-                    }
+            let (leader, network) = (self.membership.leader_client(), self.membership.network());
+            let answer = leader.ask(self.local.peer_timeout(), |client| {
+                client.redundancy(network.credential(client.url))
+            });
+            match answer.await {
+                Ok(Some(Some(redundancy))) => return Ok(redundancy),
+                Ok(Some(None)) => {}
+                Ok(None) => return Err(Unknown::Unsupported),
+                Err(error) => {
+                    tracing::debug!(%error, "could not ask the leader for the redundancy");
                 }
             }
             tokio::time::sleep(self.local.settings.heartbeat_interval).await;

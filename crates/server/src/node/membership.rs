@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use retcd_config::logging;
-use retcd_net::Url;
-use retcd_peer::Network;
+use retcd_peer::{MemberClient, Network};
 use retcd_replica::Replica;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -159,12 +158,17 @@ impl Membership {
         self.peers.lock().len() + 1
     }
 
-    /// The leader's peer URLs. Empty without a leader, or when this member leads.
-    pub(crate) fn leader_urls(&self) -> Vec<Url> {
+    /// A client for another member's peer port.
+    pub(crate) fn client_of(&self, member: &Member) -> MemberClient {
+        self.network.client(member.id, &member.peer_urls)
+    }
+
+    /// A client for the leader's peer port. It has no URL without a leader, or when this member
+    /// leads.
+    pub(crate) fn leader_client(&self) -> MemberClient {
         let leader = self.replica.leader().unwrap_or_default();
         let peers = self.peers.lock();
-        let urls = peers.get(&leader).into_iter().flatten();
-        urls.filter_map(|url| Url::parse(url).ok()).collect()
+        self.network.client(leader, peers.get(&leader).map_or(&[], Vec::as_slice))
     }
 
     /// How many members, this one included, have been in contact for at least `lasting`.

@@ -157,16 +157,14 @@ async fn forward_promotion(
     let token = metadata.token();
     let deadline = node.local.now() + services.config.request_timeout();
     while node.local.now() < deadline {
-        for url in node.membership.leader_urls() {
-            let limit = deadline.saturating_sub(node.local.now());
-            let client =
-                client::Client { dialer: node.membership.network().dialer(), url: &url, limit };
-            let credential = node.membership.network().credential(&url);
-            match client.promote(id, token.as_deref(), credential).await {
-                Ok(members) => return Ok(members),
-                Err(client::Error::Rpc(error)) => return Err(error),
-                Err(error) => tracing::debug!(%error, "could not forward a promotion"),
-            }
+        let (leader, network) = (node.membership.leader_client(), node.membership.network());
+        let answer = leader.ask(deadline.saturating_sub(node.local.now()), |client| {
+            client.promote(id, token.as_deref(), network.credential(client.url))
+        });
+        match answer.await {
+            Ok(members) => return Ok(members),
+            Err(client::Error::Rpc(error)) => return Err(error),
+            Err(error) => tracing::debug!(%error, "could not forward a promotion"),
         }
         if node.status.is_leader() {
             return promote(services, id).await;

@@ -148,12 +148,8 @@ pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
         |member: &Member| !member.is_learner && member.id != services.node.local.member_id();
     let mut applied = u64::MAX;
     for member in services.reader.members().into_iter().filter(is_other_voter) {
-        let state = member_states::fetch(
-            services.node.membership.network(),
-            &member.peer_urls,
-            services.config.peer_timeout(),
-        )
-        .await;
+        let limit = services.config.peer_timeout();
+        let state = member_states::fetch(&services.node.membership, &member, limit).await;
         applied = applied.min(state.status.map_or(0, |status| status.raft_applied_index));
     }
     applied.min(services.reader.applied_index())

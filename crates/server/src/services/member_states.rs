@@ -2,18 +2,15 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
-use retcd_api::etcdserverpb::Member;
+use retcd_api::etcdserverpb as pb;
 use retcd_api::retcdpb::{MemberConditions, MemberReport, MemberState, RoundTrip, VoterState};
 use retcd_load::ETCD_MEMBER;
-use retcd_net::Url;
-use retcd_peer::{Network, client};
 use retcd_replica::redundancy::{Progress, Redundancy};
+use retcd_state_machine::cluster::Member;
 use tokio::task::JoinSet;
 
 use super::{Services, admission, cluster, conditions, maintenance};
-
-pub(super) const NO_PEER_URL: &str = "the member has no usable peer URL";
+use crate::node::Membership;
 
 /// May be called on the background runtime.
 pub(super) async fn own(services: &Services) -> MemberConditions {
@@ -21,7 +18,7 @@ pub(super) async fn own(services: &Services) -> MemberConditions {
     let mut state = MemberConditions::default();
     // A member that has just joined does not yet find itself in the list.
     let id = node.local.member_id();
-    let unlisted = || Member { id, name: services.config.name.clone(), ..Member::default() };
+    let unlisted = || pb::Member { id, name: services.config.name.clone(), ..Default::default() };
     state.member = Some(services.reader.member(id).map_or_else(unlisted, cluster::to_inspected));
     state.status = Some(maintenance::own_status(services).await);
     for (member, took) in network.round_trips() {
@@ -42,13 +39,9 @@ pub(super) async fn of_others(services: &Services, limit: Duration) -> Vec<Membe
     let (node, mut requests) = (&services.node, JoinSet::new());
     for member in services.reader.members().into_iter().filter(|it| it.id != node.local.member_id())
     {
-        let network = node.membership.network().clone();
+        let membership = node.membership.clone();
         requests.spawn(async move {
-            let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
-            let mut state = fetch(&network, &member.peer_urls, limit / urls.max(1)).await;
-            if state.member.as_ref().is_some_and(|it| it.id != member.id) {
-                state = failed("another member answers at its peer URL".to_owned());
-            }
+            let mut state = fetch(&membership, &member, limit).await;
             state.member = Some(cluster::to_inspected(member));
             state
         });
@@ -56,20 +49,18 @@ pub(super) async fn of_others(services: &Services, limit: Duration) -> Vec<Membe
     requests.join_all().await
 }
 
-/// A failure is returned in the `error` field. `limit` is the timeout per URL.
-pub(super) async fn fetch(network: &Network, urls: &[String], limit: Duration) -> MemberConditions {
-    let mut error = NO_PEER_URL.to_owned();
-    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = client::Client { dialer: network.dialer(), url: &url, limit };
-        match client.state(network.credential(&url)).await {
-            Ok(state) => return state,
-            Err(client::Error::Status { status: StatusCode::NOT_FOUND, .. }) => {
-                return failed(format!("{ETCD_MEMBER} tells its state only to clients"));
-            }
-            Err(failure) => error = failure.to_string(),
-        }
+/// A failure is returned in the `error` field.
+pub(super) async fn fetch(
+    membership: &Membership,
+    member: &Member,
+    limit: Duration,
+) -> MemberConditions {
+    let (other, network) = (membership.client_of(member), membership.network());
+    match other.ask(limit, |client| client.state(network.credential(client.url))).await {
+        Ok(Some(state)) => state,
+        Ok(None) => failed(format!("{ETCD_MEMBER} tells its state only to clients")),
+        Err(error) => failed(error.to_string()),
     }
-    failed(error)
 }
 
 fn failed(error: String) -> MemberConditions {

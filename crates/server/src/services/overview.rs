@@ -7,13 +7,13 @@ use retcd_api::RETCD_VERSION;
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb::{MemberOverview, MemberState, OverviewRequest};
 use retcd_http_server::grpc::Metadata;
-use retcd_net::Url;
-use retcd_peer::Network;
 use retcd_peer::client::Client;
+use retcd_state_machine::cluster::Member;
 
 use super::{Services, cluster, member_states};
 use crate::background::backup::BackupStatus;
 use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::node::Membership;
 
 pub(super) async fn overview(
     services: &Services,
@@ -38,10 +38,10 @@ pub(super) async fn overview(
         services.reader.members().into_iter().filter(|it| !request.local && it.id != own_id);
     let mut requests = tokio::task::JoinSet::new();
     for member in listed {
-        let (network, request) = (services.node.membership.network().clone(), forwarded.clone());
+        let (membership, request) = (services.node.membership.clone(), forwarded.clone());
         let limit = services.config.peer_timeout().min(services.config.election_timeout * 2);
         requests.spawn(async move {
-            let mut overview = fetch(&network, &member.peer_urls, &request, limit).await;
+            let mut overview = fetch(&membership, &member, &request, limit).await;
             overview.state.get_or_insert_default().member = Some(cluster::to_inspected(member));
             overview
         });
@@ -93,33 +93,31 @@ async fn off_thread<T: Send + 'static>(
 
 /// Another member's overview. A failure is returned in the `error` of its state.
 async fn fetch(
-    network: &Network,
-    urls: &[String],
+    membership: &Membership,
+    member: &Member,
     request: &OverviewRequest,
     limit: Duration,
 ) -> MemberOverview {
+    let (other, network) = (membership.client_of(member), membership.network());
+    let answer =
+        other.ask(limit, |client| client.overview(request, network.credential(client.url)));
     let mut overview = MemberOverview::default();
-    let mut error = member_states::NO_PEER_URL.to_owned();
-    for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = Client { dialer: network.dialer(), url: &url, limit };
-        match client.overview(request, network.credential(&url)).await {
-            Ok(Some(overview)) => return overview,
-            Ok(None) => {
-                let urls = [url.to_string()];
-                let state = member_states::fetch(network, &urls, limit);
-                let (state, version) = tokio::join!(state, client.version());
-                if state.status.is_some() {
-                    overview.release = retcd_load::OLDER_RETCD.into();
-                } else if let Ok(version) = version {
-                    overview.release = format!("etcd {}", version.etcdserver);
-                }
-                overview.state = Some(member_states::without_report(state));
-                overview.load_error = "only etcdctl console can read its metrics".into();
-                return overview;
+    match answer.await {
+        Ok(Some(answer)) => return answer,
+        Ok(None) => {
+            let state = member_states::fetch(membership, member, limit);
+            let (state, version) = tokio::join!(state, other.ask(limit, Client::version));
+            if state.status.is_some() {
+                overview.release = retcd_load::OLDER_RETCD.into();
+            } else if let Ok(version) = version {
+                overview.release = format!("etcd {}", version.etcdserver);
             }
-            Err(failure) => error = failure.to_string(),
+            overview.state = Some(member_states::without_report(state));
+            overview.load_error = "only etcdctl console can read its metrics".into();
+        }
+        Err(error) => {
+            overview.state = Some(MemberState { error: error.to_string(), ..Default::default() });
         }
     }
-    overview.state = Some(MemberState { error, ..MemberState::default() });
     overview
 }

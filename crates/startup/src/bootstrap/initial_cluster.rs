@@ -83,7 +83,7 @@ pub(super) fn request_members(config: &Config, dialer: &Dialer) -> MemberRequest
     let mut requests = JoinSet::new();
     for url in others.flat_map(|(_, urls)| urls.iter()) {
         let (dialer, url, limit) = (dialer.clone(), url.clone(), config.peer_timeout());
-        requests.spawn(async move { Client { dialer: &dialer, url: &url, limit }.members().await });
+        requests.spawn(async move { Client::new(&dialer, &url, limit).members().await });
     }
     requests
 }

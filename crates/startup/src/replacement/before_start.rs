@@ -1,5 +1,6 @@
 //! The steps of a replacement before the member starts.
 
+use std::slice;
 use std::time::Instant;
 
 use prost::Message;
@@ -8,8 +9,8 @@ use retcd_api::raftpb::{ConfChange, EntryType};
 use retcd_config::Config;
 use retcd_conversion::Remains;
 use retcd_net::Url;
-use retcd_peer::Ids;
-use retcd_peer::client::{Client, PeerMemberList};
+use retcd_peer::client::{Client, ExpectedIds, PeerMemberList};
+use retcd_peer::{Ids, MemberClient};
 use retcd_replica::replacement::{Files, Plan, Reason, Refusal, Stage, Step};
 use retcd_state_machine::cluster::{Member, MemberKind};
 use retcd_state_machine::schema::Bucket;
@@ -20,8 +21,8 @@ use retcd_telemetry::reminder::Reminder;
 
 use super::search::{Search, waiting_host};
 use super::{
-    Error, PAUSE, Prepared, ReplacementHistory, ask_vacancy, forget, joined, load, new_id, save,
-    urls_of,
+    Error, PAUSE, Prepared, ReplacementHistory, ask_vacancy, client_of, forget, joined, load,
+    new_id, save,
 };
 use crate::context::StartContext;
 use crate::member_profile::own_id;
@@ -79,8 +80,7 @@ struct Replacement<'a> {
     data_dir: &'a DataDir,
     context: &'a StartContext<'a>,
     damage: Option<String>,
-    /// The URLs of each other member.
-    others: Vec<Vec<Url>>,
+    others: Vec<MemberClient>,
     warning: Reminder,
     silence_warning: Reminder,
     proposals: usize,
@@ -124,13 +124,11 @@ impl Replacement<'_> {
     async fn run(&mut self, mut plan: Plan, mut is_saved: bool) -> Result<Prepared, Error> {
         let layout = self.data_dir.layout();
         let mut files = self.files();
-        self.others = one_per_url(&plan.others);
+        self.others = self.one_per_url(Some(plan.cluster), &plan.others);
         loop {
             let answers = match files {
                 Files::Whole(_) => Vec::new(),
-                Files::Missing | Files::Damaged => {
-                    self.ask_others(plan.cluster, &[plan.old, plan.new]).await
-                }
+                Files::Missing | Files::Damaged => self.ask_others(&[plan.old, plan.new]).await,
             };
             let mut answers: Vec<_> = answers.into_iter().map(|answer| answer.members).collect();
             self.rounds += 1;
@@ -182,9 +180,8 @@ impl Replacement<'_> {
                 Step::Wait(Reason::OtherLearner) => {
                     // Ask the members in rotation to reach the leader, which may remove an absent learner.
                     let request = plan.slot_request(answers.first().map_or(&[], Vec::as_slice));
-                    if let Some(urls) = self.others.get(self.rounds % self.others.len().max(1)) {
-                        ask_vacancy(self.context.dialer, urls, request, self.config.peer_timeout())
-                            .await;
+                    if let Some(other) = self.others.get(self.rounds % self.others.len().max(1)) {
+                        ask_vacancy(other, request, self.config.peer_timeout()).await;
                     }
                     self.wait(Some(Reason::OtherLearner)).await;
                 }
@@ -239,7 +236,7 @@ impl Replacement<'_> {
         loop {
             let mut urls = host.caller_urls();
             urls.extend(named.iter().cloned());
-            self.others = one_per_url(&urls);
+            self.others = self.one_per_url(own.as_ref().map(|own| own.cluster_id), &urls);
             if self.others.is_empty() {
                 if Instant::now() >= listen_until {
                     return Err(self.refused(Refusal::NoMajority));
@@ -247,7 +244,7 @@ impl Replacement<'_> {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            let answers = self.ask_others(own.as_ref().map_or(0, |own| own.cluster_id), &[]).await;
+            let answers = self.ask_others(&[]).await;
             let find = |answer: &PeerMemberList| {
                 let own = answer.members.iter().find(|member| is_own(answer.cluster_id, member));
                 Some((answer.cluster_id, own?.clone()))
@@ -270,19 +267,27 @@ impl Replacement<'_> {
         }
     }
 
-    /// Fetches the member list from each other member of `cluster` (0 for any cluster). `own` are the members on this host.
-    async fn ask_others(&mut self, cluster: u64, own: &[u64]) -> Vec<PeerMemberList> {
+    /// Treats each URL as a member of its own, for as long as there is no member list.
+    fn one_per_url<'a>(
+        &self,
+        cluster: Option<u64>,
+        urls: impl IntoIterator<Item = &'a String>,
+    ) -> Vec<MemberClient> {
+        let expected = ExpectedIds { cluster, member: None };
+        let client = |url| MemberClient::new(self.context.dialer, slice::from_ref(url), expected);
+        urls.into_iter().map(client).filter(|client| !client.urls().is_empty()).collect()
+    }
+
+    /// Fetches the member list from each other member. `own` are the members on this host.
+    async fn ask_others(&mut self, own: &[u64]) -> Vec<PeerMemberList> {
         let mut requests = tokio::task::JoinSet::new();
-        for urls in self.others.clone() {
-            let (dialer, limit) = (self.context.dialer.clone(), self.config.peer_timeout());
+        for other in self.others.clone() {
+            let limit = self.config.peer_timeout();
             requests.spawn(async move {
-                for url in &urls {
-                    match (Client { dialer: &dialer, url, limit }).members().await {
-                        Ok(membership) => return Ok(membership),
-                        Err(error) => tracing::debug!(%error, "could not fetch the member list"),
-                    }
-                }
-                Err(urls)
+                other.ask(limit, Client::members).await.map_err(|error| {
+                    tracing::debug!(%error, "could not fetch the member list");
+                    other.urls().to_vec()
+                })
             });
         }
         let answers = requests.join_all().await;
@@ -294,21 +299,19 @@ impl Replacement<'_> {
                 "joining is delayed by members that do not answer"
             );
         }
-        let answers = answers.into_iter().flatten();
-        let answers: Vec<PeerMemberList> =
-            answers.filter(|answer| cluster == 0 || answer.cluster_id == cluster).collect();
+        let answers: Vec<PeerMemberList> = answers.into_iter().flatten().collect();
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
         if let Some(longest) = longest.filter(|_| !own.is_empty()) {
             let others = longest.members.iter().filter(|member| !own.contains(&member.id));
-            self.others = others.filter(|member| !self.is_here(member)).map(urls_of).collect();
+            let client = |member| client_of(self.context.dialer, longest.cluster_id, member);
+            self.others = others.filter(|member| !self.is_here(member)).map(client).collect();
         }
         answers
     }
 
     fn is_here(&self, member: &Member) -> bool {
-        urls_of(member)
-            .iter()
-            .any(|url| self.config.initial_advertise_peer_urls.iter().any(|own| own == url))
+        let mut urls = member.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
+        urls.any(|url| self.config.initial_advertise_peer_urls.contains(&url))
     }
 
     /// Proposes a change through a different member on each attempt, because a member may be partitioned from the rest.
@@ -320,18 +323,11 @@ impl Replacement<'_> {
             .collect();
         self.proposals += 1;
         let Some(member) = others.get(self.proposals % others.len().max(1)) else { return };
-        for url in urls_of(member) {
-            let client = Client {
-                dialer: self.context.dialer,
-                url: &url,
-                limit: self.config.peer_timeout(),
-            };
-            match client.propose(ids, member.id, change).await {
-                Ok(()) => return,
-                Err(error) => {
-                    tracing::debug!(%error, "a member refused a membership change");
-                }
-            }
+        let (other, limit) =
+            (client_of(self.context.dialer, plan.cluster, member), self.config.peer_timeout());
+        if let Err(error) = other.ask(limit, |client| client.propose(ids, member.id, change)).await
+        {
+            tracing::debug!(%error, "a member refused a membership change");
         }
     }
 
@@ -350,7 +346,8 @@ impl Replacement<'_> {
                 if is_cluster_up { RpcError::NotSupportedForLearner } else { RpcError::NoLeader };
             self.ports.set_reason(&format!("{message}: {reason}"), refusal);
             if self.warning.is_due() {
-                let urls: Vec<_> = self.others.iter().flatten().map(Url::to_string).collect();
+                let urls: Vec<_> =
+                    self.others.iter().flat_map(MemberClient::urls).map(Url::to_string).collect();
                 tracing::warn!(%reason, peer_urls = urls.join(","), "{message}");
             }
         }
@@ -385,9 +382,4 @@ fn others(config: &Config, remains: &Remains, own_id: Option<u64>) -> Vec<String
     }
     urls.retain(|url| !own.contains(url));
     urls
-}
-
-/// Treats each URL as a member of its own, for as long as there is no member list.
-fn one_per_url<'a>(urls: impl IntoIterator<Item = &'a String>) -> Vec<Vec<Url>> {
-    urls.into_iter().filter_map(|url| Some(vec![Url::parse(url).ok()?])).collect()
 }

@@ -18,9 +18,8 @@ mod search;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use retcd_net::{Dialer, Url};
-use retcd_peer::Ids;
-use retcd_peer::client::Client;
+use retcd_net::Dialer;
+use retcd_peer::{Ids, MemberClient};
 use retcd_replica::VacancyRequest;
 use retcd_replica::replacement::{Plan, Refusal, Stage};
 use retcd_state_machine::cluster::{Member, Vacancy, member_id};
@@ -102,23 +101,20 @@ fn new_id(peer_urls: &[String]) -> u64 {
     member_id(peer_urls, &retcd_tokens::random_letters())
 }
 
-/// Asks the member at `urls` for the vacancy that a joining member should fill. An etcd member never picks a member to replace.
+/// Asks a member for the vacancy that a joining member should fill. An etcd member never picks a
+/// member to replace.
 pub async fn ask_vacancy(
-    dialer: &Dialer,
-    urls: &[Url],
+    member: &MemberClient,
     request: VacancyRequest,
     limit: Duration,
 ) -> Vacancy {
-    for url in urls {
-        if let Ok(place) = (Client { dialer, url, limit }).place(request).await {
-            return place.unwrap_or(Vacancy::Additional);
-        }
-    }
-    Vacancy::Undecided
+    let answer = member.ask(limit, |client| client.place(request)).await;
+    answer.map_or(Vacancy::Undecided, |vacancy| vacancy.unwrap_or(Vacancy::Additional))
 }
 
-fn urls_of(member: &Member) -> Vec<Url> {
-    member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
+/// A client for a member in the member list of `cluster`.
+fn client_of(dialer: &Dialer, cluster: u64, member: &Member) -> MemberClient {
+    MemberClient::new(dialer, &member.peer_urls, Ids { cluster, member: member.id }.into())
 }
 
 fn joined(plan: &Plan) -> Joined {

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_net::{Dialer, InitialCluster, Url};
-use retcd_peer::client::{Client, PeerMemberList};
+use retcd_peer::MemberClient;
+use retcd_peer::client::{Client, ExpectedIds, PeerMemberList};
 use retcd_peer::joining::{Applicant, Denial, JoinRequest, WaitingHost};
 use retcd_replica::replacement::Plan;
 use retcd_replica::replacement::identity::{self, Decision, Obstacle, Pin, Waiting};
@@ -15,7 +16,7 @@ use retcd_telemetry::reminder::Reminder;
 use tokio::task::JoinSet;
 
 use super::leftovers::{leftover_file, note_cluster};
-use super::{Error, PAUSE, new_id, urls_of};
+use super::{Error, PAUSE, client_of, new_id};
 use crate::context::StartContext;
 use crate::etcd_members;
 use crate::waiting_ports::WaitingPorts;
@@ -194,15 +195,20 @@ impl<'a> Search<'a> {
         let issuer = issuer.and_then(|(id, _)| u64::from_str_radix(id, 16).ok());
         let issuer = others.iter().find(|member| Some(member.id) == issuer);
         let application = JoinRequest { kind, token, name: own.name, peer_urls: own.peer_urls };
-        for url in issuer.map(|member| urls_of(member)).unwrap_or_default().iter().chain([url]) {
-            let client =
-                Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };
-            match client.admission(&application).await {
-                Ok(None) if !kind.is_full() => {
+        let issuer = issuer.map(|member| client_of(self.context.dialer, found.cluster_id, member));
+        let expected = ExpectedIds { cluster: Some(found.cluster_id), member: None };
+        let contact = MemberClient::new(self.context.dialer, &[url.to_string()], expected);
+        for member in issuer.iter().chain([&contact]) {
+            let application = &application;
+            let admission = member.ask(self.config.peer_timeout(), |client| async move {
+                Ok((client.url, client.admission(application).await?))
+            });
+            match admission.await {
+                Ok((url, None)) if !kind.is_full() => {
                     return Err(Denial::OtherProgram(url.to_string()).into());
                 }
-                Ok(None) => return self.check_etcd(url, found).await.map(|()| Some(plan)),
-                Ok(Some(answer)) => return Ok(answer.map(|()| Some(plan))?),
+                Ok((url, None)) => return self.check_etcd(url, found).await.map(|()| Some(plan)),
+                Ok((_, Some(answer))) => return Ok(answer.map(|()| Some(plan))?),
                 Err(error) => {
                     tracing::debug!(%error, "a member does not say whether this one may join");
                 }
@@ -226,8 +232,7 @@ impl<'a> Search<'a> {
         let urls = found.members.iter().flat_map(|member| &member.client_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
         for url in &urls {
-            let client =
-                Client { dialer: self.context.dialer, url, limit: self.config.peer_timeout() };
+            let client = Client::new(self.context.dialer, url, self.config.peer_timeout());
             match client.has_authentication().await {
                 Ok(true) => return Err(Error::EtcdAuthentication),
                 Ok(false) => {}
@@ -255,7 +260,7 @@ impl<'a> Search<'a> {
 }
 
 async fn ask(dialer: &Dialer, url: &Url, limit: Duration) -> Answer {
-    let client = Client { dialer, url, limit };
+    let client = Client::new(dialer, url, limit);
     match client.members().await {
         Ok(found) => Answer::Member(found),
         Err(retcd_peer::client::Error::Status { .. }) => client

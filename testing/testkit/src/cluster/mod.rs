@@ -32,7 +32,8 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::cluster_client::ClusterClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
-    MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, StatusRequest, StatusResponse,
+    MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
+    StatusRequest, StatusResponse,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -308,6 +309,19 @@ impl Cluster {
         self.reconfigure("promote a member", async |mut cluster| {
             match with_timeout(cluster.member_promote(request)).await {
                 Err(status) if is_error(&status, &RpcError::MemberNotLearner) => Ok(()),
+                other => other.map(|_| ()),
+            }
+        })
+        .await;
+    }
+
+    /// Sets the peer URLs of a member in the member list. Its flags stay.
+    pub async fn set_peer_urls(&mut self, slot: usize, urls: &[String]) {
+        let request = MemberUpdateRequest { id: self.id(slot), peer_ur_ls: urls.to_vec() };
+        self.reconfigure("update a member", async |mut cluster| {
+            match with_timeout(cluster.member_update(request.clone())).await {
+                // An earlier attempt was committed, but its response was lost.
+                Err(status) if is_error(&status, &RpcError::PeerUrlExist) => Ok(()),
                 other => other.map(|_| ()),
             }
         })

@@ -111,7 +111,7 @@ impl VoterCheck {
         self.compare_events(voter.id).await;
         if self.events.is_none() && self.retry_at <= Instant::now() {
             // A voter that is down must not lengthen the pause, so that the watch begins as soon as it is back.
-            voter_barrier(&self.node.local, &self.node.membership, voter).await?;
+            voter_barrier(&self.node, voter).await?;
             self.open_watch(voter).await;
         }
         let VoterCheck { node, reader, shadow, hash_lock, budget, reason, .. } = self;

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
-use retcd_net::Url;
 use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
@@ -20,7 +19,7 @@ use retcd_state_machine::cluster::Member;
 use tokio::sync::Mutex;
 
 use super::request_timeout;
-use crate::node::{LocalMember, Membership, Node};
+use crate::node::Node;
 use crate::shadow::Shadow;
 use crate::shadow::budget::{Budget, Reason};
 use crate::shadow::search::Search;
@@ -122,7 +121,7 @@ impl Hashes<'_> {
         let reader = self.reader;
         let position = || (reader.revision(), reader.compacted_revision().max(0));
         let (revision_min, compacted_min) = position();
-        voter_barrier(&self.node.local, &self.node.membership, self.voter).await?;
+        voter_barrier(self.node, self.voter).await?;
         let mut answer = self.voter_hash(0).await?;
         let revision = answer.header.revision;
         // After a compaction at revision 0, etcd answers a request for the newest hash with the stored hash of that compaction.
@@ -168,13 +167,17 @@ impl Hashes<'_> {
 
     async fn voter_hash(&mut self, revision: i64) -> Result<HashAnswer, client::Error> {
         let estimate = self.estimate().await;
-        let (url, overhead) =
-            voter_ping(&self.node.local, &self.node.membership, self.voter).await?;
-        let limit = request_timeout(&self.node.local) + 10 * estimate;
-        let client = Client { dialer: self.node.membership.network().dialer(), url: &url, limit };
+        // This finds a URL that works, and the duration of a request that costs the voter nothing.
+        let voter = self.node.membership.client_of(self.voter);
+        let ping = voter.ask(request_timeout(&self.node.local), |client| async move {
+            let began = Instant::now();
+            client.members().await.map(|_| (client, began.elapsed()))
+        });
+        let (mut client, overhead) = ping.await?;
+        client.limit = request_timeout(&self.node.local) + 10 * estimate;
         let _only_voter = self.lock.lock().await;
         let began = Instant::now();
-        let answer = client.hash_kv(self.node.local.cluster_id(), revision).await;
+        let answer = client.hash_kv(revision).await;
         // etcd rejects a revision before it reads anything.
         if !matches!(answer, Err(client::Error::Rpc(_))) {
             self.budget.charge(began.elapsed().saturating_sub(overhead), estimate, Instant::now());
@@ -196,45 +199,7 @@ impl Hashes<'_> {
     }
 }
 
-/// Waits until the voter has applied all committed entries. The downgrade state is the only linearizable read on etcd's peer port.
-pub(crate) async fn voter_barrier(
-    local: &LocalMember,
-    membership: &Membership,
-    voter: &Member,
-) -> Result<(), client::Error> {
-    let mut result = Err(RpcError::MemberBadUrls.into());
-    for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = Client {
-            dialer: membership.network().dialer(),
-            url: &url,
-            limit: request_timeout(local),
-        };
-        result = client.downgrade_enabled().await.map(drop);
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
-}
-
-/// Returns a peer URL that answers, and the duration of a request that costs the voter nothing.
-async fn voter_ping(
-    local: &LocalMember,
-    membership: &Membership,
-    voter: &Member,
-) -> Result<(Url, Duration), client::Error> {
-    let mut last_error = RpcError::MemberBadUrls.into();
-    for url in voter.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let client = Client {
-            dialer: membership.network().dialer(),
-            url: &url,
-            limit: request_timeout(local),
-        };
-        let began = Instant::now();
-        match client.members().await {
-            Ok(_) => return Ok((url, began.elapsed())),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
+/// Waits until the voter has applied all committed entries.
+pub(super) async fn voter_barrier(node: &Node, voter: &Member) -> Result<(), client::Error> {
+    node.membership.client_of(voter).ask(request_timeout(&node.local), Client::read_barrier).await
 }

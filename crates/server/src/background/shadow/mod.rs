@@ -15,7 +15,6 @@ use retcd_state_machine::Reader;
 use retcd_telemetry::reminder::Reminder;
 
 pub(super) use self::comparison::compare;
-pub(super) use self::hashes::voter_barrier;
 pub(super) use self::identities::identities;
 pub(super) use self::usage::measure;
 use crate::node::{LocalMember, Proposer};

@@ -73,7 +73,7 @@ async fn fetch(dialers: &mut [Dialer], voter: &Member, limit: Duration) -> Resul
     let mut error = "the member has no client URL".to_owned();
     for _ in 0..dialers.len() {
         for url in voter.client_urls.iter().filter_map(|url| Url::parse(url).ok()) {
-            let text = Client { dialer: &dialers[0], url: &url, limit }.metrics().await;
+            let text = Client::new(&dialers[0], &url, limit).metrics().await;
             error = match text.map(|text| parse(&text, voter.id)) {
                 Ok(Some(sample)) => return Ok(sample),
                 Ok(None) => format!("{url} does not serve the metrics of this member"),

@@ -16,15 +16,15 @@ use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use parking_lot::Mutex;
 use retcd_api::etcdserverpb as pb;
-use retcd_net::{Url, descriptors};
-use retcd_peer::client::{self, Client};
-use retcd_peer::{ConnectionPool, Ids, LeaseError};
+use retcd_net::descriptors;
+use retcd_peer::client;
+use retcd_peer::{ConnectionPool, Ids, MemberClient};
 use retcd_ports::connection_limit::forwards_max;
 use retcd_replica::{LeaseState, Replica};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::node::mailbox::ReplyTo;
-use crate::node::{LocalMember, Membership, Status};
+use crate::node::{LocalMember, Status};
 use crate::services::Services;
 
 /// The maximum number of renewal requests in flight. With more than one, a renewal is rarely queued for a whole round trip.
@@ -106,17 +106,12 @@ pub(super) async fn time_to_live(
     let ask = async {
         let permit = tokio::time::timeout(node.local.peer_timeout(), forwarder.permits.acquire());
         let _permit = permit.await.ok()?;
-        for url in node.membership.leader_urls() {
-            let limit = services.config.request_timeout();
-            let client = Client { limit, ..client_of(&node.local, &node.membership, &url) };
-            match client.lease_time_to_live(request.id, request.keys, &forwarder.connections).await
-            {
-                Ok(response) => return Some(response),
-                Err(client::Error::Lease(LeaseError::NotFound)) => break,
-                Err(error) => tracing::debug!(%error, "could not ask the leader about a lease"),
-            }
-        }
-        None
+        let leader = node.membership.leader_client();
+        let answer = leader.ask(services.config.request_timeout(), |client| {
+            client.lease_time_to_live(request.id, request.keys, &forwarder.connections)
+        });
+        let log = |error: &_| tracing::debug!(%error, "could not ask the leader about a lease");
+        answer.await.inspect_err(log).ok()
     };
     under_same_leader(&node.local, &node.status, &node.replica, ask).await
 }
@@ -146,44 +141,42 @@ async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     let Services { node, forwarder, .. } = services;
     let ids = Ids { cluster: node.local.cluster_id(), member: node.local.member_id() };
     let term = node.replica.raft().term();
-    for url in node.membership.leader_urls() {
-        if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
-            let credential = node.membership.network().credential(&url);
-            match client_of(&node.local, &node.membership, &url)
-                .renew_leases(ids, term, leases, credential, &forwarder.connections)
-                .await
-            {
-                Ok(Some(ttls)) => return Some(ttls),
-                Ok(None) => forwarder.single_lease_term.store(term, Ordering::Relaxed),
-                // The leader has not connected to this member yet.
-                Err(client::Error::Status { status: StatusCode::UNAUTHORIZED, .. }) => {}
-                Err(error) => {
-                    tracing::debug!(%error, "could not renew leases at the leader");
-                    continue;
-                }
+    let leader = node.membership.leader_client();
+    if leader.urls().is_empty() {
+        return None;
+    }
+    if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
+        let answer = leader.ask(node.local.peer_timeout(), |client| {
+            let credential = node.membership.network().credential(client.url);
+            client.renew_leases(ids, term, leases, credential, &forwarder.connections)
+        });
+        match answer.await {
+            Ok(Some(ttls)) => return Some(ttls),
+            Ok(None) => forwarder.single_lease_term.store(term, Ordering::Relaxed),
+            // The leader has not connected to this member yet.
+            Err(client::Error::Status { status: StatusCode::UNAUTHORIZED, .. }) => {}
+            Err(error) => {
+                tracing::debug!(%error, "could not renew leases at the leader");
+                return None;
             }
         }
-        return Box::pin(send_singly(services, leases)).await;
     }
-    None
+    Box::pin(send_singly(services, &leader, leases)).await
 }
 
-async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
+async fn send_singly(
+    services: &Services,
+    leader: &MemberClient,
+    leases: &[i64],
+) -> Option<Vec<i64>> {
     let Services { node, forwarder, .. } = services;
-    let urls = node.membership.leader_urls();
     let renew_one = async |position: usize| {
         let _permit = forwarder.permits.acquire().await;
-        for url in &urls {
-            match client_of(&node.local, &node.membership, url)
-                .renew_lease(leases[position], &forwarder.connections)
-                .await
-            {
-                Ok(ttl) => return (position, ttl.max(0)),
-                Err(client::Error::Lease(_)) => break,
-                Err(error) => tracing::debug!(%error, "could not renew a lease at the leader"),
-            }
-        }
-        (position, 0)
+        let answer = leader.ask(node.local.peer_timeout(), |client| {
+            client.renew_lease(leases[position], &forwarder.connections)
+        });
+        let log = |error: &_| tracing::debug!(%error, "could not renew a lease at the leader");
+        (position, answer.await.inspect_err(log).map_or(0, |ttl| ttl.max(0)))
     };
     let renewals = stream::iter(0..leases.len()).map(renew_one);
     let renewals = renewals.buffer_unordered(CONNECTIONS_MAX).collect::<Vec<_>>();
@@ -203,10 +196,6 @@ async fn send_singly(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
         }
     }
     Some(ttls)
-}
-
-fn client_of<'a>(local: &'a LocalMember, membership: &'a Membership, url: &'a Url) -> Client<'a> {
-    Client { dialer: membership.network().dialer(), url, limit: local.peer_timeout() }
 }
 
 /// Awaits a call to the leader, which may hang. Returns `None` if the leader or the term changes before the call completes.

@@ -3,16 +3,20 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use bytes::Bytes;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, PutRequest, RangeRequest,
 };
 use retcd_state_machine::backend::{Backend, Batch};
-use retcd_state_machine::mvcc::RecordKey;
+use retcd_state_machine::mvcc::{RecordKey, Revision};
 use retcd_state_machine::schema::Bucket;
 use retcd_storage::backend::{LmdbBackend, Options};
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, real_etcd, server_binary};
+use retcd_testkit::fixture::client_of;
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, real_etcd, server_binary};
+
+use crate::fixture::put;
 
 pub(crate) const VALUE: &[u8] = b"a value that is found in a file";
 
@@ -55,6 +59,25 @@ async fn a_corrupt_leader_raises_the_alarm_for_itself() {
         alarms_if_known(&mut cluster, 1).await,
         [format!("memberID:{} alarm:CORRUPT", cluster.id(0))]
     );
+}
+
+/// The two healthy voters form a majority by lacking the corrupt one's revision.
+#[tokio::test]
+async fn a_dead_peer_url_does_not_hide_that_a_voter_lacks_a_revision() {
+    let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
+    let mut cluster = Cluster::start(Plan::new(3).with_args(&args)).await;
+    let leader = cluster.leader().await;
+    let [corrupt, healthy] = cluster.others(&[leader])[..] else { unreachable!() };
+    let dead = Port::reserve();
+    cluster.set_peer_urls(healthy, &[cluster.peer_url(healthy), dead.url()]).await;
+    client_of(&cluster, corrupt).put(put("k", "v")).await.unwrap();
+    cluster.stop(corrupt).await;
+    let backend =
+        LmdbBackend::open(&cluster.data_dir(corrupt).join("member/snap/db"), Options::default());
+    let records = vec![(RecordKey::new(Revision::new(100, 0), false), Bytes::new())];
+    backend.unwrap().commit(&Batch { records, ..Batch::default() }).unwrap();
+    cluster.start_again(corrupt);
+    expect_alarm(&mut cluster, corrupt, &[]).await;
 }
 
 /// Works during an election too.
@@ -176,7 +199,8 @@ pub(crate) fn change_value(database: &Path) {
 async fn expect_alarm(cluster: &mut Cluster, corrupt: usize, tolerated_ids: &[u64]) {
     let leader = cluster.leader().await;
     let expected = AlarmMember { member_id: cluster.id(corrupt), alarm: AlarmType::Corrupt as i32 };
-    cluster.until("an alarm", async |it| alarms(it, leader).await.contains(&expected)).await;
+    let is_final = |alarm: &AlarmMember| !tolerated_ids.contains(&alarm.member_id);
+    cluster.until("an alarm", async |it| alarms(it, leader).await.iter().any(is_final)).await;
     let mut raised = alarms(cluster, leader).await;
     raised.retain(|alarm| !tolerated_ids.contains(&alarm.member_id));
     assert_eq!(raised, [expected]);

@@ -10,7 +10,8 @@ use retcd_storage::fs::RealFs;
 use retcd_storage::wal::{self, EntryRef, Wal};
 use retcd_testkit::fixture::{client_of, etcdctl_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, TIMEOUT, Tool, binary, files_with, http, skip,
+    CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, TIMEOUT, Tool, binary, files_with, http,
+    skip,
 };
 use tempfile::TempDir;
 
@@ -168,6 +169,16 @@ async fn an_arbiter_keeps_entries_with_a_former_key_while_a_member_lacks_them() 
     if !is_ours() {
         return skip("etcd encrypts nothing");
     }
+    rotate_at_an_arbiter_while_a_member_is_down(false).await;
+}
+
+#[tokio::test]
+async fn an_arbiter_keeps_entries_while_another_member_answers_for_the_one_that_lacks_them() {
+    rotate_at_an_arbiter_while_a_member_is_down(true).await;
+}
+
+/// With `is_url_reused`, the peer URL of the member that is down leads to the other voter.
+async fn rotate_at_an_arbiter_while_a_member_is_down(is_url_reused: bool) {
     let file = KeyFile::new(&["1"]);
     let mut cluster = Cluster::start(Plan::of(vec![
         MemberPlan::new(),
@@ -177,6 +188,10 @@ async fn an_arbiter_keeps_entries_with_a_former_key_while_a_member_lacks_them() 
     .await;
     cluster.kill(1);
     cluster.leader().await;
+    let relay = Relay::start(cluster.peer_url(0).trim_start_matches("http://")).await;
+    if is_url_reused {
+        cluster.set_peer_urls(1, &[format!("http://{}", relay.endpoint())]).await;
+    }
     write_secrets(&etcdctl_of(&cluster, 0));
     let segments = |cluster: &Cluster| {
         let files = std::fs::read_dir(cluster.data_dir(2).join("arbiter/wal")).unwrap().flatten();
@@ -189,6 +204,9 @@ async fn an_arbiter_keeps_entries_with_a_former_key_while_a_member_lacks_them() 
         .until("more tries", async |it| it.status(2).await.unwrap().raft_index > before + 3)
         .await;
     assert_eq!(segments(&cluster), 2);
+    if is_url_reused {
+        cluster.set_peer_urls(1, &[cluster.peer_url(1)]).await;
+    }
     cluster.kill(0);
     cluster.start_again(1);
     cluster.leader().await;

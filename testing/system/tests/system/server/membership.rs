@@ -614,3 +614,26 @@ async fn a_downgrade_is_possible_to_the_previous_minor_version() {
     // Without a downgrade the version rises again.
     until(CLUSTER_TIMEOUT, async || clients.downgrade(Validate, "3.6.0").await).await;
 }
+
+#[tokio::test]
+async fn a_promotion_passes_a_peer_url_of_the_leader_that_hangs() {
+    let mut cluster = Cluster::start(Plan::new(2)).await;
+    let learner = cluster.add(MemberPlan::new(), true).await;
+    let leader = cluster.leader().await;
+    let follower = Clients::at(&cluster, 1 - leader);
+    // The kernel accepts connections, and nothing reads them.
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let urls = [format!("http://{}", hanging.local_addr().unwrap()), cluster.peer_url(leader)];
+    cluster.set_peer_urls(leader, &urls).await;
+    let request = pb::MemberPromoteRequest { id: cluster.id(learner) };
+    until(CLUSTER_TIMEOUT, async || {
+        let list = pb::MemberListRequest { linearizable: true };
+        in_time(follower.cluster().member_list(list)).await.map_err(|it| it.to_string())?;
+        match in_time(follower.cluster().member_promote(request)).await {
+            Err(status) if status.message() == NOT_READY => Err(status.to_string()),
+            outcome => Ok(outcome),
+        }
+    })
+    .await
+    .unwrap();
+}
