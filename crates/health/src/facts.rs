@@ -8,6 +8,7 @@ use retcd_api::etcdserverpb::{Member, MemberListResponse, StatusResponse};
 use retcd_api::retcdpb::{HostSettings, VoterState};
 
 use crate::condition::{Code, Condition};
+use crate::hash_comparison::Digest;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
 use crate::shell::Shell;
@@ -164,27 +165,6 @@ pub struct Observation {
     pub settings: Observed<Settings>,
     /// Bounds of its clock minus the local clock, in seconds.
     pub clock_offset: Observed<RangeInclusive<f64>>,
-}
-
-/// A member's data at one revision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Digest {
-    pub revision: i64,
-    pub content: Content,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Content {
-    Hash {
-        compact_revision: i64,
-        hash: u32,
-    },
-    /// Such a revision has another hash after a physical compaction than before it.
-    NoKeys,
-    /// The member lacks the revision, although it has applied the entry that created it at another member.
-    NoRevision {
-        newest_hash: u32,
-    },
 }
 
 /// The certificates of a listener or a file.

@@ -17,7 +17,7 @@
 
 pub mod condition;
 pub mod facts;
-pub mod majority;
+pub mod hash_comparison;
 mod merge;
 pub mod metrics;
 pub mod notes;

@@ -6,7 +6,7 @@ use retcd_api::retcdpb::VoterState;
 
 use crate::condition::{self, Code, ConditionSeverity};
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope};
-use crate::majority::{HashComparison, MemberHash};
+use crate::hash_comparison::{HashComparison, HashReply, MemberHash};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
@@ -127,21 +127,17 @@ impl Facts {
 
     /// Members that are declared lost have no vote.
     pub(crate) fn comparison(&self) -> HashComparison {
-        self.compare(self.with_keys().filter(|it| !self.is_lost(it)))
+        self.compare(|member| !self.is_lost(member))
     }
 
-    pub(crate) fn compare<'a>(
-        &self,
-        members: impl Iterator<Item = &'a MemberFacts>,
-    ) -> HashComparison {
-        let hashes = members.filter_map(|it| {
-            Some(MemberHash {
-                id: it.id(),
-                is_voter: it.is_voter(),
-                hash: it.digest.as_ref().ok()?,
-            })
+    /// Compares the digests of the members that count.
+    pub(crate) fn compare(&self, counts: impl Fn(&MemberFacts) -> bool) -> HashComparison {
+        let hashes = self.with_keys().map(|member| {
+            let digest = member.digest.as_ref().ok().filter(|_| counts(member));
+            let reply = digest.map_or(HashReply::Missing, |digest| HashReply::Digest(*digest));
+            MemberHash { id: member.id(), is_voter: member.is_voter(), reply }
         });
-        HashComparison::of(self.full_voters().count(), &hashes.collect::<Vec<_>>())
+        HashComparison::of(&hashes.collect::<Vec<_>>())
     }
 
     /// The voters that work, but whose hash was requested in vain.
@@ -192,5 +188,8 @@ impl MemberFacts {
 
 /// Whether these members are known to have the same data.
 pub(crate) fn have_equal_data(members: &[&MemberFacts]) -> bool {
-    members.windows(2).all(|pair| pair[0].digest.is_ok() && pair[0].digest == pair[1].digest)
+    members.windows(2).all(|pair| match (&pair[0].digest, &pair[1].digest) {
+        (Ok(a), Ok(b)) => a.matches(b) == Ok(true),
+        _ => false,
+    })
 }

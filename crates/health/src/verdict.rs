@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, Scope, names};
-use crate::majority::HashComparison;
+use crate::hash_comparison::HashComparison;
 use crate::state::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -8,6 +8,7 @@
 mod background;
 mod calls;
 pub mod control;
+mod corruption;
 mod database_transfer;
 pub mod host;
 mod load;

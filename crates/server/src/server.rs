@@ -37,8 +37,9 @@ use tokio_util::task::TaskTracker;
 use self::client_thread::ClientThread;
 pub use self::error::Error;
 use self::threads::Threads;
-use crate::background::{self, Inconsistent};
+use crate::background;
 use crate::control::Control;
+use crate::corruption::at_start::{self, InitialCheckError};
 use crate::database_transfer::{CheckedReceiver, MemberFiles};
 use crate::host::{Host, Supervisor};
 use crate::node::background_commit;
@@ -139,16 +140,8 @@ impl Member {
         let threads = self.start_client_threads(&tasks)?;
         let node = &self.services.node;
         if self.checks_at_start {
-            let limit = self.config.request_timeout();
-            let check = background::check_before_start(
-                &node.local,
-                &node.database,
-                &node.membership,
-                &self.services.reader,
-                limit,
-            )
-            .await;
-            if let Err(error @ Inconsistent::Inconsistent { is_outvoted: true, .. }) = &check
+            let check = at_start::check(node, &self.services.reader).await;
+            if let Err(error @ InitialCheckError::Inconsistent { is_outvoted: true, .. }) = &check
                 && node.failures.damage().is_enabled()
             {
                 tracing::error!(%error, "this member's data differs from the quorum's");

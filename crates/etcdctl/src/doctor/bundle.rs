@@ -8,7 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use retcd_api::etcdserverpb::{Member, StatusResponse};
 use retcd_health::Report;
-use retcd_health::facts::{Content, Digest, Facts, Observed};
+use retcd_health::facts::{Facts, Observed};
+use retcd_health::hash_comparison::{Content, Digest};
 use retcd_health::metrics::{Metrics, Sample};
 use serde_json::{Value, json};
 
@@ -87,10 +88,13 @@ fn listed(member: &Member) -> Value {
 fn digest(digest: &Digest) -> Value {
     let revision = digest.revision;
     match digest.content {
-        Content::Hash { compact_revision, hash } => {
+        Content::Hash { has_keys: Some(false), .. } => {
+            json!({"revision": revision, "missing": "no keys"})
+        }
+        Content::Hash { compact_revision, hash, .. }
+        | Content::OtherCompaction { compact_revision, hash } => {
             json!({"revision": revision, "compact_revision": compact_revision, "hash": hash})
         }
-        Content::NoKeys => json!({"revision": revision, "missing": "no keys"}),
         Content::NoRevision { .. } => json!({"revision": revision, "missing": "no such revision"}),
     }
 }

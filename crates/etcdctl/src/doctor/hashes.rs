@@ -1,6 +1,6 @@
 //! Gets comparable hashes from the members while clients write and compact.
 //!
-//! Hashes are comparable only at the same revision and compact revision. A difference counts only if two attempts show it.
+//! A difference counts only if two attempts show it.
 //! Members hash one at a time, since etcd applies no write meanwhile.
 
 use std::time::Duration;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use retcd_api::etcdserverpb::RangeRequest;
 use retcd_client::{Client, Consistency, Error, RpcError};
-use retcd_health::facts::{Content, Digest, Facts, Kind, MemberFacts, Missing, Scope};
+use retcd_health::facts::{Facts, Kind, MemberFacts, Missing, Scope};
+use retcd_health::hash_comparison::{Content, Digest, Incomparable};
 
 use crate::connector::Connector;
 use crate::survey::endpoint::{client, missing};
@@ -75,16 +76,17 @@ pub(crate) async fn add_hashes(
             results.push(result);
         }
         let digests = keep_answering(&mut all, results);
-        let digests =
-            match digests.into_iter().collect::<Option<Vec<_>>>().filter(|it| are_comparable(it)) {
-                Some(digests) if !are_equal(digests.iter()) => mark_empty(&all, digests).await,
-                digests => digests,
-            };
-        let Some(digests) = digests else {
+        let digests = match digests.into_iter().collect::<Option<Vec<_>>>() {
+            Some(digests) if do_all_match(&digests) == Err(Incomparable::NoKeys) => {
+                count_keys(&all, digests).await
+            }
+            digests => digests,
+        };
+        let Some((Ok(is_equal), digests)) = digests.map(|it| (do_all_match(&it), it)) else {
             was_comparable = false;
             continue;
         };
-        if are_equal(digests.iter()) || std::mem::replace(&mut has_differed, true) {
+        if is_equal || std::mem::replace(&mut has_differed, true) {
             for (participant, digest) in all.iter_mut().zip(digests) {
                 participant.member.digest = Ok(digest);
             }
@@ -163,6 +165,7 @@ async fn digest(
                 content: Content::Hash {
                     compact_revision: reply.compact_revision,
                     hash: reply.hash,
+                    has_keys: None,
                 },
             }))
         }
@@ -175,9 +178,9 @@ async fn digest(
     }
 }
 
-/// Replaces the hashes of members that have no keys. `None` if the revision has been compacted meanwhile.
-async fn mark_empty(all: &[Participant<'_>], digests: Vec<Digest>) -> Option<Vec<Digest>> {
-    let marked = all.iter().zip(digests).map(|(participant, digest)| async move {
+/// Adds whether each member has keys. `None` if the revision has been compacted meanwhile.
+async fn count_keys(all: &[Participant<'_>], digests: Vec<Digest>) -> Option<Vec<Digest>> {
+    let counted = all.iter().zip(digests).map(|(participant, mut digest)| async move {
         let count = RangeRequest {
             key: "\0".into(),
             range_end: "\0".into(),
@@ -186,39 +189,20 @@ async fn mark_empty(all: &[Participant<'_>], digests: Vec<Digest>) -> Option<Vec
             serializable: true,
             ..RangeRequest::default()
         };
-        match participant.client.range(count).await {
-            Ok(reply) if reply.count == 0 => Some(Digest { content: Content::NoKeys, ..digest }),
-            Err(Error::Rpc(RpcError::Compacted)) => None,
-            _ => Some(digest),
+        if let Content::Hash { has_keys, .. } = &mut digest.content {
+            match participant.client.range(count).await {
+                Err(Error::Rpc(RpcError::Compacted)) => return None,
+                // Without a count, the difference of the hashes stands.
+                reply => *has_keys = Some(!reply.is_ok_and(|reply| reply.count == 0)),
+            }
         }
+        Some(digest)
     });
-    join_all(marked).await.into_iter().collect()
+    join_all(counted).await.into_iter().collect()
 }
 
-fn are_comparable(digests: &[Digest]) -> bool {
-    let compact_revisions = digests.iter().filter_map(|digest| match digest.content {
-        Content::Hash { compact_revision, .. } => Some(compact_revision),
-        Content::NoKeys | Content::NoRevision { .. } => None,
-    });
-    are_equal(compact_revisions) && are_equal(digests.iter().map(|digest| digest.revision))
-}
-
-fn are_equal<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
-    items.next().is_none_or(|first| items.all(|item| item == first))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hashes_are_comparable_only_at_the_same_revision_and_compact_revision() {
-        let at = |revision, compact_revision, hash| Digest {
-            revision,
-            content: Content::Hash { compact_revision, hash },
-        };
-        assert!(are_comparable(&[at(9, 5, 1), at(9, 5, 2)]));
-        assert!(!are_comparable(&[at(9, 5, 1), at(9, 6, 2)]));
-        assert!(!are_comparable(&[at(9, 5, 1), at(8, 5, 2)]));
-    }
+/// Fails unless all digests are comparable with each other.
+fn do_all_match(digests: &[Digest]) -> Result<bool, Incomparable> {
+    let mut results = digests.iter().flat_map(|a| digests.iter().map(move |b| a.matches(b)));
+    results.try_fold(true, |do_match, result| Ok(result? && do_match))
 }

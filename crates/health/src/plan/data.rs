@@ -4,7 +4,7 @@ use super::replacement::{disarm, rebuild, replace, save, stop};
 use super::{Action, Step};
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, MemberFacts, Scope, names};
-use crate::majority::HashComparison;
+use crate::hash_comparison::HashComparison;
 use crate::notes::REPLACED_CLUSTER_ADVICE;
 use crate::state::have_equal_data;
 

@@ -2,7 +2,7 @@
 
 use crate::condition::Code;
 use crate::facts::{Facts, Kind, Liveness, MemberFacts, names};
-use crate::majority::HashComparison;
+use crate::hash_comparison::HashComparison;
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -122,7 +122,7 @@ pub(super) fn members(facts: &Facts, check: &mut Check) {
 
 /// Reports a member that is declared lost, although nothing is seen to be wrong with it.
 fn doubt_loss(facts: &Facts, member: &MemberFacts, check: &mut Check) {
-    let evidence = match facts.compare(facts.with_keys()) {
+    let evidence = match facts.compare(|_| true) {
         _ if !member.serves_reads()
             || member.is_damaged()
             || member.has(Code::RestartWouldFail) =>
@@ -134,7 +134,9 @@ fn doubt_loss(facts: &Facts, member: &MemberFacts, check: &mut Check) {
             let outliers = names(ids.iter().filter_map(|id| facts.member(*id)));
             format!("it serves, and a majority shows that the wrong data is that of {outliers}")
         }
-        HashComparison::Outliers(_) | HashComparison::NoMajority { .. } => return,
+        HashComparison::Outliers(_)
+        | HashComparison::NoMajority { .. }
+        | HashComparison::AskAgain { .. } => return,
     };
     let message = format!("{} is declared lost, but {evidence}.", member.name);
     let text = "Stop here, and check the IDs in --lost: they name a member that looks healthy. \

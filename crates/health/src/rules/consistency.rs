@@ -2,7 +2,7 @@
 
 use crate::condition::Code;
 use crate::facts::{Facts, MemberFacts, configuration};
-use crate::majority::HashComparison;
+use crate::hash_comparison::HashComparison;
 use crate::plan::{Action, Remedy, Step};
 use crate::report::Severity::{Critical, Warning};
 use crate::report::{Check, Severity};
@@ -83,7 +83,8 @@ pub(super) fn hashes(facts: &Facts, check: &mut Check) {
                 check.report("hash-mismatch", Critical, message, Remedy::Data).about(member);
             }
         }
-        HashComparison::NoMajority { .. } => {
+        // `doctor` has asked again already, and keeps only comparable digests.
+        HashComparison::NoMajority { .. } | HashComparison::AskAgain { .. } => {
             let message =
                 format!("The members' data differs at revision {revision}, and no quorum agrees.");
             check.report("hash-mismatch", Critical, message, Remedy::Data);

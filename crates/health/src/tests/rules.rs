@@ -4,9 +4,8 @@ use retcd_api::etcdserverpb::StatusResponse;
 
 use super::world::World;
 use crate::condition::{self, Code};
-use crate::facts::{
-    Chain, ChainSource, Content, Digest, Facts, Kind, Liveness, MemberFacts, Missing, Observation,
-};
+use crate::facts::{Chain, ChainSource, Facts, Kind, Liveness, MemberFacts, Missing, Observation};
+use crate::hash_comparison::{Content, Digest};
 use crate::metrics::Metrics;
 use crate::{Settings, examine};
 
@@ -37,7 +36,7 @@ fn cluster(voters: usize, learners: usize) -> Facts {
 }
 
 fn digest(hash: u32) -> Digest {
-    Digest { revision: 9, content: Content::Hash { compact_revision: -1, hash } }
+    Digest { revision: 9, content: Content::Hash { compact_revision: -1, hash, has_keys: None } }
 }
 
 fn status(facts: &mut Facts, position: usize) -> &mut StatusResponse {

@@ -6,7 +6,8 @@ use retcd_api::etcdserverpb::{
 use retcd_api::retcdpb::{ConditionsResponse, MemberConditions, MemberReport, VoterState};
 
 use crate::condition::{self, Code, Condition};
-use crate::facts::{Content, Digest, Facts, Kind, Missing, Observation, Observed, Request, Scope};
+use crate::facts::{Facts, Kind, Missing, Observation, Observed, Request, Scope};
+use crate::hash_comparison::{Content, Digest};
 use crate::metrics::Metrics;
 use crate::{Report, Response, Settings, examine, merge};
 
@@ -100,7 +101,7 @@ impl World {
         let has_quorum = self.leader().is_some();
         for host in self.hosts.iter().filter(|_| self.request.scope == Scope::Data) {
             let hash = if let Fault::Corrupt(hash) = host.fault { hash } else { 0 };
-            let content = Content::Hash { compact_revision: -1, hash };
+            let content = Content::Hash { compact_revision: -1, hash, has_keys: None };
             for member in facts.members.iter_mut().filter(|it| it.id() == host.id) {
                 if member.seen.serves_reads == Ok(has_quorum) {
                     let is_hidden = hidden.contains(&(host.id, Fact::Hash));

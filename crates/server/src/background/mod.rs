@@ -1,4 +1,4 @@
-//! Background tasks of a member: lease expiry, compaction, version and corruption monitors, clocks, publication.
+//! Background tasks of a member: lease expiry, compaction, the version monitor, clocks, publication.
 
 mod alarms;
 mod arbiter;
@@ -6,20 +6,15 @@ pub(crate) mod backup;
 mod catch_up;
 mod clock;
 mod compactor;
-mod corruption;
-mod divergence;
 mod history_mark;
 mod leases;
 mod member_repair;
-mod outliers;
 mod publish;
 mod shadow;
 mod space;
 mod start;
 mod versions;
 
-pub(crate) use corruption::Error as Inconsistent;
-pub(crate) use corruption::check_before_start;
 pub(crate) use leases::advance_lease_clock;
 pub(crate) use publish::{keep_rules_published, publish};
 pub(crate) use start::start;

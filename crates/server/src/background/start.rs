@@ -12,9 +12,9 @@ use tokio_util::task::TaskTracker;
 
 use super::compactor::{Compactor, Retention};
 use super::{
-    alarms, arbiter, catch_up, clock, corruption, divergence, history_mark, leases, member_repair,
-    shadow, space, versions,
+    alarms, arbiter, catch_up, clock, history_mark, leases, member_repair, shadow, space, versions,
 };
+use crate::corruption::{compactions, divergence, own_data, periodic};
 use crate::node::{Failures, Node};
 
 /// Starts all tasks on the caller's runtime. They run until `stop`.
@@ -87,17 +87,17 @@ pub(crate) fn start(
     if let Some(period) = config.downgrade_check_time {
         tasks.until_stop(versions::monitor_downgrade(node.clone(), reader.clone(), period));
     }
-    let limit = config.request_timeout();
-    if let Some(period) = config.corrupt_check_time {
-        tasks.until_stop(corruption::check_data(node.clone(), reader.clone(), period, limit));
-    }
+    let (n, r, c) = (node.clone(), reader.clone(), config.clone());
+    tasks.until_stop(async move {
+        tokio::join!(periodic::check(&n, &r, &c), compactions::check(&n, &r, &c));
+    });
     if node.local.profile().holds_keys {
         let period = 2 * config.heartbeat_interval;
         tasks.until_stop(catch_up::send_evicted_entries(node.clone(), keys.clone(), period));
-        tasks.until_stop(divergence::check(node.clone(), reader.clone(), limit));
-        if node.failures.damage().is_enabled() {
-            tasks.until_stop(corruption::check_own_alarm(node.clone(), reader.clone(), limit));
-        }
+        let (n, r) = (node.clone(), reader.clone());
+        tasks.until_stop(async move {
+            tokio::join!(divergence::check(&n, &r), own_data::check_on_alarm(&n, &r));
+        });
     } else {
         let (dir, period) = (node.local.profile().layout.wal_dir(), config.heartbeat_interval);
         tasks.until_stop(arbiter::report_log_start(node.replica.clone(), dir.clone(), period));
@@ -110,11 +110,6 @@ pub(crate) fn start(
         node.proposer.clone(),
         reader.clone(),
     ));
-    if config.feature_gates.is_enabled(Gate::CompactHashCheck) {
-        let period = config.compact_hash_check_time;
-        let check = corruption::check_compactions(node.clone(), reader.clone(), period, limit);
-        tasks.until_stop(check);
-    }
     if let Some(retention) = retention(config.auto_compaction) {
         let compactor = Compactor::new(retention);
         tasks.spawn(compactor.run(

@@ -83,6 +83,10 @@ impl LocalMember {
         self.settings.election_timeout
     }
 
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.settings.request_timeout
+    }
+
     pub(crate) fn peer_timeout(&self) -> Duration {
         self.settings.peer_timeout
     }

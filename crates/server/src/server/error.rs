@@ -9,7 +9,7 @@ use retcd_storage::data_dir;
 use retcd_storage_thread::encryption;
 use retcd_tokens as tokens;
 
-use crate::background::Inconsistent;
+use crate::corruption::at_start::InitialCheckError;
 
 /// Why a member does not start, or could not go on.
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub enum Error {
     #[error(transparent)]
     Failed(Failed),
     #[error(transparent)]
-    Inconsistent(#[from] Inconsistent),
+    Inconsistent(#[from] InitialCheckError),
     #[error(transparent)]
     Tokens(#[from] tokens::Error),
     #[error(transparent)]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
+use retcd_health::hash_comparison::Incomparable;
 use retcd_peer::client::{self, Client};
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
@@ -19,6 +20,7 @@ use retcd_state_machine::cluster::Member;
 use tokio::sync::Mutex;
 
 use super::request_timeout;
+use crate::corruption::hashes::{matches_own_data, may_be_outdated};
 use crate::node::Node;
 use crate::shadow::Shadow;
 use crate::shadow::budget::{Budget, Reason};
@@ -124,8 +126,7 @@ impl Hashes<'_> {
         voter_barrier(self.node, self.voter).await?;
         let mut answer = self.voter_hash(0).await?;
         let revision = answer.header.revision;
-        // After a compaction at revision 0, etcd answers a request for the newest hash with the stored hash of that compaction.
-        if answer.compact_revision < 0 && reader.compacted_revision() >= 0 {
+        if may_be_outdated(&answer, reader) {
             answer = self.voter_hash(revision).await?;
         }
         self.node.reads.read_barrier().await?;
@@ -149,19 +150,10 @@ impl Hashes<'_> {
 
     /// Whether the shadow's hash at `revision` is that of `answer`.
     async fn matches(&self, answer: &HashAnswer, revision: i64) -> Result<bool, Skipped> {
-        // A request for the compact revision itself returns the hash from before that compaction.
-        let requested = if revision == answer.compact_revision { 0 } else { revision };
-        let own = match self.node.database.hash_kv(requested).await {
-            Err(RpcError::Compacted) => return Err(Skipped::Compaction),
-            own => own?,
-        };
-        let compacted = own.compact_revision.max(0);
-        if (own.hash_revision, compacted) != (revision, answer.compact_revision.max(0)) {
-            Err(Skipped::Compaction)
-        } else if own.hash != answer.hash && !own.has_keys && compacted > 0 {
-            Err(Skipped::NoKeys)
-        } else {
-            Ok(own.hash == answer.hash)
+        match matches_own_data(&self.node.database, answer, revision).await? {
+            Ok(matches) => Ok(matches),
+            Err(Incomparable::Position) => Err(Skipped::Compaction),
+            Err(Incomparable::NoKeys) => Err(Skipped::NoKeys),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use bytes::Bytes;
 use retcd_api::etcdserverpb::kv_client::KvClient;
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use retcd_api::etcdserverpb::{
@@ -16,9 +15,11 @@ use retcd_storage::backend::{LmdbBackend, Options};
 use retcd_testkit::fixture::client_of;
 use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Port, real_etcd, server_binary};
 
-use crate::fixture::put;
+use crate::fixture::{put, revision};
 
 pub(crate) const VALUE: &[u8] = b"a value that is found in a file";
+const COMPACT_HASH_CHECK: [&str; 2] =
+    ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"];
 
 #[tokio::test]
 async fn initial_corrupt_check_prevents_the_start() {
@@ -44,7 +45,7 @@ async fn initial_corrupt_check_prevents_the_start() {
 async fn the_periodic_check_raises_an_alarm() {
     let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
     let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&args)).await;
-    expect_alarm(&mut cluster, corrupt, &[]).await;
+    expect_alarm(&mut cluster, corrupt).await;
 }
 
 #[tokio::test]
@@ -74,10 +75,10 @@ async fn a_dead_peer_url_does_not_hide_that_a_voter_lacks_a_revision() {
     cluster.stop(corrupt).await;
     let backend =
         LmdbBackend::open(&cluster.data_dir(corrupt).join("member/snap/db"), Options::default());
-    let records = vec![(RecordKey::new(Revision::new(100, 0), false), Bytes::new())];
+    let records = vec![(RecordKey::new(Revision::new(100, 0), false), Vec::new().into())];
     backend.unwrap().commit(&Batch { records, ..Batch::default() }).unwrap();
     cluster.start_again(corrupt);
-    expect_alarm(&mut cluster, corrupt, &[]).await;
+    expect_alarm(&mut cluster, corrupt).await;
 }
 
 /// Works during an election too.
@@ -92,7 +93,7 @@ async fn a_mixed_cluster_raises_the_alarm_without_a_flag() {
     let ours = MemberPlan::of(&server_binary()).with_args(&["--self-heal=false"]);
     let mut cluster = Cluster::start(Plan::of(vec![etcd.clone(), etcd, ours])).await;
     corrupt(&mut cluster, 2).await;
-    expect_alarm(&mut cluster, 2, &[]).await;
+    expect_alarm(&mut cluster, 2).await;
 }
 
 /// Once at its start, and once by the alarm of the leader.
@@ -113,22 +114,73 @@ async fn a_member_with_other_data_than_the_majority_replaces_itself() {
 
 #[tokio::test]
 async fn the_compact_hash_check_raises_an_alarm() {
-    let gate = [
-        "--feature-gates",
-        "CompactHashCheck=true",
-        "--compact-hash-check-time",
-        "200ms",
-        "--self-heal=false",
-    ];
-    let (mut cluster, corrupt) = with_corrupt_follower(Plan::new(3).with_args(&gate)).await;
+    let plan = Plan::new(3).with_args(&COMPACT_HASH_CHECK).with_args(&["--self-heal=false"]);
+    let (mut cluster, corrupt) = with_corrupt_follower(plan).await;
     let leader = cluster.leader().await;
     let mut kv = KvClient::new(cluster.channel(leader));
     let now = kv.range(RangeRequest { key: "k".into(), ..Default::default() }).await.unwrap();
     let revision = now.into_inner().header.unwrap().revision;
     kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
-    // The healthy follower has no comparable hash while it compacts. A check at that moment finds
-    // no majority, and raises an alarm for the member ID 0.
-    expect_alarm(&mut cluster, corrupt, &[0]).await;
+    expect_alarm(&mut cluster, corrupt).await;
+}
+
+#[tokio::test]
+async fn a_follower_that_is_still_compacting_helps_to_name_the_corrupt_member() {
+    let mut cluster = with_compacting_follower(&["--self-heal=false"]).await;
+    expect_alarm(&mut cluster, 1).await;
+}
+
+/// The cluster is compacted at its current revision, and the alarm keeps it there.
+#[tokio::test]
+async fn writes_resume_after_the_compact_hash_check_has_found_a_corrupt_member() {
+    let mut cluster = with_compacting_follower(&[]).await;
+    cluster.process(1).expect("this member has caught up", CLUSTER_TIMEOUT);
+    cluster.until("the alarm ends", async |it| alarms(it, 0).await.is_empty()).await;
+    client_of(&cluster, 0).put(put("k", "v")).await.unwrap();
+}
+
+/// Member 0 leads and checks, member 1 is corrupt, and member 2 does not finish its compaction.
+async fn with_compacting_follower(args: &[&str]) -> Cluster {
+    let checking = MemberPlan::new().with_args(&COMPACT_HASH_CHECK);
+    let slow = ["--compaction-batch-limit=1", "--compaction-sleep-interval=1h"];
+    let members = vec![
+        checking.with_args(&["--leader-priority=1"]),
+        MemberPlan::new(),
+        MemberPlan::new().with_args(&slow),
+    ];
+    let mut cluster = Cluster::start(Plan::of(members).with_args(args)).await;
+    cluster.until("member 0 leads", async |it| it.leader().await == 0).await;
+    corrupt(&mut cluster, 1).await;
+    cluster.leader().await;
+    let (client, mut newest) = (client_of(&cluster, 0), 0);
+    for _ in 0..20 {
+        newest = revision(client.put(put("overwritten", "v")).await.unwrap().header);
+    }
+    // A stop writes the records to the database, from which the compaction must then remove them.
+    cluster
+        .until("member 2 has all", async |it| {
+            revision(it.status(2).await.unwrap().header) == newest
+        })
+        .await;
+    cluster.restart(2).await;
+    client.compact(CompactionRequest { revision: newest, physical: false }).await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn without_a_majority_the_alarm_names_member_0() {
+    let mut cluster = Cluster::start(Plan::new(3).with_args(&COMPACT_HASH_CHECK)).await;
+    let leader = cluster.leader().await;
+    let [corrupted, down] = cluster.others(&[leader])[..] else { unreachable!() };
+    corrupt(&mut cluster, corrupted).await;
+    cluster.leader().await;
+    cluster.kill(down);
+    let client = client_of(&cluster, leader);
+    let revision = revision(client.put(put("other", "v")).await.unwrap().header);
+    client.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+    cluster.until("an alarm", async |it| !alarms(it, leader).await.is_empty()).await;
+    let expected = AlarmMember { member_id: 0, alarm: AlarmType::Corrupt as i32 };
+    assert_eq!(alarms(&cluster, leader).await, [expected]);
 }
 
 #[tokio::test]
@@ -194,16 +246,12 @@ pub(crate) fn change_value(database: &Path) {
     backend.commit(&Batch { records, ..Batch::default() }).unwrap();
 }
 
-/// Waits for an alarm of this member, after which writes are refused. Any other alarm must have one
-/// of the `tolerated_ids`.
-async fn expect_alarm(cluster: &mut Cluster, corrupt: usize, tolerated_ids: &[u64]) {
+/// Waits for an alarm, which must be for this member only, and after which writes are refused.
+async fn expect_alarm(cluster: &mut Cluster, corrupt: usize) {
     let leader = cluster.leader().await;
     let expected = AlarmMember { member_id: cluster.id(corrupt), alarm: AlarmType::Corrupt as i32 };
-    let is_final = |alarm: &AlarmMember| !tolerated_ids.contains(&alarm.member_id);
-    cluster.until("an alarm", async |it| alarms(it, leader).await.iter().any(is_final)).await;
-    let mut raised = alarms(cluster, leader).await;
-    raised.retain(|alarm| !tolerated_ids.contains(&alarm.member_id));
-    assert_eq!(raised, [expected]);
+    cluster.until("an alarm", async |it| !alarms(it, leader).await.is_empty()).await;
+    assert_eq!(alarms(cluster, leader).await, [expected]);
     let mut kv = KvClient::new(cluster.channel(leader));
     let put = PutRequest { key: "k".into(), ..Default::default() };
     assert_eq!(kv.put(put).await.unwrap_err().message(), "etcdserver: corrupt cluster");

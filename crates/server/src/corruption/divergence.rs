@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use retcd_api::etcdserverpb::AlarmType;
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
+use retcd_state_machine::cluster::Member;
 
-use super::corruption::{fetch_hash, report_non_voter};
-use super::outliers;
-use crate::node::{Database, Node};
+use super::{alarm, hashes};
+use crate::node::Node;
 
 const PERIOD_MIN: Duration = Duration::from_secs(2);
 /// etcd reads its whole database for a hash. The pause is this many times as long as the last comparison.
@@ -28,8 +28,8 @@ struct DivergenceRound {
     revision: i64,
 }
 
-/// Raises the CORRUPT alarm if a voter differs in two consecutive rounds. Runs until it is dropped.
-pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
+/// Raises the CORRUPT alarm if a voter differs in two consecutive rounds.
+pub(crate) async fn check(node: &Node, reader: &Reader) {
     let (mut pause, mut suspects) = (PERIOD_MIN, BTreeSet::new());
     // The applied index at which all members were last found equal. The revision would not do: an entry may have changed only
     // another member's keys.
@@ -46,7 +46,7 @@ pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
             continue;
         }
         let members = reader.members();
-        let (mut found, slowest) = compare(&node, &reader, limit).await;
+        let (mut found, slowest) = compare(node, reader).await;
         // Learners need not answer: a shadow never does.
         let is_complete = found.different.is_empty()
             && members.iter().all(|it| {
@@ -60,20 +60,20 @@ pub(super) async fn check(node: Node, reader: Reader, limit: Duration) {
         }
         found.different.retain(|id| earlier.contains(id));
         let voters = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
-        found.different.difference(&voters).for_each(|id| report_non_voter(*id));
+        found.different.difference(&voters).for_each(|id| alarm::report_non_voter(*id));
         if !found.different.is_disjoint(&voters) {
-            outliers::raise_alarms(&node, &reader, found.revision, limit).await;
+            alarm::confirm_and_raise(node, reader, found.revision).await;
         }
     }
 }
 
 /// Compares each other member's hash with the local one. Also returns how long the slowest request took.
-async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (DivergenceRound, Duration) {
+async fn compare(node: &Node, reader: &Reader) -> (DivergenceRound, Duration) {
     let (mut comparison, mut answers) = (DivergenceRound::default(), Vec::new());
     // One at a time, since etcd applies no write while it hashes.
     for member in reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
         let began = Instant::now();
-        let answer = fetch_hash(&node.membership, &member, 0, limit).await.ok();
+        let answer = fetch_current(node, reader, &member).await;
         if let Some(answer) = answer.filter(|_| !member.is_learner) {
             comparison.revision = comparison.revision.max(answer.header.revision);
         }
@@ -87,7 +87,7 @@ async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (DivergenceRo
     }
     for (id, answer, _) in answers {
         let Some(answer) = answer else { continue };
-        match is_equal(&node.database, reader, &answer).await {
+        match is_equal(node, reader, &answer).await {
             Some(true) => drop(comparison.equal.insert(id)),
             Some(false) => {
                 tracing::error!(
@@ -104,17 +104,19 @@ async fn compare(node: &Node, reader: &Reader, limit: Duration) -> (DivergenceRo
     (comparison, slowest)
 }
 
+async fn fetch_current(node: &Node, reader: &Reader, member: &Member) -> Option<HashAnswer> {
+    let answer = hashes::fetch(node, member, 0).await.ok()?;
+    if !hashes::may_be_outdated(&answer, reader) {
+        return Some(answer);
+    }
+    let hash_revision = answer.header.revision;
+    Some(HashAnswer { hash_revision, ..hashes::fetch(node, member, hash_revision).await.ok()? })
+}
+
 /// `None` if the hashes cannot be compared.
-async fn is_equal(database: &Database, reader: &Reader, other: &HashAnswer) -> Option<bool> {
-    // Older releases do not name the revision of the hash, which is then that of the header.
-    let revision =
-        if other.hash_revision > 0 { other.hash_revision } else { other.header.revision };
-    if revision > reader.revision() {
+async fn is_equal(node: &Node, reader: &Reader, other: &HashAnswer) -> Option<bool> {
+    if hashes::hashed_revision(other, 0) > reader.revision() {
         return Some(false);
     }
-    let own = database.hash_kv(revision).await.ok()?;
-    if !own.has_keys {
-        return Some(true);
-    }
-    (own.compact_revision == other.compact_revision).then_some(own.hash == other.hash)
+    hashes::matches_own_data(&node.database, other, 0).await.ok()?.ok()
 }
