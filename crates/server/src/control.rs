@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::background;
 use crate::services::Services;
+use crate::services::lease::expiry;
 
 /// Keeps the member's database open, so it must be dropped before the next start. The futures of its methods do not.
 pub struct Control {
@@ -46,7 +46,7 @@ impl Control {
     /// Advances the lease clock. On the leader, the future completes when the expired leases are revoked.
     pub fn advance_lease_clock(&self, by: Duration) -> impl Future<Output = ()> + use<> {
         let Services { node, reader, .. } = &*self.services;
-        let advance = background::advance_lease_clock(node.clone(), reader.clone(), by);
+        let advance = expiry::advance_lease_clock(node.clone(), reader.clone(), by);
         let advanced = self.background.spawn(advance);
         async { advanced.await.unwrap_or_default() }
     }

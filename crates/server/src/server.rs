@@ -10,8 +10,8 @@
 
 mod client_thread;
 mod error;
-mod key_rotation;
 mod start;
+mod tasks;
 mod threads;
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use retcd_ports::listeners::{ClientListener, Listeners, Scope, TlsMode};
 use retcd_ports::runtime;
 use retcd_startup::waiting_ports::READY_TIMEOUT;
 use retcd_state_machine::backend::Failure;
-use retcd_storage_thread::{Importer, damage, encryption};
+use retcd_storage_thread::{Importer, damage};
 use retcd_telemetry::traces::Tracer;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -37,19 +37,16 @@ use tokio_util::task::TaskTracker;
 use self::client_thread::ClientThread;
 pub use self::error::Error;
 use self::threads::Threads;
-use crate::background;
 use crate::control::Control;
 use crate::corruption::at_start::{self, InitialCheckError};
 use crate::database_transfer::{CheckedReceiver, MemberFiles};
 use crate::host::{Host, Supervisor};
+use crate::membership::{publish, self_repair};
 use crate::node::background_commit;
 use crate::node::committer::Committer;
 use crate::node::peers::NodeInbox;
-use crate::replacement;
 use crate::services::peer_requests::PeerService;
-use crate::services::{
-    Services, admission, conditions, inspection, limits, migration, required_auth,
-};
+use crate::services::{Services, required_auth};
 
 /// Runs a member on this thread and on others, until it is stopped, halted or removed, or fails. Afterwards its threads have ended
 /// and its files are closed.
@@ -154,19 +151,8 @@ impl Member {
         tasks.spawn(
             self.until_stop(client_thread::deliver_answers(node.clone(), self.client_threads)),
         );
-        let (encryption, tracer) = (&self.services.encryption, self.tracer.as_ref());
-        background::start(&self.config, node, reader, &encryption.keys, tracer, &self.stop, &tasks);
-        // This task locks the store, which the background runtime must not.
-        let measure_load = self.until_stop(inspection::measure_load(self.services.clone()));
-        tasks.spawn_on(measure_load, &threads.handles()[0]);
-        tasks.spawn(self.until_stop(replacement::settle(self.services.clone())));
-        tasks.spawn(self.until_stop(admission::warn_about_open_port(self.services.clone())));
-        tasks.spawn(self.until_stop(conditions::log(self.services.clone())));
-        tasks.spawn(self.until_stop(migration::track_free_space(self.services.clone())));
-        tasks.spawn(self.until_stop(conditions::probe_reads(self.services.clone())));
-        tasks.spawn(self.until_stop(encryption::follow_source(encryption.clone())));
-        tasks.spawn(self.until_stop(key_rotation::advance_log(self.services.clone())));
-        tasks.spawn(self.until_stop(limits::keep_agreed(self.services.clone())));
+        let is_serving = CancellationToken::new();
+        self.start_tasks(&tasks, &threads.handles()[0], &is_serving);
         let connections = TaskTracker::new();
         let accept = |listeners: Vec<ClientListener>, limit: &ConnectionLimit| {
             for ClientListener { bound, scope, tls_mode } in listeners {
@@ -190,7 +176,7 @@ impl Member {
         accept(metrics, &ConnectionLimit::new("readers of metrics", shares.metrics))?;
         let serve = async {
             let mut ready = std::pin::pin!(async {
-                background::publish(node, reader, &self.config).await;
+                publish::publish(node, reader, &self.config).await;
                 required_auth::enable(&self.services).await;
             });
             // Publishing never completes without a quorum. Accept clients after a timeout, so that they get errors instead of hanging.
@@ -204,12 +190,9 @@ impl Member {
                 ready.await;
             }
             tracing::info!("ready to serve client requests");
-            self.services.health.log_status();
+            self.services.grpc_health.log_status();
             self.supervisor.ready();
-            tokio::join!(
-                background::keep_rules_published(node, reader, &self.config),
-                required_auth::keep_enabled(&self.services),
-            );
+            is_serving.cancel();
             std::future::pending().await
         };
         let reason = tokio::select! {
@@ -265,7 +248,7 @@ impl Member {
                 tokio::time::sleep(self.config.election_timeout / 2).await;
                 Reason::End(End::Removed)
             }
-            damage = replacement::until_replaceable(&self.services) => Reason::Damaged(damage),
+            damage = self_repair::until_replaceable(&self.services.self_repair) => Reason::Damaged(damage),
         }
     }
 

@@ -1,8 +1,8 @@
 //! Writer of the state machine: applies entries of the log.
 //!
-//! The commit thread owns [`StateMachine`] and is the only one that changes the state; all other threads hold a
-//! [`Reader`]. Both share one store behind a lock. The writer takes it once per batch of entries, and readers
-//! for a few hundred keys at a time.
+//! The commit loop owns [`StateMachine`], and only the thread that runs it changes the state.
+//! Everything else holds a [`Reader`]. Both share one store behind a lock. The writer takes it once
+//! per batch of entries, and readers for a few hundred keys at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Gets comparable hashes from the members while clients write and compact.
 //!
-//! A difference counts only if two attempts show it.
-//! Members hash one at a time, since etcd applies no write meanwhile.
+//! A difference counts only if two attempts show it. Members hash one at a time, since etcd applies
+//! no write meanwhile.
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@ use retcd_tokens::Tokens;
 
 use crate::load::Load;
 use crate::node::{Database, LocalMember, Proposer, Reads, Status};
+use crate::shadow::Shadow;
 
 /// Shared by all calls of a member.
 pub(crate) struct CallContext {
@@ -21,5 +22,7 @@ pub(crate) struct CallContext {
     pub(crate) reader: Reader,
     pub(crate) tokens: Tokens,
     pub(crate) access_log: Option<Arc<AccessLog>>,
+    /// The findings of this member, if it is a shadow.
+    pub(crate) shadow: Option<Arc<Shadow>>,
     pub(crate) load: Arc<Load>,
 }

@@ -40,7 +40,7 @@ pub(crate) fn check_member(calls: &CallContext, rpc: Rpc, request: &[u8]) -> Res
         return Err(no_keys());
     }
     let is_serializable = || pb::RangeRequest::decode(request).is_ok_and(|it| it.serializable);
-    let is_served = match (calls.local.shadow(), rpc) {
+    let is_served = match (&calls.shadow, rpc) {
         (None, _) => {
             !calls.status.is_promotable()
                 || rpc.is_served_by(LimitedMember::Learner)

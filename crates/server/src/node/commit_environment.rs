@@ -88,10 +88,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
 
     fn install(&mut self, index: u64, machine: &mut StateMachine) -> Result<(), Failure> {
         hit("applyBeforeOpenSnapshot");
-        let shadow = self.node.local.shadow();
-        if let Some(shadow) = shadow {
-            shadow.note_installing();
-        }
+        *self.node.database.base_revision.lock() = None;
         let install = |backend: Arc<LmdbBackend>| {
             tracing::info!("applySnapshot: opened snapshot backend");
             hit("applyAfterOpenSnapshot");
@@ -99,9 +96,7 @@ impl CommitEnvironment for ServerEnvironment<Node> {
             backend.skim(|| machine.install(state))
         };
         self.node.database.storage().install(index, install)?;
-        if let Some(shadow) = shadow {
-            shadow.note_installed(machine.reader().revision());
-        }
+        *self.node.database.base_revision.lock() = Some(machine.reader().revision());
         Ok(())
     }
 

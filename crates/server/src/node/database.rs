@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use retcd_api::error::RpcError;
 use retcd_http_server::memory_budget::Use;
 use retcd_storage_thread::{DiskSpace, Exporter, StorageHandle};
@@ -14,11 +15,18 @@ pub(crate) struct Database {
     pub(super) local: Arc<LocalMember>,
     pub(super) failures: Arc<Failures>,
     pub(super) storage: StorageHandle,
+    pub(super) base_revision: Mutex<Option<i64>>,
 }
 
 impl Database {
     pub(crate) fn storage(&self) -> &StorageHandle {
         &self.storage
+    }
+
+    /// The revision of the database that this process has opened or last received. Only later
+    /// revisions are the result of its own apply. `None` while a received database is installed.
+    pub(crate) fn base_revision(&self) -> Option<i64> {
+        *self.base_revision.lock()
     }
 
     pub(crate) fn disk_space(&self) -> &DiskSpace {

@@ -101,8 +101,12 @@ impl Node {
             lifeline,
             failed: OnceLock::new(),
         });
-        let database =
-            Arc::new(Database { local: local.clone(), failures: failures.clone(), storage });
+        let database = Arc::new(Database {
+            local: local.clone(),
+            failures: failures.clone(),
+            storage,
+            base_revision: Mutex::new(Some(reader.revision())),
+        });
         let disk_reads = Arc::new(DiskReads::new(
             reader.clone(),
             failures.clone(),

@@ -10,13 +10,11 @@ use retcd_startup::member_profile::MemberProfile;
 use retcd_storage::directories::Directories;
 use retcd_telemetry::metrics::Metrics;
 
-use crate::shadow::Shadow;
-
 /// The node's part of the configuration.
 pub(crate) struct NodeSettings {
     pub(crate) profile: Arc<MemberProfile>,
     pub(crate) directories: Directories,
-    pub(crate) shadow: Option<Arc<Shadow>>,
+    pub(crate) is_shadow: bool,
     pub(crate) access_log: Option<Arc<AccessLog>>,
     pub(crate) request_bytes_max: usize,
     pub(crate) request_timeout: Duration,
@@ -62,9 +60,8 @@ impl LocalMember {
         &self.settings.profile
     }
 
-    /// The findings of this member, if it is a shadow.
-    pub(crate) fn shadow(&self) -> Option<&Arc<Shadow>> {
-        self.settings.shadow.as_ref()
+    pub(crate) fn is_shadow(&self) -> bool {
+        self.settings.is_shadow
     }
 
     pub(crate) fn access_log(&self) -> Option<&Arc<AccessLog>> {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use retcd_api::retcdpb::MemberConditions;
 use retcd_config::logging;
-use retcd_peer::{MemberClient, Network};
+use retcd_peer::{MemberClient, Network, client};
 use retcd_replica::Replica;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -161,6 +162,16 @@ impl Membership {
     /// A client for another member's peer port.
     pub(crate) fn client_of(&self, member: &Member) -> MemberClient {
         self.network.client(member.id, &member.peer_urls)
+    }
+
+    /// Requests another member's state. `None` from an etcd member.
+    pub(crate) async fn state_of(
+        &self,
+        member: &Member,
+        limit: Duration,
+    ) -> Result<Option<MemberConditions>, client::Error> {
+        let other = self.client_of(member);
+        other.ask(limit, |client| client.state(self.network.credential(client.url))).await
     }
 
     /// A client for the leader's peer port. It has no URL without a leader, or when this member

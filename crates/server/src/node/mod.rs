@@ -27,7 +27,9 @@
 //! of the same batch, not later. A local failure ([`fail`](Failures::fail)) halts the member: acknowledged writes are in the
 //! log, and the next start replays them.
 
+pub(crate) mod arbiter;
 pub(crate) mod background_commit;
+pub(crate) mod catch_up;
 mod channels;
 mod clients;
 mod coarse_clock;
@@ -39,6 +41,7 @@ mod disk_reads;
 mod environment;
 mod failure;
 mod handle;
+pub(crate) mod history_mark;
 mod inline_commit;
 pub(crate) mod leader_requests;
 mod leadership;
@@ -55,13 +58,13 @@ mod renewals;
 mod request;
 mod short_timer;
 mod status;
+pub(crate) mod ticks;
 
 pub(crate) use channels::enter_runtime;
 pub(crate) use database::Database;
 pub(crate) use disk_reads::DiskReads;
 pub(crate) use failure::Failures;
 pub(crate) use handle::Node;
-pub(crate) use leadership::Leadership;
 pub(crate) use local_member::{LocalMember, NodeSettings};
 pub(crate) use membership::Membership;
 pub(crate) use parked_runtime::{ParkedRuntime, ThreadState};

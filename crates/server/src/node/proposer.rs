@@ -175,7 +175,7 @@ impl Proposer {
     /// Refuses a shadow's proposals, whichever part of the member makes them. Only its attributes and logins pass.
     fn check_shadow(&self, request: Request) -> Result<(), RpcError> {
         let is_harmless = matches!(request, Request::ClusterMemberAttrSet | Request::Authenticate);
-        if self.local.shadow().is_none() || is_harmless {
+        if !self.local.is_shadow() || is_harmless {
             Ok(())
         } else {
             Err(RpcError::NotSupportedForLearner)

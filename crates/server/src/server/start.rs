@@ -23,13 +23,12 @@ use tokio::runtime::Runtime;
 
 use super::threads::Threads;
 use super::{Error, Member};
-use crate::background::backup::Backup;
+use crate::backup::Backup;
 use crate::host::Host;
 use crate::node::committer::Committer;
 use crate::node::mailbox::Mailbox;
 use crate::node::{Node, NodeSettings};
 use crate::services::Services;
-use crate::shadow::Shadow;
 
 /// See [`commit_loop::Settings`]. Both are batching delays that wait for no response, so they do not depend on the round-trip time.
 const GROUP_WAIT: Duration = Duration::from_micros(700);
@@ -121,10 +120,7 @@ impl Member {
             access_log: access_log.clone(),
             profile: profile.clone(),
             directories: directories.clone(),
-            shadow: is_shadow.then(|| {
-                let dir = directories.through_handle(&config.data_dir);
-                Arc::new(Shadow::open(&dir, ids.member, reader.revision()))
-            }),
+            is_shadow,
             request_bytes_max: config.max_request_bytes,
             request_timeout: config.request_timeout(),
             peer_timeout: config.peer_timeout(),

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use retcd_storage_thread::StorageLoop;
 
-use crate::background::backup::Backup;
+use crate::backup::Backup;
 use crate::node::Node;
 use crate::node::committer::Committer;
 

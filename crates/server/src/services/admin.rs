@@ -10,6 +10,7 @@ use retcd_telemetry::metrics::{Metrics, Sources};
 
 use super::Services;
 use crate::calls::guard;
+use crate::health::conditions;
 
 impl HealthSource for Services {
     fn has_leader(&self) -> bool {
@@ -37,7 +38,7 @@ impl HealthSource for Services {
     async fn linearizable_read(&self) -> Result<(), String> {
         self.node.reads.read_barrier().await.map_err(|error| error.to_string())?;
         guard::check_required_auth(&self.calls).map_err(|error| error.to_string())?;
-        if let Some(reason) = super::conditions::unwritable(self) {
+        if let Some(reason) = conditions::unwritable(&self.health) {
             return Err(reason.to_owned());
         }
         self.read_probe_key().await
@@ -111,11 +112,11 @@ impl Sources for Services {
             .access_log_dropped_total
             .copy_from(self.calls.access_log.as_deref().map_or(0, AccessLog::dropped));
         metrics.cluster_version_held.set_bool(self.config.holds_cluster_version);
-        if let Some(shadow) = self.node.local.shadow() {
+        if let Some(shadow) = &self.calls.shadow {
             shadow.sample(&self.reader, metrics);
         }
         metrics.member_condition.clear();
-        for condition in super::conditions::current(self) {
+        for condition in conditions::current(&self.health) {
             let labels = [condition.code().as_str_name(), condition.severity().as_str_name()];
             metrics.member_condition.with(labels).set(1.0);
         }
@@ -182,7 +183,7 @@ impl Sources for Services {
             let bytes = self.node.local.memory().held(by) as u64;
             metrics.request_memory_bytes.with([by.name()]).set_count(bytes);
         }
-        metrics.replacements_total.copy_from(self.replacements.count() as u64);
+        metrics.replacements_total.copy_from(self.self_repair.history.count() as u64);
         if let Some(backup) = &self.backup {
             backup.sample(metrics);
         }

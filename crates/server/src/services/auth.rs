@@ -156,13 +156,12 @@ async fn authenticate(
     services.node.reads.read_barrier().await?;
     let pb::AuthenticateRequest { name, password } = request;
     // The voters may use simple tokens although a shadow does not. They must not register an empty one.
-    let simple_token = if matches!(services.calls.tokens, Tokens::Simple)
-        || services.node.local.shadow().is_some()
-    {
-        random_letters()
-    } else {
-        String::new()
-    };
+    let simple_token =
+        if matches!(services.calls.tokens, Tokens::Simple) || services.node.local.is_shadow() {
+            random_letters()
+        } else {
+            String::new()
+        };
     let login = pb::InternalAuthenticateRequest { name, password: String::new(), simple_token };
     loop {
         let found = services.reader.password_hash(&login.name);

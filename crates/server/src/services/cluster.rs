@@ -18,8 +18,10 @@ use retcd_replica::redundancy::Shortfall;
 use retcd_state_machine::Rejection;
 use retcd_state_machine::cluster::{Member, MemberKind, member_id};
 
-use super::{Services, admission, legacy_access};
+use super::{Services, legacy_access};
 use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::membership::admission;
+use crate::membership::listing::{to_api, to_api_list};
 use crate::node::leader_requests::Unknown;
 
 /// How long a member must have been connected to count as healthy, as in etcd. Not a request timeout.
@@ -61,7 +63,7 @@ pub(super) async fn add_observer(
     let request: pb::MemberAddRequest = decode(message)?;
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
     services.node.reads.read_barrier().await?;
-    admission::check_kinds_are_known(services).map_err(|denial| {
+    admission::check_kinds_are_known(&services.reader).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
     })?;
     add(services, &request.peer_ur_ls, true, MemberKind::Observer).await
@@ -326,25 +328,6 @@ fn checked_urls(urls: &[String]) -> Result<Vec<String>, RpcError> {
 
 fn answer(message: &impl prost::Message) -> Answer {
     Answer::message(HeaderKind::WithoutRevision, message)
-}
-
-fn to_api_list(members: Vec<Member>) -> Vec<pb::Member> {
-    members.into_iter().map(to_api).collect()
-}
-
-/// A member for the inspection service, which shows a shadow's client URLs.
-pub(super) fn to_inspected(member: Member) -> pb::Member {
-    retcd_health::shadow_name::decode(to_api(member))
-}
-
-fn to_api(member: Member) -> pb::Member {
-    pb::Member {
-        id: member.id,
-        name: member.name,
-        peer_ur_ls: member.peer_urls,
-        client_ur_ls: member.client_urls,
-        is_learner: member.is_learner,
-    }
 }
 
 #[cfg(test)]

@@ -12,12 +12,14 @@ use retcd_routes::Rpc;
 use retcd_telemetry::metrics::{Metrics, timeline};
 
 use super::{
-    Services, admission, auth, cluster, cluster_health, election, health, inspection, kv, lease,
-    limits, lock, maintenance, migration, overview, snapshot, values, watch,
+    Services, auth, cluster, election, grpc_health, inspection, kv, lease, limits, lock,
+    maintenance, snapshot, values, watch,
 };
 use crate::calls::attribution::AttributedCall;
 use crate::calls::logged_calls::{self, LoggedCall};
 use crate::calls::{Answer, decode, guard, slow_calls};
+use crate::health::{migration, overview, verdict};
+use crate::membership::admission;
 
 /// How often a call is executed while users or roles keep changing.
 const ATTEMPTS_MAX: usize = 4;
@@ -109,12 +111,16 @@ async fn unary(
         Rpc::LeaseLeases => lease::leases(services, metadata).boxed().await,
         Rpc::MemberAdd => cluster::member_add(services, metadata, message).boxed().await,
         Rpc::AddObserver => cluster::add_observer(services, metadata, message).boxed().await,
-        Rpc::JoinToken => admission::join_token(services, metadata, message).boxed().await,
+        Rpc::JoinToken => {
+            admission::join_token(&services.calls, &services.join_tokens, metadata, message)
+                .boxed()
+                .await
+        }
         Rpc::Redundancy => inspection::redundancy(services, metadata).boxed().await,
-        Rpc::Conditions => cluster_health::conditions(services, metadata, message).boxed().await,
-        Rpc::ClusterHealth => cluster_health::health(services, metadata).boxed().await,
-        Rpc::Migration => migration::state(services, metadata).boxed().await,
-        Rpc::Overview => overview::overview(services, metadata, message).boxed().await,
+        Rpc::Conditions => verdict::conditions(&services.health, metadata, message).boxed().await,
+        Rpc::ClusterHealth => verdict::health(&services.health, metadata).boxed().await,
+        Rpc::Migration => migration::state(&services.health, metadata).boxed().await,
+        Rpc::Overview => overview::overview(&services.health, metadata, message).boxed().await,
         Rpc::Kinds => inspection::kinds(services, metadata).boxed().await,
         Rpc::Search => inspection::search(services, metadata, message).boxed().await,
         Rpc::Decode => values::decode(services, metadata, message).boxed().await,
@@ -134,7 +140,7 @@ async fn unary(
         }
         Rpc::Downgrade => maintenance::downgrade(services, metadata, message).boxed().await,
         Rpc::Defragment => maintenance::defragment(services, metadata).boxed().await,
-        Rpc::HealthCheck => health::check(services, message).boxed().await,
+        Rpc::HealthCheck => grpc_health::check(services, message).boxed().await,
         Rpc::Children => inspection::children(services, metadata, message).boxed().await,
         Rpc::Usage => inspection::usage(services, metadata, message).boxed().await,
         Rpc::History => inspection::history(services, metadata, message).boxed().await,
@@ -142,7 +148,7 @@ async fn unary(
         Rpc::Members => inspection::members(services, metadata).boxed().await,
         Rpc::Load => inspection::load(services, metadata).boxed().await,
         Rpc::Rules => inspection::rules(services, metadata).await,
-        Rpc::HealthList => Ok(services.health.list()),
+        Rpc::HealthList => Ok(services.grpc_health.list()),
         Rpc::Lock => lock::lock(services, metadata, message).boxed().await,
         Rpc::Unlock => lock::unlock(services, metadata, message).boxed().await,
         Rpc::Campaign => election::campaign(services, metadata, message).boxed().await,
@@ -198,7 +204,9 @@ fn open_server_stream(
         Rpc::RangeStream => {
             Ok(Body::Stream(Box::new(kv::RangeStream::open(services, metadata, message)?)))
         }
-        Rpc::HealthWatch => Ok(Body::Stream(Box::new(services.health.watch(&decode(message)?)))),
+        Rpc::HealthWatch => {
+            Ok(Body::Stream(Box::new(services.grpc_health.watch(&decode(message)?))))
+        }
         Rpc::Observe => {
             Ok(Body::Stream(Box::new(election::Observe::open(services, metadata, message)?)))
         }

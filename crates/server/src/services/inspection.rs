@@ -1,7 +1,5 @@
 //! The inspection service: the contents of the store, the state of all members, and the load of this one.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use retcd_api::error::RpcError;
 use retcd_api::retcdpb as pb;
@@ -9,12 +7,13 @@ use retcd_client::prefix_range;
 use retcd_http_server::grpc::Metadata;
 use retcd_state_machine::Reader;
 use retcd_state_machine::auth::{Action, Identity};
-use retcd_state_machine::cluster::{Member, MemberKind};
+use retcd_state_machine::cluster::MemberKind;
 use retcd_state_machine::rules::NEWEST_LEVEL;
 
-use super::{Services, member_states};
+use super::Services;
 use crate::calls::metering::{ResponseMeters, admit_read};
 use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::health::member_states;
 
 pub(super) async fn children(
     services: &Services,
@@ -87,9 +86,10 @@ pub(super) async fn locks(
 
 pub(super) async fn members(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     guard::require_authenticated(&services.calls, metadata).await?;
-    let mut states = member_states::of_others(services, services.config.peer_timeout()).await;
+    let mut states =
+        member_states::of_others(&services.health, services.config.peer_timeout()).await;
     if services.reader.member(services.node.local.member_id()).is_some() {
-        states.push(member_states::own(services).await);
+        states.push(member_states::own(&services.health).await);
     }
     states.sort_by_key(|state| state.member.as_ref().map(|member| member.id));
     let members = states.into_iter().map(member_states::without_report).collect();
@@ -138,24 +138,6 @@ async fn admit_prefix(
     admit_read(&services.calls, metadata, read).await
 }
 
-pub(super) fn answer(services: &Services, message: &impl prost::Message) -> Answer {
+fn answer(services: &Services, message: &impl prost::Message) -> Answer {
     Answer::message(HeaderKind::Full { revision: services.reader.revision() }, message)
-}
-
-/// The highest index that this member and all other voters have applied; 0 if a voter does not respond.
-pub(crate) async fn applied_by_other_voters(services: &Services) -> u64 {
-    let is_other_voter =
-        |member: &Member| !member.is_learner && member.id != services.node.local.member_id();
-    let mut applied = u64::MAX;
-    for member in services.reader.members().into_iter().filter(is_other_voter) {
-        let limit = services.config.peer_timeout();
-        let state = member_states::fetch(&services.node.membership, &member, limit).await;
-        applied = applied.min(state.status.map_or(0, |status| status.raft_applied_index));
-    }
-    applied.min(services.reader.applied_index())
-}
-
-/// Measures the load for as long as it is polled.
-pub(crate) async fn measure_load(services: Arc<Services>) {
-    services.calls.load.measure(services.node.local.metrics(), &*services).await;
 }

@@ -132,8 +132,9 @@ async fn propose(services: &Services, stored: StoredLimits) -> Result<(), RpcErr
     Ok(())
 }
 
-/// Proposes this member's limits again whenever all members support limits but have no agreed version. Runs until it is dropped.
-pub(crate) async fn keep_agreed(services: Arc<Services>) {
+/// Proposes this member's limits again whenever all members support limits but have no agreed
+/// version.
+pub(crate) async fn keep_agreed(services: &Services) {
     let (reader, mut due_polls) = (&services.reader, 0);
     loop {
         tokio::time::sleep(AGREEMENT_POLL).await;
@@ -147,7 +148,7 @@ pub(crate) async fn keep_agreed(services: Arc<Services>) {
         if has_turn && services.node.reads.read_barrier().await.is_ok() && is_due() {
             let stored = StoredLimits { version: 0, ..reader.limits().stored() };
             // The proposal is rejected if another member's was applied first.
-            let _ = propose(&services, stored).await;
+            let _ = propose(services, stored).await;
         }
     }
 }

@@ -5,51 +5,22 @@ use bytes::Bytes;
 use retcd_api::error::{Code, RpcError};
 use retcd_api::etcdserverpb::alarm_request::AlarmAction;
 use retcd_api::etcdserverpb::downgrade_request::DowngradeAction;
-use retcd_api::{ETCD_VERSION, etcdserverpb as pb, membershippb};
+use retcd_api::{etcdserverpb as pb, membershippb};
 use retcd_config::Gate;
-use retcd_health::condition::status_error;
 use retcd_http_server::grpc::Metadata;
 use retcd_peer::Minor;
 
-use super::{Services, conditions, legacy_access};
+use super::{Services, legacy_access};
 use crate::calls::{Answer, HeaderKind, decode, guard};
+use crate::health;
+use crate::membership::admission::has_observers_or_arbiters;
 use crate::node::Request;
 
 pub(super) async fn status(services: &Services, metadata: &Metadata) -> Result<Answer, RpcError> {
     legacy_access::check(services, metadata, "Status").await?;
-    let mut status = own_status(services).await;
+    let mut status = health::status::own(&services.health).await;
     legacy_access::hide_details(services, metadata, &mut status.errors).await;
     Ok(Answer::message(HeaderKind::Full { revision: services.reader.revision() }, &status))
-}
-
-pub(super) async fn own_status(services: &Services) -> pb::StatusResponse {
-    let status = services.node.status.summary();
-    services.node.database.storage().measure().await;
-    let size = services.reader.size();
-    let downgrade = services.reader.downgrade();
-    let errors = conditions::current(services).iter().filter_map(status_error).collect();
-    pb::StatusResponse {
-        header: None,
-        version: ETCD_VERSION.to_owned(),
-        db_size: size.total_bytes.cast_signed(),
-        leader: status.leader.unwrap_or_default(),
-        raft_index: status.committed,
-        raft_term: status.term,
-        raft_applied_index: services.reader.applied_index(),
-        errors,
-        db_size_in_use: size.in_use_bytes.cast_signed(),
-        is_learner: status.is_learner,
-        storage_version: services.reader.cluster_version().unwrap_or_default(),
-        db_size_quota: services.config.quota_backend_bytes.map_or(-1, u64::cast_signed),
-        downgrade_info: Some(pb::DowngradeInfo {
-            enabled: downgrade.is_enabled,
-            target_version: downgrade.target_version,
-        }),
-    }
-}
-
-pub(super) fn has_other_kinds(services: &Services) -> bool {
-    services.reader.members().iter().any(|member| !member.kind.is_full())
 }
 
 pub(super) async fn alarm(
@@ -113,7 +84,7 @@ pub(super) async fn defragment(
 ) -> Result<Answer, RpcError> {
     guard::require_administrator(&services.calls, metadata).await?;
     let stops = services.config.feature_gates.is_enabled(Gate::StopGrpcServiceOnDefrag);
-    let _not_serving = stops.then(|| services.health.set_not_serving());
+    let _not_serving = stops.then(|| services.grpc_health.set_not_serving());
     services.node.database.defragment().await?;
     Ok(Answer::at(services.reader.revision(), Bytes::new()))
 }
@@ -194,7 +165,7 @@ async fn check_downgrade(services: &Services, target: &str) -> Result<Minor, Rpc
     if services.reader.downgrade().is_enabled {
         return Err(RpcError::DowngradeInProcess);
     }
-    if has_other_kinds(services) {
+    if has_observers_or_arbiters(&services.reader) {
         let text = "etcdserver: remove the observers and the arbiter before a downgrade";
         return Err(RpcError::other(Code::FailedPrecondition, text));
     }

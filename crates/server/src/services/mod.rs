@@ -5,25 +5,19 @@
 //! a [`MessageStream`](retcd_http_server::grpc::MessageStream), which the connection polls. [`dispatch`] maps methods to functions.
 
 pub(crate) mod admin;
-pub(crate) mod admission;
 mod auth;
 mod cluster;
-mod cluster_health;
-pub(crate) mod conditions;
 pub(crate) mod dispatch;
 mod election;
-mod health;
-pub(crate) mod inspection;
+mod grpc_health;
+mod inspection;
 mod kv;
-mod lease;
+pub(crate) mod lease;
 mod legacy_access;
 pub(crate) mod limits;
 mod lock;
 mod lock_queue;
 mod maintenance;
-mod member_states;
-pub(crate) mod migration;
-mod overview;
 pub(crate) mod peer_requests;
 pub(crate) mod required_auth;
 mod snapshot;
@@ -34,27 +28,28 @@ mod watch_history;
 mod watch_throttle;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use retcd_api::etcdserverpb::ResponseHeader;
 use retcd_config::Config;
-use retcd_startup::replacement::ReplacementHistory;
 use retcd_state_machine::Reader;
 use retcd_storage_thread::encryption::Encryption;
 use retcd_telemetry::reminder::Reminder;
 use retcd_tokens::{PasswordHasher, Tokens};
 use tokio::sync::Semaphore;
 
-use self::admission::JoinTokens;
-use self::health::Health;
-use crate::background::backup;
+use self::grpc_health::GrpcHealth;
+use crate::backup::BackupStatus;
 use crate::calls::header::{Headers, Leadership};
 use crate::calls::large_answers::LargeAnswers;
 use crate::calls::{Answer, CallContext, HeaderKind};
+use crate::health::Health;
 use crate::load::Load;
+use crate::membership::admission::JoinTokens;
+use crate::membership::self_repair::SelfRepair;
 use crate::node::Node;
+use crate::shadow::Shadow;
 
-/// The state that all services share.
+/// The state that all services share, and that of each feature.
 pub(crate) struct Services {
     pub(crate) config: Arc<Config>,
     pub(crate) node: Node,
@@ -62,23 +57,17 @@ pub(crate) struct Services {
     pub(crate) headers: Headers,
     pub(crate) calls: Arc<CallContext>,
     pub(crate) encryption: Arc<Encryption>,
-    /// What this member waits for before it has joined, or before it can be replaced.
-    pub(crate) waiting: parking_lot::Mutex<Option<String>>,
-    /// Set by [`conditions::probe_reads`].
-    has_slow_reads: AtomicBool,
+    pub(crate) health: Health,
+    pub(crate) self_repair: Arc<SelfRepair>,
+    join_tokens: JoinTokens,
+    backup: Option<BackupStatus>,
+    pub(crate) grpc_health: GrpcHealth,
     /// Limits the warnings of [`legacy_access::log_refusal`].
     legacy_refusals: parking_lot::Mutex<Reminder>,
     password_hasher: PasswordHasher,
-    pub(crate) health: Health,
     large_answers: LargeAnswers,
     /// One permit: decoding a value may take tens of megabytes.
     decoding: Arc<Semaphore>,
-    /// One permit: overviews are computed one at a time.
-    reporting: Arc<Semaphore>,
-    join_tokens: JoinTokens,
-    replacements: ReplacementHistory,
-    rollback: migration::DiskFacts,
-    backup: Option<backup::BackupStatus>,
     forwarder: lease::Forwarder,
 }
 
@@ -88,15 +77,15 @@ impl Services {
         node: Node,
         reader: Reader,
         tokens: Tokens,
-        backup: Option<backup::BackupStatus>,
+        backup: Option<BackupStatus>,
         encryption: Arc<Encryption>,
     ) -> Self {
         let headers = Headers::new(node.local.cluster_id(), node.local.member_id());
         let password_hasher = PasswordHasher::new(config.bcrypt_cost);
         let large_answers =
             LargeAnswers::new(node.local.clone(), node.failures.clone(), node.disk_reads.clone());
-        let replacements = ReplacementHistory::load(&config.data_dir);
-        let rollback = migration::DiskFacts::read(&node.local.profile().layout);
+        let shadow =
+            node.local.is_shadow().then(|| Arc::new(Shadow::open(&node, &config.data_dir)));
         let calls = Arc::new(CallContext {
             config: config.clone(),
             local: node.local.clone(),
@@ -107,8 +96,17 @@ impl Services {
             reader: reader.clone(),
             tokens,
             access_log: node.local.access_log().cloned(),
+            shadow,
             load: Arc::new(Load::new()),
         });
+        let self_repair = Arc::new(SelfRepair::new(config.clone(), node.clone(), reader.clone()));
+        let health = Health::new(
+            node.clone(),
+            calls.clone(),
+            encryption.clone(),
+            self_repair.clone(),
+            backup.clone(),
+        );
         Services {
             config,
             node,
@@ -116,18 +114,15 @@ impl Services {
             headers,
             calls,
             encryption,
-            waiting: parking_lot::Mutex::default(),
-            has_slow_reads: AtomicBool::new(false),
+            health,
+            self_repair,
+            join_tokens: JoinTokens::default(),
+            backup,
+            grpc_health: GrpcHealth::default(),
             legacy_refusals: parking_lot::Mutex::default(),
             password_hasher,
-            health: Health::default(),
             large_answers,
             decoding: Arc::new(Semaphore::new(1)),
-            reporting: Arc::new(Semaphore::new(1)),
-            join_tokens: JoinTokens::default(),
-            replacements,
-            rollback,
-            backup,
             forwarder: lease::Forwarder::new(),
         }
     }

@@ -18,10 +18,12 @@ use retcd_state_machine::cluster::{Member, Vacancy};
 use retcd_state_machine::mvcc::HashKv;
 use retcd_state_machine::watch::Topic;
 
-use super::{Services, admission, cluster, lease, member_states, overview};
-use crate::background::held_version;
+use super::{Services, cluster, lease};
 use crate::calls::guard;
 use crate::calls::logged_calls::note_peer_request;
+use crate::health::{member_states, overview};
+use crate::membership::admission;
+use crate::membership::versions::held_version;
 use crate::node::mailbox::Mailbox;
 
 /// Serves requests of other members with the functions that serve clients.
@@ -50,7 +52,7 @@ impl PeerRequests for PeerService {
     }
 
     fn requires_authentication(&self) -> bool {
-        admission::requires_authentication(&self.services)
+        admission::requires_authentication(&self.services.calls)
     }
 
     fn is_retcd(&self, member: u64) -> bool {
@@ -86,7 +88,8 @@ impl PeerRequests for PeerService {
     }
 
     fn admit(&self, application: &JoinRequest, address: &str) -> Result<(), Denial> {
-        let outcome = admission::admit(&self.services, application);
+        let outcome =
+            admission::admit(&self.services.calls, &self.services.join_tokens, application);
         let details = Details::default()
             .list("names", &[&application.name])
             .list("peer_urls", &application.peer_urls)
@@ -158,7 +161,7 @@ impl PeerRequests for PeerService {
             if !services.node.local.profile().holds_keys {
                 return Err(guard::no_keys());
             }
-            if services.node.local.shadow().is_some() {
+            if services.node.local.is_shadow() {
                 return Err(RpcError::other(
                     Code::FailedPrecondition,
                     "this member is a shadow, and takes no part in corruption checks",
@@ -170,12 +173,12 @@ impl PeerRequests for PeerService {
 
     fn state(&self) -> BoxFuture<MemberConditions> {
         let services = self.services.clone();
-        Box::pin(async move { member_states::own(&services).await })
+        Box::pin(async move { member_states::own(&services.health).await })
     }
 
     fn overview(&self, request: OverviewRequest) -> BoxFuture<Result<MemberOverview, RpcError>> {
         let services = self.services.clone();
-        Box::pin(async move { overview::own(&services, request).await })
+        Box::pin(async move { overview::own(&services.health, request).await })
     }
 
     fn downgrade_enabled(&self) -> BoxFuture<Result<bool, RpcError>> {

@@ -1,6 +1,10 @@
 //! Shadow member (`--shadow`): a learner that applies the log of a cluster, compares the result with the voters', and changes nothing.
 //!
-//! This module has its findings, and `background/shadow/` its tasks.
+//! | file | purpose |
+//! |---|---|
+//! | [`voter_check`] | chooses between a comparison of [`events`] and one of [`hashes`] |
+//! | [`hash_period`] | how often a voter is asked for a hash |
+//! | [`report`] | the findings, with each member's [`usage`] of CPU, memory and disk |
 //!
 //! For the cluster it is an ordinary learner. These rules keep it harmless:
 //!
@@ -9,13 +13,28 @@
 //! | it never campaigns | `retcd_consensus::Node::forbid_campaigns` |
 //! | it neither takes a voter's place nor asks for a promotion | `retcd_replica::replacement::Plan::to_shadow` |
 //! | it publishes no client URL | [`retcd_health::shadow_name`] |
-//! | it removes itself if it is promoted | `background/shadow/mod.rs` |
+//! | it removes itself if it is promoted | [`promotion`] |
 //! | it proposes no request except its own attributes and logins | `Proposer::check_shadow` |
 //! | it gives peers no hash, since etcd raises CORRUPT for a learner that differs | `services/peer_requests.rs` |
 //! | its files never become another member's, nor the reverse | [`retcd_startup::shadow_record`] |
 
-pub(crate) mod budget;
-pub(crate) mod report;
-pub(crate) mod search;
+mod events;
+mod hash_period;
+mod hashes;
+mod identities;
+pub(crate) mod promotion;
+mod report;
+mod search;
+pub(crate) mod usage;
+pub(crate) mod voter_check;
+mod watch;
 
-pub(crate) use report::Shadow;
+use std::time::Duration;
+
+pub(crate) use self::report::Shadow;
+use crate::node::LocalMember;
+
+/// The timeout of a request to a voter, which may include a TLS handshake and a linearizable read.
+fn request_timeout(local: &LocalMember) -> Duration {
+    3 * local.peer_timeout()
+}

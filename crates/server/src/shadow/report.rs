@@ -15,8 +15,11 @@ use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
 use retcd_telemetry::metrics::Metrics;
 
+use crate::node::{Database, Node};
+
 pub(crate) struct Shadow {
     data_dir: PathBuf,
+    database: Arc<Database>,
     state: Mutex<State>,
     /// Held while the record is saved.
     saving: Mutex<()>,
@@ -25,11 +28,6 @@ pub(crate) struct Shadow {
 #[derive(Default)]
 struct State {
     record: Record,
-    /// The revision of the database that this process has opened or last received. Only later
-    /// revisions are known to be the result of retcd's apply.
-    base_revision: i64,
-    /// A received database is being installed, so `base_revision` is outdated.
-    is_installing: bool,
     compared_revisions: i64,
     verified_revision: i64,
     matched_at: Option<SystemTime>,
@@ -65,11 +63,15 @@ fn unwatched_voters(report: &ShadowReport) -> u64 {
 }
 
 impl Shadow {
-    pub(crate) fn open(data_dir: &Path, member: u64, base_revision: i64) -> Self {
-        let record = Record { member, ..Record::load(data_dir).unwrap_or_default() };
+    /// `data_dir` is the configured path.
+    pub(crate) fn open(node: &Node, data_dir: &Path) -> Self {
+        let data_dir = node.local.directories().through_handle(data_dir);
+        let stored = Record::load(&data_dir).unwrap_or_default();
+        let record = Record { member: node.local.member_id(), ..stored };
         Shadow {
-            data_dir: data_dir.to_owned(),
-            state: Mutex::new(State { record, base_revision, ..State::default() }),
+            data_dir,
+            database: node.database.clone(),
+            state: Mutex::new(State { record, ..State::default() }),
             saving: Mutex::default(),
         }
     }
@@ -173,24 +175,14 @@ impl Shadow {
     pub(crate) fn note_match(&self, voter: u64, revisions: RangeInclusive<i64>) {
         let (first, last) = revisions.into_inner();
         let mut state = self.state.lock();
-        if !state.is_installing {
-            let uncounted = state.verified_revision.max(state.base_revision).max(first - 1);
+        if let Some(base_revision) = self.database.base_revision() {
+            let uncounted = state.verified_revision.max(base_revision).max(first - 1);
             state.compared_revisions += (last - uncounted).max(0);
         }
         state.verified_revision = state.verified_revision.max(last);
         state.matched_at = Some(SystemTime::now());
         let findings = state.members.entry(voter).or_default();
         (findings.verified_revision, findings.skipped) = (last, None);
-    }
-
-    /// Call this before readers can see a received database.
-    pub(crate) fn note_installing(&self) {
-        self.state.lock().is_installing = true;
-    }
-
-    pub(crate) fn note_installed(&self, revision: i64) {
-        let mut state = self.state.lock();
-        (state.base_revision, state.is_installing) = (revision, false);
     }
 
     pub(crate) fn note_hash_period(&self, voter: u64, period: Duration) {

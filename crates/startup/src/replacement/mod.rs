@@ -1,8 +1,9 @@
 //! Replaces a member whose files are damaged, or joins a host without data to a cluster. Either way, a new member on this host gets
 //! all data from the others.
 //!
-//! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too. Here its steps are carried out:
-//! before the member starts in `before_start.rs`, and while it runs in `server/src/replacement.rs`.
+//! What to do next is decided by [`retcd_replica::replacement`], which the simulation runs, too.
+//! Here its steps are carried out: before the member starts in `before_start.rs`, and while it runs
+//! in `server/src/membership/self_repair.rs`.
 //!
 //! Membership changes are proposed through the peer ports of the other members, which may be etcd members. `replacement.json`
 //! in the data directory stores the plan until the member has caught up; after a crash at any step the next start resumes it.

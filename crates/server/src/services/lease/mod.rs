@@ -6,8 +6,10 @@
 //! | `renewal` | one batch: its authorization, and attempts until each lease is renewed or gone |
 //! | `forwarder` | a follower's requests to the leader, which all streams share |
 //! | `attempts` | pauses and the deadline of a request |
+//! | `expiry` | the leader's task that revokes expired leases |
 
 mod attempts;
+pub(crate) mod expiry;
 mod forwarder;
 mod keep_alive;
 pub(super) mod renewal;

@@ -1,0 +1,58 @@
+//! [`BackupStatus`]: the backup's lag and problems.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use retcd_api::retcdpb::BackupState;
+use retcd_backup::Tail;
+use retcd_backup::writer::Status;
+use retcd_telemetry::metrics::Metrics;
+
+/// A backup that is further behind is reported like an alarm.
+const LAG_MAX: Duration = Duration::from_secs(60);
+
+/// The backup's progress, for metrics and the member's status. Clones share the state.
+#[derive(Clone)]
+pub(crate) struct BackupStatus {
+    pub(super) tail: Arc<Tail>,
+    pub(super) status: Arc<Status>,
+}
+
+impl BackupStatus {
+    pub(crate) fn sample(&self, metrics: &Metrics) {
+        let Status { is_writing, failures, written_bytes, copied_ms, .. } = &*self.status;
+        metrics.backup_lag_seconds.set(self.tail.lag().as_secs_f64());
+        metrics.backup_has_problem.set_bool(self.problem().is_some());
+        metrics.backup_is_writing.set_bool(is_writing.load(Ordering::Relaxed));
+        metrics.backup_failures_total.copy_from(failures.load(Ordering::Relaxed));
+        metrics.backup_written_bytes_total.copy_from(written_bytes.load(Ordering::Relaxed));
+        let copied = copied_ms.load(Ordering::Relaxed) / 1000;
+        metrics.backup_last_copy_timestamp_seconds.set_count(u64::try_from(copied).unwrap_or(0));
+    }
+
+    pub(crate) fn state(&self) -> BackupState {
+        let mut state = BackupState::default();
+        state.is_writing = self.status.is_writing.load(Ordering::Relaxed);
+        state.lag_seconds = self.tail.lag().as_secs_f64();
+        state.copy_time_ms = self.status.copied_ms.load(Ordering::Relaxed);
+        state.problem = self.problem().unwrap_or_default();
+        state
+    }
+
+    /// The backup's problem, if any, for the errors in the member's status.
+    pub(crate) fn problem(&self) -> Option<String> {
+        if let Some(problem) = &*self.status.problem.lock() {
+            return Some(format!("etcdserver: backup: {problem}"));
+        }
+        let lag = self.tail.lag();
+        if lag <= LAG_MAX {
+            return None;
+        }
+        let behind = format!("etcdserver: the backup is {} s behind", lag.as_secs());
+        Some(match &*self.status.last_error.lock() {
+            Some(error) => format!("{behind}: {error}"),
+            None => behind,
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! The state of this member, and those of the others, which it asks at their peer URLs.
+
+use std::time::Duration;
+
+use retcd_api::etcdserverpb as pb;
+use retcd_api::retcdpb::{MemberConditions, MemberReport, MemberState, RoundTrip, VoterState};
+use retcd_load::ETCD_MEMBER;
+use retcd_replica::redundancy::{Progress, Redundancy};
+use retcd_state_machine::cluster::Member;
+use tokio::task::JoinSet;
+
+use super::{Health, conditions, status};
+use crate::membership::{admission, listing};
+use crate::node::Membership;
+
+/// May be called on the background runtime.
+pub(crate) async fn own(health: &Health) -> MemberConditions {
+    let (node, network) = (&health.node, health.node.membership.network());
+    let mut state = MemberConditions::default();
+    // A member that has just joined does not yet find itself in the list.
+    let id = node.local.member_id();
+    let unlisted = || pb::Member { id, name: health.config.name.clone(), ..Default::default() };
+    state.member = Some(health.reader.member(id).map_or_else(unlisted, listing::to_inspected));
+    state.status = Some(status::own(health).await);
+    for (member, took) in network.round_trips() {
+        state.round_trips.push(RoundTrip { member, seconds: took.as_secs_f64() });
+    }
+    let mut report = MemberReport::default();
+    report.conditions = conditions::current(health);
+    report.connected_peers = network.streaming_peers();
+    report.voters = node.leader_requests.own_redundancy().as_ref().map_or_else(Vec::new, voters);
+    report.is_shadow = node.local.is_shadow();
+    report.has_open_peer_port = admission::has_open_peer_port(&health.calls);
+    state.report = Some(report);
+    state
+}
+
+/// Asks all other members at once. Takes at most `limit`.
+pub(crate) async fn of_others(health: &Health, limit: Duration) -> Vec<MemberConditions> {
+    let (node, mut requests) = (&health.node, JoinSet::new());
+    for member in health.reader.members().into_iter().filter(|it| it.id != node.local.member_id()) {
+        let membership = node.membership.clone();
+        requests.spawn(async move {
+            let mut state = fetch(&membership, &member, limit).await;
+            state.member = Some(listing::to_inspected(member));
+            state
+        });
+    }
+    requests.join_all().await
+}
+
+/// A failure is returned in the `error` field.
+pub(super) async fn fetch(
+    membership: &Membership,
+    member: &Member,
+    limit: Duration,
+) -> MemberConditions {
+    match membership.state_of(member, limit).await {
+        Ok(Some(state)) => state,
+        Ok(None) => failed(format!("{ETCD_MEMBER} tells its state only to clients")),
+        Err(error) => failed(error.to_string()),
+    }
+}
+
+fn failed(error: String) -> MemberConditions {
+    let mut state = MemberConditions::default();
+    state.error = error;
+    state
+}
+
+pub(crate) fn without_report(state: MemberConditions) -> MemberState {
+    let MemberConditions { member, status, error, round_trips, .. } = state;
+    MemberState { member, status, error, round_trips }
+}
+
+pub(crate) fn voters(redundancy: &Redundancy) -> Vec<VoterState> {
+    let states = redundancy.voters.iter().map(|voter| {
+        let mut state = VoterState::default();
+        state.member = voter.id;
+        state.answers = voter.progress != Progress::Missing;
+        state.is_caught_up = voter.progress == Progress::CaughtUp;
+        state.is_damaged = voter.is_damaged;
+        state.is_needed = redundancy.needs(voter);
+        state
+    });
+    states.collect()
+}

@@ -1,0 +1,53 @@
+//! Sends lagging followers the entries that the leader has evicted from memory.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use retcd_consensus::EvictedEntries;
+use retcd_storage::encryption::Keys;
+use retcd_storage::fs::RealFs;
+use retcd_storage::wal::ExcerptReader;
+
+use super::Node;
+
+/// The most bytes of entries that are read and sent at once. With the limit of in-flight appends,
+/// a follower takes about 32 MiB of the leader's memory.
+const EXCERPT_BYTES: usize = 256 << 10;
+/// How often a follower that is catching up is checked for free slots. This polls only local state.
+const BUSY_POLL: Duration = Duration::from_millis(5);
+
+pub(crate) async fn send_evicted_entries(node: &Node, keys: &Keys) {
+    let idle_poll = 2 * node.local.settings.heartbeat_interval;
+    let new_reader =
+        || ExcerptReader::new(node.local.profile().layout.wal_dir(), keys.clone(), EXCERPT_BYTES);
+    let mut readers: BTreeMap<u64, (ExcerptReader, Instant)> = BTreeMap::new();
+    loop {
+        // An open reader would keep purged segments on the disk.
+        readers.retain(|_, (_, used)| used.elapsed() < node.local.election_timeout());
+        let all = node.replica.raft().evicted_entries();
+        if all.is_empty() {
+            tokio::time::sleep(if readers.is_empty() { idle_poll } else { BUSY_POLL }).await;
+        }
+        for wanted @ EvictedEntries { member, first, last, term, .. } in all {
+            let mut reader = readers.remove(&member).map_or_else(new_reader, |(reader, _)| reader);
+            let read = move || (reader.read_term(&RealFs, first..=last, term), reader);
+            let Ok((result, reader)) = tokio::task::spawn_blocking(read).await else { return };
+            let reason = match result {
+                Ok(Some(entries)) => {
+                    node.leadership.send_evicted(wanted, entries);
+                    readers.insert(member, (reader, Instant::now()));
+                    continue;
+                }
+                Ok(None) => "the segment was purged; see --max-wals".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            tracing::warn!(
+                member_id = %format!("{member:x}"),
+                index = first,
+                reason,
+                "cannot read entries for a lagging member from the WAL; it will get a snapshot"
+            );
+            node.replica.raft().compact_log(first);
+        }
+    }
+}
