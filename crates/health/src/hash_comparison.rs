@@ -129,11 +129,10 @@ impl HashComparison {
             };
         }
         let do_voters_differ = has_pair(&votes, |result| result == Ok(false));
-        let possible_support = |digest| {
-            let not_against = votes.iter().filter(|it| it.matches(digest) != Ok(false));
-            not_against.count() + pending().filter(|it| it.is_voter).count()
-        };
-        if all.iter().any(|digest| possible_support(digest) >= quorum) {
+        let not_against =
+            |digest| votes.iter().filter(|it| it.matches(digest) != Ok(false)).count();
+        let best = votes.iter().map(|digest| not_against(digest)).max().unwrap_or(0);
+        if best + pending().filter(|it| it.is_voter).count() >= quorum {
             HashComparison::AskAgain { do_voters_differ }
         } else {
             HashComparison::NoMajority { do_voters_differ }
