@@ -431,9 +431,11 @@ impl<'a> Client<'a> {
     }
 
     fn addressed(&self, mut request: Request<RequestBody>) -> Request<RequestBody> {
-        let ids = [(CLUSTER_ID, self.expected.cluster), (RAFT_TO, self.expected.member)];
-        let known = ids.into_iter().filter_map(|(name, id)| Some((name, headers::id_value(id?))));
-        request.headers_mut().extend(known);
+        for (name, id) in [(CLUSTER_ID, self.expected.cluster), (RAFT_TO, self.expected.member)] {
+            if let Some(id) = id {
+                request.headers_mut().insert(name, headers::id_value(id));
+            }
+        }
         request
     }
 

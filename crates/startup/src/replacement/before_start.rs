@@ -303,7 +303,10 @@ impl Replacement<'_> {
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
         if let Some(longest) = longest.filter(|_| !own.is_empty()) {
             let others = longest.members.iter().filter(|member| !own.contains(&member.id));
-            let client = |member| client_of(self.context.dialer, longest.cluster_id, member);
+            // The list may be outdated, so a member's successor at the same URLs may answer too.
+            let expected = ExpectedIds { cluster: Some(longest.cluster_id), member: None };
+            let client =
+                |it: &Member| MemberClient::new(self.context.dialer, &it.peer_urls, expected);
             self.others = others.filter(|member| !self.is_here(member)).map(client).collect();
         }
         answers
