@@ -5,7 +5,7 @@
 //! | [`at_start`] | a member that restarts, before it serves | off |
 //! | [`periodic`] | the leader, at its current revision; every member reads all its data | off |
 //! | [`compactions`] | the leader, with the hashes that members keep of their compactions | off |
-//! | [`divergence`] | each retcd voter, while the cluster has etcd members | on |
+//! | [`mixed_cluster`] | each retcd voter, while the cluster has etcd members | on |
 //!
 //! Each check has only its schedule, etcd's log messages and its reaction. [`hashes`] requests the
 //! hashes, and [`retcd_health::hash_comparison`] compares them.
@@ -17,7 +17,7 @@
 mod alarm;
 pub(crate) mod at_start;
 pub(crate) mod compactions;
-pub(crate) mod divergence;
 pub(crate) mod hashes;
+pub(crate) mod mixed_cluster;
 pub(crate) mod own_data;
 pub(crate) mod periodic;
