@@ -1,7 +1,7 @@
 //! Raises the CORRUPT alarm, and finds the corrupt voters after a check has only seen a difference.
 //!
 //! An alarm for member 0 refuses writes until an operator disarms it, also after a self-repair. So
-//! it is raised only here, and never while a voter that runs could still show who is corrupt.
+//! it is never raised while a voter that runs could still show who is corrupt.
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
@@ -18,8 +18,8 @@ const ATTEMPTS: usize = 3;
 
 /// What the voters' current data says about a difference.
 pub(super) enum Confirmation {
-    /// All voters have the same data.
-    AllAgree,
+    /// These voters have the same data, and the others are missing.
+    Agreed(Vec<u64>),
     /// The voters that differ from a majority get the alarm.
     Named,
     /// Member 0 gets the alarm.
@@ -59,9 +59,11 @@ pub(super) async fn confirm_and_raise(node: &Node, reader: &Reader, revision: i6
             // The differing voter may have stopped, as for a self-repair.
             result @ (HashComparison::Equal | HashComparison::AskAgain { .. }) => {
                 tracing::warn!("a difference was not confirmed; the next check tries again");
-                let is_complete = result == HashComparison::Equal
-                    && voters.iter().all(|voter| voter.reply != HashReply::Missing);
-                return if is_complete { Confirmation::AllAgree } else { Confirmation::Postponed };
+                if result != HashComparison::Equal {
+                    return Confirmation::Postponed;
+                }
+                let present = voters.iter().filter(|voter| voter.reply != HashReply::Missing);
+                return Confirmation::Agreed(present.map(|voter| voter.id).collect());
             }
         }
     }

@@ -31,7 +31,9 @@ enum Verdict {
     Unknown,
     /// These members differ from the majority.
     Corrupt(Vec<u64>),
-    /// Voters differ, and these hashes do not show which of them is corrupt.
+    /// All voters were compared, and no hash has a majority.
+    NoMajority,
+    /// Voters differ without a majority, and another voter has no comparable hash.
     Disputed,
 }
 
@@ -76,7 +78,11 @@ async fn check_as_leader(node: &Node, reader: &Reader, progress: &mut Progress) 
                     }
                 }
             }
-            Verdict::Disputed => settle_dispute(node, reader, hash, progress).await,
+            Verdict::NoMajority => {
+                log_no_majority(node, hash);
+                alarm::raise(&node.proposer, 0);
+            }
+            Verdict::Disputed => settle_dispute(node, reader, hash, &peers, progress).await,
         }
         break;
     }
@@ -85,21 +91,37 @@ async fn check_as_leader(node: &Node, reader: &Reader, progress: &mut Progress) 
 
 /// Lets the current data decide: a voter that is still compacting, or has restarted since, has no
 /// hash of the compaction. Every voter reads all its data for that, so it is not repeated in vain.
-async fn settle_dispute(node: &Node, reader: &Reader, own: &HashKv, progress: &mut Progress) {
+async fn settle_dispute(
+    node: &Node,
+    reader: &Reader,
+    own: &HashKv,
+    peers: &[PeerHash],
+    progress: &mut Progress,
+) {
     if progress.unconfirmed == own.hash_revision || reader.has_alarm(AlarmType::Corrupt) {
         return;
     }
     match alarm::confirm_and_raise(node, reader, 0).await {
-        Confirmation::AllAgree => progress.unconfirmed = own.hash_revision,
-        Confirmation::NoMajority => tracing::error!(
-            leader_id = format!("{:x}", node.local.member_id()),
-            leader_revision = own.hash_revision,
-            leader_compact_revision = own.compact_revision,
-            leader_hash = own.hash,
-            "Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0"
-        ),
+        Confirmation::Agreed(ids) => {
+            let mut disputing =
+                peers.iter().filter(|peer| peer.is_voter && peer.is_comparable(own));
+            if disputing.all(|peer| ids.contains(&peer.id)) {
+                progress.unconfirmed = own.hash_revision;
+            }
+        }
+        Confirmation::NoMajority => log_no_majority(node, own),
         Confirmation::Named | Confirmation::Postponed => {}
     }
+}
+
+fn log_no_majority(node: &Node, own: &HashKv) {
+    tracing::error!(
+        leader_id = format!("{:x}", node.local.member_id()),
+        leader_revision = own.hash_revision,
+        leader_compact_revision = own.compact_revision,
+        leader_hash = own.hash,
+        "Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0"
+    );
 }
 
 /// Compares the hashes of one compaction, with etcd's log messages.
@@ -158,6 +180,11 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
             Verdict::Corrupt(ids)
         }
         HashComparison::NoMajority { do_voters_differ: true }
+            if peers.iter().all(|peer| !peer.is_voter || peer.is_comparable(own)) =>
+        {
+            Verdict::NoMajority
+        }
+        HashComparison::NoMajority { do_voters_differ: true }
         | HashComparison::AskAgain { do_voters_differ: true } => Verdict::Disputed,
         HashComparison::NoMajority { .. }
         | HashComparison::AskAgain { .. }
@@ -172,7 +199,7 @@ fn judge(leader: u64, own: &HashKv, peers: &[PeerHash]) -> Verdict {
             leader_hash = own.hash,
             peer_hash,
             peer_ids = ids.join(","),
-            quorum_exist = verdict != Verdict::Disputed,
+            quorum_exist = matches!(verdict, Verdict::Corrupt(_)),
             "Detected compaction hash mismatch"
         );
     }
@@ -192,7 +219,7 @@ mod tests {
             peers.iter_mut().skip(voters).for_each(|peer| peer.is_voter = false);
             judge(LEADER, &own(7, 8, 4), &peers)
         };
-        assert_eq!(judged(1, &[other, other, other]), Verdict::Disputed);
+        assert_eq!(judged(1, &[other, other, other]), Verdict::NoMajority);
         assert_eq!(judged(0, &[other, other]), Verdict::Corrupt(vec![2, 3]));
         assert_eq!(judged(1, &[None, other]), Verdict::Unknown);
     }
@@ -208,8 +235,8 @@ mod tests {
         assert_eq!(judged(&[same, compacting]), Verdict::Unknown);
         assert_eq!(judged(&[same, other]), Verdict::Corrupt(vec![3]));
         assert_eq!(judged(&[other, other]), Verdict::Corrupt(vec![LEADER]));
-        assert_eq!(judged(&[other]), Verdict::Disputed, "one against one");
-        assert_eq!(judged(&[other, third]), Verdict::Disputed);
+        assert_eq!(judged(&[other]), Verdict::NoMajority, "one against one");
+        assert_eq!(judged(&[other, third]), Verdict::NoMajority);
         assert_eq!(judged(&[other, None]), Verdict::Disputed);
         assert_eq!(judged(&[other, compacting]), Verdict::Disputed);
         assert_eq!(judged(&[same, same, other, third]), Verdict::Corrupt(vec![4, 5]));

@@ -22,6 +22,10 @@ pub(super) struct PeerHash {
 }
 
 impl PeerHash {
+    pub(super) fn is_comparable(&self, own: &HashKv) -> bool {
+        matches!(self.compared(own), Some((_, Ok(_))))
+    }
+
     /// The answer, and whether it matches `own`.
     pub(super) fn compared(
         &self,
@@ -64,16 +68,15 @@ pub(crate) async fn matches_own_data(
 /// Requests the counterpart of `own` from all other members with keys. They hash one at a time,
 /// since etcd applies no write meanwhile.
 pub(super) async fn fetch_all(node: &Node, reader: &Reader, own: &HashKv) -> Vec<PeerHash> {
-    let requested_revision = revision_to_request(own.hash_revision, own.compact_revision);
     let mut hashes = Vec::new();
     for member in reader.members() {
         if member.id == node.local.member_id() || !member.holds_keys() {
             continue;
         }
-        let answer = fetch(node, &member, requested_revision).await;
+        let answer = fetch_counterpart(node, &member, own).await;
         if let Err(error) = &answer {
             tracing::warn!(
-                requested_revision,
+                requested_revision = own.hash_revision,
                 remote_peer_id = %format!("{:x}", member.id),
                 %error,
                 "failed hash kv request"
@@ -85,13 +88,37 @@ pub(super) async fn fetch_all(node: &Node, reader: &Reader, own: &HashKv) -> Vec
     hashes
 }
 
+/// Requests a member's hash at the revision of `own`. If that is the compact revision, the member
+/// may give no comparable one, but its current hash serves as long as it is at that revision.
+async fn fetch_counterpart(
+    node: &Node,
+    member: &Member,
+    own: &HashKv,
+) -> Result<HashAnswer, client::Error> {
+    let revision = own.hash_revision;
+    let answer = fetch(node, member, revision).await;
+    let may_current_serve = match &answer {
+        Ok(it) => it.header.revision == revision && it.compact_revision < revision,
+        // Early releases of etcd 3.5 refuse the compact revision.
+        Err(error) => matches!(error, client::Error::Rpc(RpcError::Compacted)),
+    };
+    if may_current_serve
+        && revision_to_request(revision, own.compact_revision) == 0
+        && let Ok(current) = fetch(node, member, 0).await
+        && hashed_revision(&current, 0) == revision
+    {
+        return Ok(current);
+    }
+    answer
+}
+
 /// Requests a member's hash at `revision`, or at its current revision for 0.
 pub(super) async fn fetch(
     node: &Node,
     member: &Member,
     revision: i64,
 ) -> Result<HashAnswer, client::Error> {
-    // Each URL gets a whole timeout, so that a slow member is not asked twice at once.
+    // A hash is expensive, so the next URL is tried only after a whole request timeout.
     let urls = u32::try_from(member.peer_urls.len()).unwrap_or(u32::MAX);
     let limit = node.local.request_timeout().saturating_mul(urls);
     node.membership.client_of(member).ask(limit, |client| client.hash_kv(revision)).await
@@ -124,7 +151,7 @@ pub(super) fn peer_digest(answer: &HashAnswer, requested: i64, has_own_keys: boo
 }
 
 fn digest_beside(own: &HashKv, answer: &HashAnswer) -> Digest {
-    peer_digest(answer, revision_to_request(own.hash_revision, own.compact_revision), own.has_keys)
+    peer_digest(answer, own.hash_revision, own.has_keys)
 }
 
 /// Releases of etcd before 3.6 do not name the revision of the hash.
@@ -174,12 +201,5 @@ pub(super) mod tests {
         );
         assert!(outvoted(&[other, other, other, same]));
         assert!(!outvoted(&[other, other, third, same]));
-    }
-
-    #[test]
-    fn a_store_that_is_compacted_at_its_current_revision_is_compared_by_current_hashes() {
-        let matches = |answer| peers(&[Some(answer)])[0].compared(&own(7, 9, 9)).unwrap().1;
-        assert_eq!(matches(answer(8, 9, 9)), Ok(false));
-        assert_eq!(matches(answer(8, 10, 9)), Err(Incomparable::Position));
     }
 }

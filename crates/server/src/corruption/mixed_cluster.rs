@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use retcd_api::etcdserverpb::AlarmType;
+use retcd_health::hash_comparison::Incomparable;
 use retcd_peer::requests::HashAnswer;
 use retcd_state_machine::Reader;
 use retcd_state_machine::cluster::Member;
@@ -118,5 +119,10 @@ async fn is_equal(node: &Node, reader: &Reader, other: &HashAnswer) -> Option<bo
     if hashes::hashed_revision(other, 0) > reader.revision() {
         return Some(false);
     }
-    hashes::matches_own_data(&node.database, other, 0).await.ok()?.ok()
+    match hashes::matches_own_data(&node.database, other, 0).await.ok()? {
+        Ok(is_equal) => Some(is_equal),
+        // Another hash would show no more, so the check rests until the next write.
+        Err(Incomparable::NoKeys) => Some(true),
+        Err(Incomparable::Position) => None,
+    }
 }

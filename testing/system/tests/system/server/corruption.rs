@@ -41,6 +41,26 @@ async fn initial_corrupt_check_prevents_the_start() {
         .expect("initial corruption checking passed; no corruption", CLUSTER_TIMEOUT);
 }
 
+/// The others have restarted since the compaction, and have later revisions.
+#[tokio::test]
+async fn the_initial_check_compares_a_member_that_stopped_at_its_compact_revision() {
+    let args = ["--feature-gates", "InitialCorruptCheck=true", "--self-heal=false"];
+    let mut cluster = Cluster::start(Plan::new(3).with_args(&args)).await;
+    let client = client_of(&cluster, 2);
+    let written = client.put(PutRequest { value: VALUE.into(), ..put("k", "") }).await.unwrap();
+    let compaction = CompactionRequest { revision: revision(written.header), physical: true };
+    client.compact(compaction).await.unwrap();
+    cluster.stop(2).await;
+    change_value(&cluster.data_dir(2).join("member/snap/db"));
+    for slot in 0..2 {
+        cluster.leader().await;
+        client_of(&cluster, slot).put(put("later", "v")).await.unwrap();
+        cluster.restart(slot).await;
+    }
+    cluster.start_again(2);
+    cluster.process(2).expect("found data inconsistency with peers", CLUSTER_TIMEOUT);
+}
+
 #[tokio::test]
 async fn the_periodic_check_raises_an_alarm() {
     let args = ["--corrupt-check-time", "200ms", "--self-heal=false"];
