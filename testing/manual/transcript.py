@@ -100,4 +100,6 @@ def interrupt(host: Host, example: Example) -> None:
 
 
 def compare(example: Example, actual: str) -> None:
+    # Go's protobuf library puts a space after each comma of JSON in about half of all builds.
+    actual = re.sub(r'^\{".*', lambda line: re.sub(r', (?=["{])', ",", line[0]), actual, flags=re.MULTILINE)
     assert matches(example.output, actual), f"$ {example.command}the page shows\n{example.output}\nbut the output is\n{actual}"
