@@ -1,7 +1,7 @@
 //! Raises the CORRUPT alarm, and finds the corrupt voters after a check has only seen a difference.
 //!
 //! An alarm for member 0 refuses writes until an operator disarms it, also after a self-repair. So
-//! it is never raised while a voter that runs could still show who is corrupt.
+//! it is never raised while a connected voter could still show which member is corrupt.
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb as pb;
@@ -21,7 +21,7 @@ pub(super) enum Confirmation {
     /// These voters have the same data, and the others are missing.
     Agreed(Vec<u64>),
     /// The voters that differ from a majority get the alarm.
-    Named,
+    Outliers,
     /// Member 0 gets the alarm.
     NoMajority,
     /// No alarm is raised; the next check tries again.
@@ -39,7 +39,7 @@ pub(super) async fn confirm_and_raise(node: &Node, reader: &Reader, revision: i6
                 for id in ids {
                     raise(&node.proposer, id);
                 }
-                return Confirmation::Named;
+                return Confirmation::Outliers;
             }
             HashComparison::NoMajority { .. } | HashComparison::AskAgain { .. }
                 if retries.next().is_some() =>

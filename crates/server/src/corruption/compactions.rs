@@ -110,7 +110,7 @@ async fn settle_dispute(
             }
         }
         Confirmation::NoMajority => log_no_majority(node, own),
-        Confirmation::Named | Confirmation::Postponed => {}
+        Confirmation::Outliers | Confirmation::Postponed => {}
     }
 }
 

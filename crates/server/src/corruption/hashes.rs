@@ -32,7 +32,7 @@ impl PeerHash {
         own: &HashKv,
     ) -> Option<(&HashAnswer, Result<bool, Incomparable>)> {
         let answer = self.answer.as_ref().ok()?;
-        Some((answer, own_digest(own).matches(&digest_beside(own, answer))))
+        Some((answer, own_digest(own).matches(&counterpart_digest(own, answer))))
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) fn compare(id: u64, is_voter: bool, own: &HashKv, peers: &[PeerHash])
     let mut members = vec![MemberHash { id, is_voter, reply: HashReply::Digest(own_digest(own)) }];
     members.extend(peers.iter().map(|peer| {
         let reply = match &peer.answer {
-            Ok(answer) => HashReply::Digest(digest_beside(own, answer)),
+            Ok(answer) => HashReply::Digest(counterpart_digest(own, answer)),
             Err(error) if error.is_refusal() => HashReply::Pending,
             Err(_) => HashReply::Missing,
         };
@@ -88,8 +88,8 @@ pub(super) async fn fetch_all(node: &Node, reader: &Reader, own: &HashKv) -> Vec
     hashes
 }
 
-/// Requests a member's hash at the revision of `own`. If that is the compact revision, the member
-/// may give no comparable one, but its current hash serves as long as it is at that revision.
+/// Requests a member's hash at the revision of `own`. If that is the compact revision and the
+/// answer is not comparable, falls back to the current hash of a member that is at that revision.
 async fn fetch_counterpart(
     node: &Node,
     member: &Member,
@@ -97,13 +97,13 @@ async fn fetch_counterpart(
 ) -> Result<HashAnswer, client::Error> {
     let revision = own.hash_revision;
     let answer = fetch(node, member, revision).await;
-    let may_current_serve = match &answer {
+    let may_be_at_revision = match &answer {
         Ok(it) => it.header.revision == revision && it.compact_revision < revision,
         // Early releases of etcd 3.5 refuse the compact revision.
         Err(error) => matches!(error, client::Error::Rpc(RpcError::Compacted)),
     };
-    if may_current_serve
-        && revision_to_request(revision, own.compact_revision) == 0
+    if may_be_at_revision
+        && revision == own.compact_revision
         && let Ok(current) = fetch(node, member, 0).await
         && hashed_revision(&current, 0) == revision
     {
@@ -124,7 +124,7 @@ pub(super) async fn fetch(
     node.membership.client_of(member).ask(limit, |client| client.hash_kv(revision)).await
 }
 
-/// The argument that yields the hash of `revision` with this compact revision.
+/// The argument of a hash request for `revision`, in a store that is at this compact revision.
 ///
 /// A request for the compact revision itself returns the hash from before that compaction, but only
 /// at members that have finished it since their start. The current revision has no such hash.
@@ -150,7 +150,7 @@ pub(super) fn peer_digest(answer: &HashAnswer, requested: i64, has_own_keys: boo
     Digest { revision: hashed_revision(answer, requested), content }
 }
 
-fn digest_beside(own: &HashKv, answer: &HashAnswer) -> Digest {
+fn counterpart_digest(own: &HashKv, answer: &HashAnswer) -> Digest {
     peer_digest(answer, own.hash_revision, own.has_keys)
 }
 
