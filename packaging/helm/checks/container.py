@@ -1,16 +1,17 @@
-"""A container of a pod as a process: its variables and volumes, in a root that has only the three programs."""
+"""The container runtime: makes an OCI bundle of a container with its variables and volumes."""
 
 import base64
 import os
 import re
-import shlex
 import shutil
-import subprocess
 import tempfile
 from pathlib import Path
 from typing import IO
 
+import image
+import runc
 from control_plane import PROGRAMS, ControlPlane, Object
+from network import Sandbox
 
 
 class NotYet(Exception):
@@ -19,48 +20,27 @@ class NotYet(Exception):
 
 class Runtime:
     def __init__(self, api: ControlPlane, work: Path) -> None:
-        self._api, self._work, self._image = api, work, work / "image"
-        self.etc = work / "etc"
-        for directory in ("image/usr/local/bin", "image/var/lib/etcd", "etc/retcd", "roots", "volumes"):
+        self._api, self._work = api, work
+        for directory in ("bundles", "volumes"):
             (work / directory).mkdir(parents=True)
-        (self.etc / "nsswitch.conf").write_text("hosts: files\n")
-        for name in ("etcd", "etcdctl", "etcdutl"):
-            shutil.copy(PROGRAMS / name, self._image / "usr/local/bin")
-            # Released programs are static; those of `cargo build` are not.
-            libraries = subprocess.run(["ldd", PROGRAMS / name], capture_output=True, text=True).stdout
-            for library in re.findall(r"(/\S+) \(", libraries):
-                copy = self._image / library.lstrip("/")
-                copy.parent.mkdir(parents=True, exist_ok=True)
-                shutil.copy(library, copy)
+        self._current = image.build(PROGRAMS, work / "images/current")
+        self._last_release = image.build(image.LAST_RELEASE, work / "images/last-release")
 
-    def start(self, pod: Object, container: Object, address: str, output: IO[bytes]) -> subprocess.Popen[bytes]:
-        """Pods share one network, so the pod's own loopback address takes the place of 0.0.0.0."""
+    def start(self, pod: Object, container: Object, sandbox: Sandbox, output: IO[bytes]) -> runc.Container:
         if not container["image"].startswith("retcd:"):
             raise NotYet(f"the image {container['image']}")
-        variables = {name: value.replace("//0.0.0.0:", f"//{address}:") for name, value in self._variables(pod, container).items()}
+        variables = self._variables(pod, container)
         command = [expand(word, variables) for word in container["command"] + container.get("args", [])]
         volumes = {volume["name"]: volume for volume in pod["spec"].get("volumes", [])}
-        mounts = [(Path("/proc"), "/proc", False), (Path("/dev"), "/dev", False), (self.etc, "/etc", False)]
+        binds = [runc.bind(file, f"/etc/{file.name}", is_read_only=True) for file in sandbox.etc.iterdir()]
         for mount in container.get("volumeMounts", []):
-            mounts.append((self._volume(pod, volumes[mount["name"]]), mount["mountPath"], mount.get("readOnly", False)))
+            source = self._volume(pod, volumes[mount["name"]])
+            binds.append(runc.bind(source, mount["mountPath"], is_read_only=mount.get("readOnly", False)))
 
-        # It belongs to root, and so is read-only for the container's user.
-        root = Path(tempfile.mkdtemp(dir=self._work / "roots"))
-        shutil.copytree(self._image, root, copy_function=os.link, dirs_exist_ok=True)
-        script = []
-        for source, path, is_read_only in mounts:
-            target = f"{root}{path}"
-            script += [["mkdir", "-p", target], ["mount", "--rbind", str(source), target]]
-            if is_read_only:
-                script.append(["mount", "-o", "remount,bind,ro", target])
-        ids = pod["spec"]["securityContext"] | container.get("securityContext", {})
-        user = [f"--setuid={ids['runAsUser']}", f"--setgid={ids['runAsGroup']}"]
-        enter = ["exec", "unshare", f"--root={root}", "--wd=/var/lib/etcd", *user, f"/usr/local/bin/{command[0]}", *command[1:]]
-        text = "\n".join(shlex.join(line) for line in [*script, enter])
-        environment = variables | {"PATH": os.environ["PATH"]}
-        return subprocess.Popen(
-            ["unshare", "--mount", "sh", "-ec", text], env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output
-        )
+        bundle = Path(tempfile.mkdtemp(dir=self._work / "bundles"))
+        root = self._last_release if image.is_last_release(container["image"]) else self._current
+        shutil.copytree(root, bundle / "rootfs", copy_function=os.link)
+        return runc.Container(bundle, runc.configuration(pod, container, command, variables, sandbox.namespace, binds), output)
 
     def claim_directory(self, claim: Object) -> Path:
         """A claim that is made again has another one."""

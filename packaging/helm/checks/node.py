@@ -1,13 +1,14 @@
-"""A stand-in for scheduler, kubelet, volume provisioner and cluster DNS: one node, on which each pod has a new loopback address."""
+"""A stand-in for one node: scheduler, kubelet, volume provisioner and the Services' records."""
 
 import ipaddress
 import random
 import threading
-import time
 from pathlib import Path
 
 from container import Runtime
 from control_plane import ApiError, ControlPlane, Object
+from name_server import NameServer, Records
+from network import DOMAIN, Network
 from pod import Pod
 from waiting import PAUSE_SECONDS
 
@@ -15,11 +16,16 @@ from waiting import PAUSE_SECONDS
 class Node:
     def __init__(self, api: ControlPlane, work: Path) -> None:
         self.runtime = Runtime(api, work)
+        self._network = Network(work / "network")
+        self._name_server = NameServer()
+        # For the clients of all scenarios.
+        self.client_sandbox = self._network.attach("default", "client")
+        # Includes the deleted pods.
+        self.history: list[Pod] = []
         # Pods that are not scheduled, by namespace and name.
         self.held: set[tuple[str, str]] = set()
         self._api, self._logs = api, work / "logs"
         self._pods: dict[str, Pod] = {}
-        self._address = ipaddress.ip_address("127.0.1.0")
         self._logs.mkdir()
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -44,7 +50,7 @@ class Node:
                     self._start(manifest)
                 elif "deletionTimestamp" in manifest["metadata"]:
                     self._pods[uid].deleted.set()
-            self._write_hosts()
+            self._publish_services()
 
     def _schedule(self, manifest: Object) -> None:
         namespace, name = manifest["metadata"]["namespace"], manifest["metadata"]["name"]
@@ -63,25 +69,27 @@ class Node:
                 raise
 
     def _start(self, manifest: Object) -> None:
-        self._address += 1
-        metadata = manifest["metadata"]
-        log = self._logs / f"{metadata['namespace']}-{time.strftime('%H%M%S')}-{metadata['name']}-{self._address}.log"
-        pod = self._pods[metadata["uid"]] = Pod(self._api, self.runtime, manifest, str(self._address), log)
+        pod = self._pods[manifest["metadata"]["uid"]] = Pod(self._api, self.runtime, self._network, manifest, self._logs)
+        self.history.append(pod)
         threading.Thread(target=pod.run, daemon=True).start()
 
-    def _write_hosts(self) -> None:
-        lines = ["127.0.0.1 localhost\n"]
+    def _publish_services(self) -> None:
+        """As in CoreDNS, an endpoint has an A and a PTR record for each of its Services."""
+        records: Records = {}
+        proxied: Records = {}
         for service in (it for it in self._api.items("", "services") if "selector" in it["spec"]):
             namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-            domain, pods = f"{name}.{namespace}.svc.cluster.local", self._endpoints(service)
-            if service["spec"]["clusterIP"] == "None":
-                lines += [f"{pod.address} {pod.name}.{domain}\n" for pod in pods if pod.manifest["spec"].get("subdomain") == name]
+            domain, pods = f"{name}.{namespace}.svc.{DOMAIN}", self._endpoints(service)
+            for pod in pods:
+                host = pod.name if pod.manifest["spec"].get("subdomain") == name else pod.address.replace(".", "-")
+                records[f"{host}.{domain}"] = [pod.address]
+                records.setdefault(ipaddress.ip_address(pod.address).reverse_pointer, []).append(f"{host}.{domain}")
+            if pods and service["spec"]["clusterIP"] == "None":
+                records[domain] = [pod.address for pod in pods]
             elif pods:
-                # In place of the proxy.
-                lines.append(f"{random.choice(pods).address} {domain}\n")
-        new = self.runtime.etc / "hosts.new"
-        new.write_text("".join(lines))
-        new.replace(self.runtime.etc / "hosts")
+                # In place of the proxy, which does not depend on DNS and so has no delay.
+                proxied[domain] = [random.choice(pods).address]
+        self._name_server.update(delayed=records, immediate=proxied)
 
     def _endpoints(self, service: Object) -> list[Pod]:
         spec, pods = service["spec"], self.pods(service["metadata"]["namespace"]).values()

@@ -1,20 +1,24 @@
 """What a kubelet does for one pod: runs its containers in order, probes and restarts them, and reports."""
 
-import contextlib
 import subprocess
-import tempfile
 import threading
 import time
 import urllib.request
 from datetime import UTC, datetime
 from pathlib import Path
 
+import image
 from container import NotYet, Runtime
 from control_plane import ApiError, ControlPlane, Object
-from waiting import PATIENCE_SECONDS, PAUSE_SECONDS
+from network import Network
+from runc import Container
+from waiting import PAUSE_SECONDS
 
 # A kubelet waits 10 s and more.
 RESTART_SECONDS = 2
+# Process 1 ignores SIGTERM until it has installed a handler. A kubelet does not stop a container
+# that soon after its start either.
+MIN_RUN_SECONDS = 1
 
 
 class Probe:
@@ -44,16 +48,20 @@ class Probe:
 
 
 class Pod:
-    def __init__(self, api: ControlPlane, runtime: Runtime, manifest: Object, address: str, log: Path) -> None:
-        self.manifest, self.address, self.log = manifest, address, log
+    def __init__(self, api: ControlPlane, runtime: Runtime, network: Network, manifest: Object, logs: Path) -> None:
+        self.manifest = manifest
         self.namespace: str = manifest["metadata"]["namespace"]
         self.name: str = manifest["metadata"]["name"]
+        self._api, self._runtime, self._network = api, runtime, network
+        self.sandbox = network.attach(self.namespace, self.name, manifest["spec"].get("subdomain"))
+        self._container: Container | None = None
+        self.address = self.sandbox.address
+        self.log = logs / f"{self.namespace}-{time.strftime('%H%M%S')}-{self.name}-{self.address}.log"
         self.is_ready = False
+        self.has_ignored_sigterm = False
         self.starts = 0
         self.deleted = threading.Event()
-        self._api, self._runtime = api, runtime
-        self._process: subprocess.Popen[bytes] | None = None
-        log.touch()
+        self.log.touch()
 
     def run(self) -> None:
         """Returns when the pod is deleted."""
@@ -65,27 +73,25 @@ class Pod:
         has_succeeded = has_succeeded and self._run_container(main)
         while spec["restartPolicy"] == "Always" and not self.deleted.wait(RESTART_SECONDS):
             self._run_container(main)
+        self._network.detach(self.sandbox)
         self._report("Succeeded" if has_succeeded else "Failed", is_ready=False)
         self.deleted.wait()
         self._call("DELETE", "", {"gracePeriodSeconds": 0, "preconditions": {"uid": self.manifest["metadata"]["uid"]}})
 
     def kill(self) -> None:
-        if self._process:
-            self._process.kill()
+        if self._container:
+            self._container.signal("KILL")
 
     def execute(self, *command: str, stdin: bytes = b"") -> tuple[int, str]:
         """As `kubectl exec`: the exit code and the output."""
-        container = self.manifest["spec"]["containers"][0] | {"command": list(command), "args": []}
-        with tempfile.TemporaryFile() as output:
-            process = self._runtime.start(self.manifest, container, self.address, output)
-            process.communicate(stdin, PATIENCE_SECONDS)
-            output.seek(0)
-            return process.returncode, output.read().decode()
+        assert self._container, f"{self.name} has not started"
+        return self._container.execute(command, stdin)
 
     def _run_container(self, container: Object) -> bool:
-        process = self._start(container)
-        if process is None:
+        running = self._start(container)
+        if running is None:
             return False
+        process, started = running.process, time.monotonic()
         self._report("Running", is_ready=False)
         startup, liveness, readiness = (Probe(container, kind, self.address) for kind in ("startup", "liveness", "readiness"))
         while process.poll() is None and not self.deleted.wait(PAUSE_SECONDS):
@@ -95,19 +101,24 @@ class Pod:
             if has_started and bool(readiness.run()) != self.is_ready:
                 self._report("Running", is_ready=not self.is_ready)
         self._report("Running", is_ready=False)
-        process.terminate()
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        if process.poll() is None:
+            time.sleep(max(0, started + MIN_RUN_SECONDS - time.monotonic()))
+            running.signal("TERM")
+        try:
             process.wait(self.manifest["spec"]["terminationGracePeriodSeconds"])
-        process.kill()
+        except subprocess.TimeoutExpired:
+            # The last release cannot be fixed any more.
+            self.has_ignored_sigterm |= not image.is_last_release(container["image"])
+            running.signal("KILL")
         return process.wait() == 0
 
-    def _start(self, container: Object) -> subprocess.Popen[bytes] | None:
+    def _start(self, container: Object) -> Container | None:
         with self.log.open("ab", buffering=0) as log:
             while not self.deleted.is_set():
                 try:
-                    self._process = self._runtime.start(self.manifest, container, self.address, log)
+                    self._container = self._runtime.start(self.manifest, container, self.sandbox, log)
                     self.starts += 1
-                    return self._process
+                    return self._container
                 except NotYet as missing:
                     log.write(f"the container waits for {missing}\n".encode())
                     self.deleted.wait(RESTART_SECONDS)

@@ -1,11 +1,13 @@
-"""The lives of six releases."""
+"""The lives of seven releases."""
 
 import secrets
 import shutil
 import subprocess
 
+import observers
 import steps
 from control_plane import Object, make_certificate
+from image import LAST_RELEASE_TAG
 from release import NAME, Release
 from waiting import until
 from writer import Writer
@@ -28,6 +30,7 @@ def secured(release: Release, size: int) -> Writer:
         },
         backup={"url": "/backup/etcd", "existingClaim": "backup", "keySecret": "backup-key"},
         encryption={"keySecret": "data-key"},
+        resources={"limits": {"cpu": "1", "memory": "512Mi"}},
     )
     release.passed(f"installed with size {size}, TLS, users, encryption and a backup")
     return alice(release)
@@ -87,6 +90,16 @@ def life(release: Release) -> None:
         steps.scale(release, 5)
     steps.await_backup(release)
     release.passed(f"with restore.from still set, {writer.verify()}")
+
+
+def upgrade(release: Release) -> None:
+    """From the last release to the programs under test, with a writer, a lease and a watch."""
+    release.values["image"] = {"tag": LAST_RELEASE_TAG}
+    writer = secured(release, 3)
+    with observers.watch(release, writer), observers.lease(release, writer), writer.running():
+        steps.upgrade(release, image={"tag": "next"})
+    release.passed(f"upgraded from the last release; the longest time without a write was {writer.longest_gap_seconds:.1f} s")
+    release.passed(writer.verify())
 
 
 def mishaps(release: Release) -> None:
@@ -193,8 +206,7 @@ def migration(release: Release) -> None:
     release.delete_claims(0)
 
     certificate, key, domain = release.work / "cert.pem", release.work / "key.pem", f"{release.namespace}.svc.cluster.local"
-    # All connections on the loopback device come from 127.0.0.1.
-    make_certificate(certificate, key, f"DNS:*.{NAME}-headless.{domain},DNS:{NAME}.{domain},IP:127.0.0.1")
+    make_certificate(certificate, key, f"DNS:*.{NAME}-headless.{domain},DNS:{NAME}.{domain}")
     release.add_secret("given", {"cert.pem": certificate.read_text(), "key.pem": key.read_text(), "ca.crt": certificate.read_text()})
     given = {"secureTransport": True, "existingSecret": "given", "enableAuthentication": True}
     source = {"enabled": True, "existingClaim": "snapshots", "snapshotFilename": "old.db"}
@@ -268,16 +280,16 @@ def strangers(release: Release) -> None:
     release.delete_claims(0)
 
     work = release.work
-    make_certificate(work / "cert.pem", work / "key.pem", f"DNS:*.{NAME}-headless.{release.namespace}.svc.cluster.local,IP:127.0.0.1")
+    make_certificate(work / "cert.pem", work / "key.pem", f"DNS:*.{NAME}-headless.{release.namespace}.svc.cluster.local")
     authority = (work / "cert.pem").read_text()
     release.add_secret("given", {"cert.pem": authority, "key.pem": (work / "key.pem").read_text(), "ca.crt": authority})
     request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=walk", "-addext", "basicConstraints=CA:FALSE"]
     issue = ["-CA", "cert.pem", "-CAkey", "key.pem", "-out", "client.pem", "-keyout", "client-key.pem"]
     subprocess.run([*request, *issue], cwd=work, check=True, capture_output=True)
     release.apply(replicaCount=1, auth={"peer": {"existingSecret": "given"}})
-    assert steps.peer_port_accepts(release.pod(0), work / "cert.pem", work / "key.pem")
+    until("the peer port accepts a member", lambda: steps.peer_port_accepts(release.pod(0), work / "cert.pem", work / "key.pem"))
     assert not steps.peer_port_accepts(release.pod(0), work / "client.pem", work / "client-key.pem")
     release.passed("the peer port refuses a client's certificate with the members' authority and common name")
 
 
-ALL = {scenario.__name__: scenario for scenario in (life, mishaps, defaults, migration, maintenance, strangers)}
+ALL = {scenario.__name__: scenario for scenario in (life, upgrade, mishaps, defaults, migration, maintenance, strangers)}

@@ -1,7 +1,7 @@
 """Steps of the walk that check more than that the cluster settles."""
 
 import re
-import ssl
+import subprocess
 import threading
 import urllib.request
 from pathlib import Path
@@ -71,14 +71,11 @@ def may_evict(release: Release, ordinal: int) -> bool:
 
 
 def peer_port_accepts(pod: Pod, certificate: Path, key: Path) -> bool:
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-    tls.load_cert_chain(certificate, key)
-    try:
-        urllib.request.urlopen(f"https://{pod.address}:2380/members", timeout=30, context=tls).close()
-    except OSError:
-        return False
-    return True
+    """Connects from the pod's own address, which the member checks against the certificate."""
+    client = ["openssl", "s_client", "-quiet", "-connect", f"{pod.address}:2380", "-cert", str(certificate), "-key", str(key)]
+    request = b"GET /members HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n"
+    result = subprocess.run([*pod.sandbox.nsenter, *client], input=request, capture_output=True, timeout=30)
+    return result.stdout.startswith(b"HTTP/1.1 200 ")
 
 
 def metrics(pod: Pod) -> str:

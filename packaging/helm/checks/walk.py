@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -22,6 +23,9 @@ def main(names: list[str]) -> int:
         sys.exit(f"unknown scenarios {sorted(unknown)}: there are {', '.join(scenarios.ALL)}")
     if os.getpid() != 1:
         sys.exit("run packaging/helm/check.sh: the walk relies on its namespaces")
+    # Process 1 ignores signals that have no handler. Its exit ends all other processes.
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: os._exit(1))
     begun = time.monotonic()
     os.umask(0o022)
     for variable in [name for name in os.environ if name.lower().endswith("_proxy") or name.startswith(("ETCD", "HELM_", "KUBE"))]:
@@ -38,6 +42,8 @@ def main(names: list[str]) -> int:
             release = Release(api, node, name, work / name)
             scenarios.ALL[name](release)
             release.uninstall()
+            killed = [pod.log.name for pod in node.history if pod.namespace == name and pod.has_ignored_sigterm]
+            assert not killed, f"pods have ignored SIGTERM until the end of their grace period: {killed}"
         except Exception:
             print(f"FAILED: {name}\n{traceback.format_exc()}", flush=True)
             return False

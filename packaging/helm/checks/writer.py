@@ -1,5 +1,6 @@
 """An application that writes through the Service all the time, and remembers what was acknowledged."""
 
+import json
 import random
 import subprocess
 import threading
@@ -7,7 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from control_plane import PROGRAMS
+from control_plane import PROGRAMS, Object
 from release import NAME, Release
 from waiting import until
 
@@ -47,10 +48,18 @@ class Writer:
         return f"all {len(self.acknowledged)} acknowledged writes are on every member"
 
     def etcdctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Runs it outside of any pod, but with the cluster's host names."""
-        script = 'mount --bind "$0" /etc && exec "$@"'
-        command = ["unshare", "--mount", "sh", "-c", script, str(self._release.node.runtime.etc), str(PROGRAMS / "etcdctl")]
-        return subprocess.run([*command, *self._flags, *arguments], capture_output=True, text=True)
+        return subprocess.run(self.command(*arguments), capture_output=True, text=True)
+
+    def response(self, *arguments: str) -> Object:
+        result = self.etcdctl("--write-out=json", *arguments)
+        assert result.returncode == 0, f"etcdctl {' '.join(arguments)}: {result.stderr}"
+        return dict(json.loads(result.stdout))
+
+    def command(self, *arguments: str) -> list[str]:
+        """Runs etcdctl in the pod network and with cluster DNS, but with the files of the host."""
+        sandbox, script = self._release.node.client_sandbox, 'mount --bind "$0" /etc && exec "$@"'
+        enter = [*sandbox.nsenter, "unshare", "--mount", "sh", "-c", script, str(sandbox.etc)]
+        return [*enter, str(PROGRAMS / "etcdctl"), *self._flags, *arguments]
 
     def _await_write(self) -> None:
         count = len(self.acknowledged)
