@@ -19,6 +19,9 @@ pub mod http2;
 #[cfg(feature = "json")]
 pub mod json;
 #[cfg(feature = "tcp")]
+#[doc(hidden)]
+pub mod resolver;
+#[cfg(feature = "tcp")]
 pub mod tcp;
 
 use std::sync::OnceLock;

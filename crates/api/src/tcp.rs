@@ -3,16 +3,24 @@
 //! Half-configured networks give a host an address of IPv6 that never answers. So the next address is tried when one has
 //! failed or has not answered for 250 ms, of the two versions of IP in turn, and the first connection counts. The
 //! client library and the members dial in the same way.
+//!
+//! A silent address may be one that the host has just left. So the name is looked up again during
+//! the wait, and new addresses are tried too.
 
+use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
+use crate::resolver::{self, Patience};
+
 /// How long an address may be silent before the next one is tried as well.
-const PATIENCE: Duration = Duration::from_millis(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+/// The pause between two lookups while all known addresses are silent.
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Connects to a host. With `local`, others see the connection come from this address. The time that it may take is the
 /// caller's to limit.
@@ -20,33 +28,66 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// # Errors
 /// The name is not known, or no address accepts: then the error of the first one that has refused.
 pub async fn connect(host: &str, port: u16, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let found: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    let is_usable =
-        |address: &SocketAddr| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4());
-    let addresses = in_turn(found.into_iter().filter(is_usable).collect());
-    match addresses[..] {
-        [only] => connect_to(only, local).await,
-        _ => first_of(addresses, local).await,
+    connect_with(host, port, local, Patience::Long).await
+}
+
+/// Like [`connect`], with another patience for the lookup.
+#[doc(hidden)]
+pub async fn connect_with(
+    host: &str,
+    port: u16,
+    local: Option<IpAddr>,
+    patience: Patience,
+) -> io::Result<TcpStream> {
+    let usable = |mut found: Vec<SocketAddr>| {
+        found.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
+        in_turn(found)
+    };
+    let mut found = resolver::addresses(host, port, patience).await?;
+    // As in Go, `[::]` reaches this host also without IPv6.
+    if found == [(Ipv6Addr::UNSPECIFIED, port).into()] {
+        found.push((Ipv4Addr::UNSPECIFIED, port).into());
+    }
+    let look_up_again = || async {
+        tokio::time::sleep(LOOKUP_INTERVAL).await;
+        usable(resolver::current_addresses(host, port).await.unwrap_or_default())
+    };
+    let may_be_outdated = resolver::is_in_flight(host);
+    match first_of(usable(found), look_up_again, local).await {
+        Err(error) if may_be_outdated => match resolver::current_addresses(host, port).await {
+            Ok(current) => first_of(usable(current), look_up_again, local).await,
+            Err(_) => Err(error),
+        },
+        result => result,
     }
 }
 
-async fn first_of(addresses: Vec<SocketAddr>, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut addresses = addresses.into_iter();
+async fn first_of<F: Future<Output = Vec<SocketAddr>>>(
+    mut known: Vec<SocketAddr>,
+    look_up_again: impl Fn() -> F,
+    local: Option<IpAddr>,
+) -> io::Result<TcpStream> {
+    let mut untried = VecDeque::from(known.clone());
     let mut attempts = JoinSet::new();
     let mut first_error = None;
     loop {
-        if let Some(address) = addresses.next() {
+        if let Some(address) = untried.pop_front() {
             attempts.spawn(connect_to(address, local));
         } else if attempts.is_empty() {
-            let unknown = || io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-            return Err(first_error.unwrap_or_else(unknown));
+            return Err(first_error.unwrap_or_else(|| {
+                io::Error::new(io::ErrorKind::NotFound, "the host has no address")
+            }));
         }
         tokio::select! {
             Some(ended) = attempts.join_next() => match ended.map_err(io::Error::other).and_then(|ended| ended) {
                 Ok(stream) => return Ok(stream),
                 Err(error) => drop(first_error.get_or_insert(error)),
             },
-            () = tokio::time::sleep(PATIENCE), if addresses.len() > 0 => {}
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if !untried.is_empty() => {}
+            found = look_up_again(), if untried.is_empty() => {
+                untried.extend(found.into_iter().filter(|address| !known.contains(address)));
+                known.extend(&untried);
+            }
         }
     }
 }
@@ -106,12 +147,22 @@ mod tests {
         let closed = refusing.local_addr().unwrap();
         let good = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let target = good.local_addr().unwrap();
-        let stream = first_of(vec![full, closed, target], None).await.unwrap();
+        let first_of = |known, later| {
+            let look_up_again = move || async move {
+                tokio::task::yield_now().await;
+                vec![later]
+            };
+            first_of(known, look_up_again, None)
+        };
+        let stream = first_of(vec![full, closed, target], full).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), target);
+        let moved = first_of(vec![full], target).await.unwrap();
+        assert_eq!(moved.peer_addr().unwrap(), target);
 
-        let error = first_of(vec![closed, closed], None).await.unwrap_err();
+        let pending = || std::future::pending();
+        let error = super::first_of(vec![closed, closed], pending, None).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
-        assert_eq!(first_of(Vec::new(), None).await.unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(first_of(Vec::new(), full).await.unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@
 //! Errors in a command line have cobra's words and layout, and exit code 1.
 //!
 //! Beside it stands what both tools show: sizes for people ([`units`]), tables ([`table`]), the progress of long work
-//! ([`progress`]), and how a command fails ([`Failure`]).
+//! ([`progress`]), how a command fails ([`Failure`]), and how a signal ends it ([`termination`]).
 //!
 //! It is not parsed by a library: no Rust parser takes this syntax, and etcdctl reads the lines of `txn` and `watch -i`
 //! with the same parser.
@@ -25,6 +25,7 @@ mod resolve;
 mod run;
 mod suggest;
 pub mod table;
+pub mod termination;
 pub mod units;
 pub mod window;
 

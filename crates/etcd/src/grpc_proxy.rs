@@ -151,7 +151,11 @@ fn start(invocation: &Invocation) -> Result<(), Failure> {
     let log = logging::Settings { level, ..logging::Settings::default() };
     logging::install(&log).map_err(|error| Failure::error(&error))?;
     crate::log_arguments();
-    grpc_proxy::run(settings).map_err(|error| Failure::error(&error))
+    let stop = crate::stop_request::StopRequest::default();
+    stop.listen().map_err(|error| Failure::error(&error))?;
+    grpc_proxy::run(settings, stop.token()).map_err(|error| Failure::error(&error))?;
+    stop.exit();
+    Ok(())
 }
 
 /// Reads and checks the flags; the errors have etcd's words.

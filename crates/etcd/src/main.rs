@@ -13,11 +13,13 @@ mod memory_lock;
 mod restart;
 #[cfg(target_os = "linux")]
 mod small_memory;
+mod stop_request;
 mod welcome;
 
 use std::io::Write;
 use std::process::ExitCode;
 
+use retcd_command_line::termination;
 use retcd_config::logging;
 use retcd_config::{self as config, Command, Config, Sources, help};
 use retcd_net::descriptors;
@@ -29,8 +31,10 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 fn main() -> ExitCode {
     retcd_api::set_build(env!("RETCD_BUILD"));
     // What Go's runtime does before every program.
+    termination::install();
     signal::catch_harmless();
     descriptors::raise_limit();
+    retcd_net::dns::install();
     let sources = Sources::of_process();
     match sources.arguments.first().map(String::as_str) {
         Some("gateway") => return gateway::run(&sources.arguments[1..]),

@@ -1,16 +1,17 @@
 //! The member of this process: signals stop it, systemd learns when it is ready, and its failure ends or restarts the process.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use retcd_config::{Config, logging};
 use retcd_ports::listeners;
-use retcd_ports::signal::{self, Signal, Signals};
+use retcd_ports::signal;
 use retcd_server::control::Control;
 use retcd_server::host::{Failed, Files, Host, Supervisor};
 use retcd_server::server;
 use tokio_util::sync::CancellationToken;
 
+use crate::stop_request::StopRequest;
 use crate::{restart, welcome};
 
 #[derive(Debug, thiserror::Error)]
@@ -41,34 +42,25 @@ pub(crate) fn run(config: Config) -> Result<(), Error> {
     if config.heals_itself() {
         restart::prepare();
     }
-    let (stop, received) = (CancellationToken::new(), Arc::new(OnceLock::new()));
-    let process =
-        Process { config: config.clone(), stop: stop.clone(), received: received.clone() };
+    let request = StopRequest::default();
+    let process = Process { config: config.clone(), stop: request.clone() };
+    let stop = request.token();
     let (supervisor, halt) = (Arc::new(process), CancellationToken::new());
     let (files, restarts) = (Files::default(), restart::consecutive());
     server::run(&config, Host { listeners, files, supervisor, stop, halt, restarts })?;
-    received.get().copied().into_iter().for_each(signal::exit_by);
+    request.exit();
     Ok(())
 }
 
 struct Process {
     config: Arc<Config>,
-    stop: CancellationToken,
-    received: Arc<OnceLock<Signal>>,
+    stop: StopRequest,
 }
 
 impl Supervisor for Process {
-    /// Until here a signal ends the process at once.
+    /// The steps before this one are safe against a crash, so a signal may end them at once.
     fn started(&self, _: Control) -> io::Result<()> {
-        let mut signals = Signals::new()?;
-        let (stop, received) = (self.stop.clone(), self.received.clone());
-        tokio::spawn(async move {
-            let signal = signals.next().await;
-            tracing::info!(signal = signal.name(), "received signal; shutting down");
-            received.get_or_init(|| signal);
-            stop.cancel();
-        });
-        Ok(())
+        self.stop.listen()
     }
 
     fn ready(&self) {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use retcd_api::error::RpcError;
 use retcd_net::url::split_host_port;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use crate::connector::Connector;
 use crate::handshake::Handshake;
@@ -49,13 +49,12 @@ pub(crate) async fn dial(endpoint: &str) -> io::Result<(Box<dyn Stream>, &str)> 
     }
     let rest = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     let address = rest.split('/').next().unwrap_or_default();
-    if address.starts_with(':') {
-        return Ok((
-            Box::new(TcpStream::connect(format!("localhost{address}")).await?),
-            "localhost",
-        ));
-    }
-    Ok((Box::new(TcpStream::connect(address).await?), address))
+    let parts = split_host_port(address).and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let invalid = || io::Error::new(ErrorKind::InvalidInput, "invalid socket address");
+    let (host, port) = parts.ok_or_else(invalid)?;
+    let (host, address) =
+        if host.is_empty() { ("localhost", "localhost") } else { (host, address) };
+    Ok((Box::new(retcd_api::tcp::connect(host, port, None).await?), address))
 }
 
 /// An address without its port, as a certificate names it.

@@ -1,30 +1,21 @@
-//! SIGINT and SIGTERM.
+//! SIGINT and SIGTERM, for commands that end in their own way.
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
-
+use retcd_command_line::termination;
 use retcd_command_line::{Exit, Failure};
+use tokio::sync::mpsc;
 
-pub(crate) struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-}
+pub(crate) struct Interrupts(mpsc::Receiver<()>);
 
 impl Interrupts {
-    /// Catches the signals: from here on they do not end the program.
+    /// Catches the signals: from here on the command must end itself.
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::new(Exit::Error, format!("signal: {error}")))
-        };
-        Ok(Interrupts {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-        })
+        let (sender, receiver) = mpsc::channel(1);
+        termination::intercept(move |_| sender.try_send(()).unwrap_or_default())
+            .map_err(|error| Failure::new(Exit::Error, format!("signal: {error}")))?;
+        Ok(Interrupts(receiver))
     }
 
     pub(crate) async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
+        self.0.recv().await;
     }
 }

@@ -62,6 +62,8 @@ use std::process::ExitCode;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
+    retcd_command_line::termination::install();
+    retcd_net::dns::install();
     retcd_net::descriptors::raise_limit();
     let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     let result = retcd_command_line::run(&commands::ROOT, &args);

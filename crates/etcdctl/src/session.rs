@@ -133,11 +133,6 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the session without waiting for DNS lookups, which may hang.
-    pub(crate) fn close(self) {
-        self.runtime.shutdown_background();
-    }
-
     pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         let mut output = None;
         // With a trait object, tokio's scheduler is compiled once instead of once per command.

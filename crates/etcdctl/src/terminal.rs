@@ -6,6 +6,7 @@
 use std::io::IsTerminal;
 use std::sync::{Mutex, PoisonError};
 
+use retcd_command_line::termination::{Cleanup, clean_up_on_signal};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 pub(crate) const INTERRUPT: u8 = 0x03; // Ctrl-C
@@ -20,7 +21,9 @@ pub(crate) fn is_interactive() -> bool {
 }
 
 /// Raw mode of the terminal, until this is dropped.
-pub(crate) struct Raw(());
+pub(crate) struct Raw {
+    _on_signal: Option<Cleanup>,
+}
 
 impl Raw {
     /// `None` when stdin is no terminal.
@@ -30,11 +33,12 @@ impl Raw {
             return None;
         }
         let before = tcgetattr(&stdin).ok()?;
+        let on_signal = clean_up_on_signal(restore).ok();
         let mut modes = before.clone();
         modes.local_modes -= LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG;
         tcsetattr(&stdin, OptionalActions::Drain, &modes).ok()?;
         *BEFORE.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
-        Some(Raw(()))
+        Some(Raw { _on_signal: on_signal })
     }
 }
 
@@ -48,6 +52,6 @@ impl Drop for Raw {
 pub(crate) fn restore() {
     if let Some(before) = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take() {
         // Fails only for a closed terminal.
-        let _ = tcsetattr(std::io::stdin(), OptionalActions::Drain, &before);
+        let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, &before);
     }
 }

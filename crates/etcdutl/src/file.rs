@@ -4,9 +4,8 @@
 //! `--timeout`.
 
 use std::ffi::OsStr;
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -157,47 +156,5 @@ fn wait_for_lock<T>(
             return Err(Failure::error(&on_timeout));
         }
         std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-/// A directory for databases on the way, inside of a new data directory, which may be the only place with room. Removed at the end.
-pub(crate) struct WorkDir {
-    path: PathBuf,
-    /// The data directory, if it was made for this one. It is removed, too, if nothing came of it.
-    made: Option<PathBuf>,
-}
-
-impl WorkDir {
-    fn path_in(data_dir: &Path) -> PathBuf {
-        data_dir.join(".restoring")
-    }
-
-    pub(crate) fn make(data_dir: &Path) -> Result<Self, Failure> {
-        let path = Self::path_in(data_dir);
-        let made = (!data_dir.exists()).then(|| data_dir.to_path_buf());
-        let create = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        create.map_err(|error| {
-            Failure::error(&format!("create {}: {}", path.display(), os_error(&error)))
-        })?;
-        Ok(WorkDir { path, made })
-    }
-
-    /// Removes what a command has left in a data directory that was broken off.
-    pub(crate) fn remove_left(data_dir: &Path) {
-        let _ = std::fs::remove_dir_all(Self::path_in(data_dir));
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
-    }
-}
-
-impl Drop for WorkDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.path);
-        if let Some(made) = &self.made {
-            // Fails if something is in it.
-            let _ = std::fs::remove_dir(made);
-        }
     }
 }

@@ -7,6 +7,7 @@
 //!   commands/   one file per command        file.rs    opens and locks database files
 //!   print.rs    results in all formats      log.rs     log lines on stderr
 //!   growth.rs   progress of long work       manual.rs  the man pages
+//!   unfinished.rs  directories that are removed if a signal ends the command
 //! ```
 //!
 //! The crate `command-line` parses the command line; the crate `conversion` converts databases.
@@ -20,12 +21,15 @@ mod log;
 #[cfg(test)]
 mod manual;
 mod print;
+mod unfinished;
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
+    retcd_command_line::termination::install();
+    retcd_net::dns::install();
     retcd_net::descriptors::raise_limit();
     retcd_storage::fs::ignore_sigxfsz();
     let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();

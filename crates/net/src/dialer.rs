@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use retcd_api::resolver::Patience;
 use tokio::net::UnixStream;
 
 use crate::in_process::Route;
@@ -59,6 +60,14 @@ impl Dialer {
         Ok(connector.get().expect("it was just there"))
     }
 
+    /// Waits until the host of `url` has been looked up, so that a slow name server does not use up
+    /// the timeout of the next dial. That dial reports a failure of the lookup.
+    pub async fn look_up(&self, url: &Url) {
+        if let Some(host) = url.host().filter(|_| self.route.is_none()) {
+            let _ = retcd_api::resolver::addresses(host, 0, Patience::Short).await;
+        }
+    }
+
     /// Connects. The time that it may take is the caller's to limit.
     pub async fn dial(&self, url: &Url) -> io::Result<Stream> {
         let stream = match self.route.as_ref().and_then(|route| route.connect(url)) {
@@ -81,7 +90,7 @@ async fn plain(url: &Url, local: Option<IpAddr>) -> io::Result<Stream> {
     let (Some(host), Some(port)) = (url.host(), url.port()) else {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "a URL without host and port"));
     };
-    let stream = retcd_api::tcp::connect(host, port, local).await?;
+    let stream = retcd_api::tcp::connect_with(host, port, local, Patience::Short).await?;
     stream.set_nodelay(true)?;
     Ok(Stream::Tcp(stream))
 }

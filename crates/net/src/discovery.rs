@@ -80,16 +80,23 @@ async fn peer_records(
 ) -> Result<Vec<PeerRecord>, String> {
     let mut found = Vec::new();
     let mut last_failure = None;
-    for Service { host, port, .. } in services(resolver, service, domain).await? {
+    let services = services(resolver, service, domain).await?;
+    let is_listed = |url: &Url| {
+        services.iter().any(|it| url.host() == Some(&it.host) && url.port() == Some(it.port))
+    };
+    for Service { host, port, .. } in services.iter().cloned() {
         let url = format!("{scheme}://{host}:{port}");
         let addresses = match addresses(&host, port).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                last_failure = Some(format!("lookup {host}: {error}"));
+                last_failure = Some(error.to_string());
                 continue;
             }
         };
-        let expected = own.iter().find(|(address, _)| addresses.contains(address));
+        // A stale record of another member may have this member's address.
+        let expected = own.iter().find(|(address, own)| {
+            addresses.contains(address) && (own.host() == Some(&host) || !is_listed(own))
+        });
         match expected {
             Some((_, expected)) if expected.is_tls() != (scheme == "https") => {
                 last_failure = Some(format!(
@@ -177,7 +184,7 @@ async fn own_addresses(advertised: &UrlList) -> Result<Vec<(SocketAddr, &Url)>, 
 }
 
 async fn addresses(host: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
-    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+    retcd_api::resolver::current_addresses(host, port).await
 }
 
 #[cfg(test)]

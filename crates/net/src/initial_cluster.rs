@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Instant;
 
-use crate::{DNS_TIMEOUT, Url, UrlList, are_same, url};
+use crate::same_urls::are_same_blocking;
+use crate::{DNS_TIMEOUT, Url, UrlList, url};
 
 /// Why a cluster cannot start with these members.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -82,7 +83,7 @@ impl InitialCluster {
     /// All of [`Error`] but [`Error::Url`].
     pub fn check(&self, name: &str, advertised: &UrlList) -> Result<(), Error> {
         let own = self.check_member(name)?;
-        let is_same = are_same(own, advertised, Instant::now() + DNS_TIMEOUT);
+        let is_same = are_same_blocking(own, advertised, Instant::now() + DNS_TIMEOUT);
         let is_same = is_same.map_err(|error| Error::Unresolved {
             advertised: advertised.to_string(),
             cluster: self.to_string(),

@@ -5,7 +5,7 @@
 //! - [`tls`] encrypts connections in both directions;
 //! - [`Dialer`] connects to a URL, and [`http_connection`] sends requests over such a connection;
 //! - [`in_process`] has connections without a socket;
-//! - [`dns`] looks up the hosts and ports of a service, [`discovery`] the members of a domain's cluster;
+//! - [`dns`] resolves names, [`discovery`] the members of a domain's cluster;
 //! - [`descriptors`] is about how many sockets and files there may be.
 
 pub mod descriptors;

@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsStream;
 
+use crate::dns::HostsFile;
 use crate::in_process::{Backlog, Incoming, Pipe};
 use crate::tls::{self, Names};
 use crate::url::Url;
@@ -61,22 +62,37 @@ pub enum Error {
 pub fn bind(url: &Url, options: Options) -> Result<Bound, Error> {
     url.check_bindable()?;
     let failed = |source| Error::Bind { url: url.clone(), source };
-    let socket = match url.socket_path() {
-        Some(path) => {
-            remove_dead_socket(path, url)?;
-            let listener = StdUnixListener::bind(path).map_err(failed)?;
-            BoundSocket::Unix(listener, path.to_owned())
-        }
-        None => BoundSocket::Tcp(bind_tcp(url, options).map_err(failed)?),
+    let socket = if let Some(path) = url.socket_path() {
+        remove_dead_socket(path, url)?;
+        let listener = StdUnixListener::bind(path).map_err(failed)?;
+        listener.set_nonblocking(true).map_err(failed)?;
+        BoundSocket::Unix(listener, path.to_owned())
+    } else {
+        let (host, port) = url.host().zip(url.port()).expect("the URL has no socket path");
+        BoundSocket::Tcp(bind_tcp(host, port, options).map_err(failed)?)
     };
-    socket.set_nonblocking().map_err(failed)?;
     Ok(Bound { url: url.clone(), socket })
 }
 
-fn bind_tcp(url: &Url, options: Options) -> io::Result<std::net::TcpListener> {
-    let port = url.port().expect("a URL without a socket path has a port");
+/// The host of a Go listen address as an IP address: the wildcard for an empty host, and for a
+/// name its first IPv4 address, or else its first one.
+///
+/// # Errors
+/// The name cannot be resolved.
+pub async fn listen_ip(host: &str) -> io::Result<IpAddr> {
+    let host = if host.is_empty() { "0.0.0.0" } else { host };
+    let found = retcd_api::resolver::current_addresses(host, 0).await?;
+    let first = found.iter().map(SocketAddr::ip).min_by_key(IpAddr::is_ipv6);
+    first.ok_or_else(|| io::Error::other("no such host"))
+}
+
+/// Binds a non-blocking socket. `host` is an IP address or `localhost`.
+///
+/// # Errors
+/// The port is taken, or the address is not one of this host.
+pub fn bind_tcp(host: &str, port: u16, options: Options) -> io::Result<std::net::TcpListener> {
     let mut last = None;
-    for ip in candidates(url.host().expect("a URL without a socket path has a host")) {
+    for ip in candidates(host) {
         match bind_address(SocketAddr::new(ip, port), options) {
             Ok(listener) => return Ok(listener),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
@@ -87,14 +103,19 @@ fn bind_tcp(url: &Url, options: Options) -> io::Result<std::net::TcpListener> {
     Err(last.expect("there is at least one candidate"))
 }
 
-/// The addresses to try. `localhost` is not looked up: it means the loopback addresses on every sane machine.
+/// The addresses to try, in Go's order.
 fn candidates(host: &str) -> Vec<IpAddr> {
-    let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-    // An IPv4 address in the clothes of IPv6 is one of IPv4.
+    // An IPv4-mapped address is an IPv4 address.
     match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-        Ok(IpAddr::V4(ip)) if ip.is_unspecified() => vec![Ipv6Addr::UNSPECIFIED.into(), ip.into()],
+        Ok(ip) if ip.is_unspecified() => {
+            vec![Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()]
+        }
         Ok(ip) => vec![ip],
-        Err(_) => loopback.to_vec(),
+        Err(_) => {
+            let mut listed = HostsFile::read().addresses(host);
+            listed.sort_by_key(IpAddr::is_ipv6);
+            [listed, vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]].concat()
+        }
     }
 }
 
@@ -108,6 +129,7 @@ fn bind_address(address: SocketAddr, options: Options) -> io::Result<std::net::T
     socket.set_reuse_port(options.reuse_port)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
+    socket.set_nonblocking(true)?;
     Ok(socket.into())
 }
 
@@ -135,16 +157,6 @@ enum BoundSocket {
     Tcp(std::net::TcpListener),
     Unix(StdUnixListener, PathBuf),
     InProcess(Incoming),
-}
-
-impl BoundSocket {
-    fn set_nonblocking(&self) -> io::Result<()> {
-        match self {
-            Self::Tcp(listener) => listener.set_nonblocking(true),
-            Self::Unix(listener, _) => listener.set_nonblocking(true),
-            Self::InProcess(_) => Ok(()),
-        }
-    }
 }
 
 /// Releases the address. Errors are ignored: there is no caller to report to, and a socket file that stays is removed at the next start.
@@ -474,11 +486,14 @@ mod tests {
 
     #[test]
     fn a_wildcard_takes_both_ip_versions() {
-        let taken = bound("http://0.0.0.0:0");
-        let port = taken.local_addr().unwrap().port();
-        StdTcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
-        if taken.local_addr().unwrap().is_ipv6() {
-            StdTcpStream::connect((Ipv6Addr::LOCALHOST, port)).unwrap();
+        for host in ["0.0.0.0", "[::]", "[::ffff:0.0.0.0]"] {
+            let taken = bound(&format!("http://{host}:0"));
+            let port = taken.local_addr().unwrap().port();
+            StdTcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+            if taken.local_addr().unwrap().is_ipv6() {
+                StdTcpStream::connect((Ipv6Addr::LOCALHOST, port)).unwrap();
+            }
+            assert_eq!(candidates(host.trim_matches(['[', ']']))[1], Ipv4Addr::UNSPECIFIED);
         }
     }
 

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
+
+use retcd_api::resolver;
 
 use crate::url::Scheme;
 use crate::{Url, UrlList};
@@ -12,11 +14,11 @@ use crate::{Url, UrlList};
 pub const DNS_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Whether both lists lead to the same places. Blocks while names are looked up, which happens only if the texts differ.
+/// Whether both lists lead to the same places. Names are looked up only if the texts differ.
 ///
 /// # Errors
 /// A name is not known before the deadline.
-pub fn are_same(left: &UrlList, right: &UrlList, deadline: Instant) -> io::Result<bool> {
+pub async fn are_same(left: &UrlList, right: &UrlList, deadline: Instant) -> io::Result<bool> {
     let without = |urls: &UrlList, others: &UrlList| -> Vec<Url> {
         urls.iter().filter(|url| !others.contains(url)).cloned().collect()
     };
@@ -33,11 +35,30 @@ pub fn are_same(left: &UrlList, right: &UrlList, deadline: Instant) -> io::Resul
     if fixed(&left) != fixed(&right) {
         return Ok(false);
     }
-    let (left, right) = (resolve_all(&left, deadline)?, resolve_all(&right, deadline)?);
+    let (left, right) = (resolve_all(&left, deadline).await?, resolve_all(&right, deadline).await?);
     let has_equal =
         |one: &ResolvedUrl, others: &[ResolvedUrl]| others.iter().any(|other| one.is_same(other));
     Ok(left.iter().all(|one| has_equal(one, &right))
         && right.iter().all(|one| has_equal(one, &left)))
+}
+
+/// Like [`are_same`]. It waits on another thread, because the caller's may be running a runtime.
+pub(crate) fn are_same_blocking(
+    left: &UrlList,
+    right: &UrlList,
+    deadline: Instant,
+) -> io::Result<bool> {
+    if left == right {
+        return Ok(true);
+    }
+    let compare = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        runtime.block_on(are_same(left, right, deadline))
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, compare)?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Where a URL leads.
@@ -55,22 +76,24 @@ impl ResolvedUrl {
     }
 }
 
-fn resolve_all(urls: &[Url], deadline: Instant) -> io::Result<Vec<ResolvedUrl>> {
-    urls.iter().map(|url| resolve(url, deadline)).collect()
+async fn resolve_all(urls: &[Url], deadline: Instant) -> io::Result<Vec<ResolvedUrl>> {
+    futures_util::future::try_join_all(urls.iter().map(|url| resolve(url, deadline))).await
 }
 
-fn resolve(url: &Url, deadline: Instant) -> io::Result<ResolvedUrl> {
+async fn resolve(url: &Url, deadline: Instant) -> io::Result<ResolvedUrl> {
     let place = |addresses| ResolvedUrl { scheme: url.scheme(), port: url.port(), addresses };
     let Some(host) = url.host() else { return Ok(place(BTreeSet::new())) };
     loop {
-        match (host, 0).to_socket_addrs() {
+        match resolver::current_addresses(host, 0).await {
             Ok(found) => {
-                return Ok(place(found.map(|address| address.ip().to_canonical()).collect()));
+                return Ok(place(
+                    found.iter().map(|address| address.ip().to_canonical()).collect(),
+                ));
             }
             Err(error) if Instant::now() + PAUSE > deadline => {
                 return Err(io::Error::new(error.kind(), format!("resolve {url}: {error}")));
             }
-            Err(_) => std::thread::sleep(PAUSE),
+            Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }
 }
@@ -83,7 +106,7 @@ mod tests {
     fn names_and_their_addresses_are_the_same() {
         let is_same = |left: &str, right: &str| {
             let [left, right] = [left, right].map(|urls| UrlList::parse(urls).unwrap());
-            are_same(&left, &right, Instant::now()).map_err(|error| error.to_string())
+            are_same_blocking(&left, &right, Instant::now()).map_err(|error| error.to_string())
         };
         for (left, right, expected) in [
             ("http://a.invalid:1", "http://a.invalid:1", true),

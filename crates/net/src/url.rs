@@ -128,6 +128,16 @@ impl Url {
         self.scheme().is_unix().then(|| Path::new(self.rest()))
     }
 
+    /// Whether the texts alone allow that `host` is this URL's host. Two names must be equal, or one
+    /// must be a short form of the other. An IP address or `localhost` may stand for any name.
+    pub fn may_have_host(&self, host: &str) -> bool {
+        let Some(own) = self.host() else { return true };
+        let [own, host] = [own, host].map(|it| it.trim_end_matches('.').to_ascii_lowercase() + ".");
+        let is_any =
+            |it: &str| it == "localhost." || it.trim_end_matches('.').parse::<IpAddr>().is_ok();
+        is_any(&own) || is_any(&host) || own.starts_with(&host) || host.starts_with(&own)
+    }
+
     /// `host:port` or the socket path, as written: URLs with the same one lead to the same socket.
     pub fn address(&self) -> &str {
         self.rest()
@@ -379,5 +389,16 @@ mod tests {
         assert_eq!(url.with_host([10, 1, 2, 3].into()).unwrap().as_str(), "https://10.1.2.3:2380");
         let six: IpAddr = "fd00::1".parse().unwrap();
         assert_eq!(url.with_host(six).unwrap().as_str(), "https://[fd00::1]:2380");
+    }
+
+    #[test]
+    fn different_names_are_different_hosts() {
+        let url = Url::parse("http://etcd-1.etcd:2380").unwrap();
+        for same in ["ETCD-1.etcd.", "etcd-1", "etcd-1.etcd.default.svc", "10.0.0.1", "::1"] {
+            assert!(url.may_have_host(same), "{same}");
+        }
+        for other in ["etcd-10.etcd", "etcd-1.etcd2", "etcd"] {
+            assert!(!url.may_have_host(other), "{other}");
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! The client for non-Raft requests to one peer URL. [`requests`](super::requests) is the server
 //! side, and [`MemberClient`](crate::MemberClient) chooses among the URLs of a member.
 //!
-//! Most requests are rare, so each opens its own connection. Lease requests use a [connection pool](ConnectionPool).
+//! Most requests are rare, so each opens its own connection. Lease requests use the peer's
+//! connection pool.
 
 use std::time::Duration;
 
@@ -24,14 +25,14 @@ use retcd_state_machine::cluster::{Member, Vacancy};
 use tokio::time::timeout;
 
 use super::callbacks::LeaseError;
+use super::connection_pool::{ConnectionPool, Purpose};
 use super::credentials::Credential;
 use super::ids::Ids;
 use super::joining::{Applicant, Denial, JoinRequest};
-use super::kept_connections::ConnectionPool;
 use super::pipeline::{self, PROTOBUF};
 use super::requests::{HashAnswer, HashRequest, PROMOTE_UNKNOWN, PROMOTE_VOTER};
 use super::wire::headers::{
-    self, CLUSTER_ID, Identity, KNOWS_KINDS, Mismatch, OTHER_ADDRESSEE, RAFT_TO,
+    self, CLUSTER_ID, Identity, KNOWS_KINDS, Mismatch, OTHER_ADDRESSEE, RAFT_TO, RESPONDER,
 };
 use super::wire::own;
 
@@ -85,6 +86,16 @@ impl From<Ids> for ExpectedIds {
 pub struct PeerMemberList {
     pub cluster_id: u64,
     pub members: Vec<Member>,
+    /// The member that has answered. etcd and releases before 0.2.4 do not tell.
+    pub responder: Option<u64>,
+}
+
+impl PeerMemberList {
+    /// Whether both lists are known to come from one member, as when two names have one address.
+    pub fn has_responder_of(&self, other: &Self) -> bool {
+        self.responder.is_some()
+            && (self.cluster_id, self.responder) == (other.cluster_id, other.responder)
+    }
 }
 
 /// A client for one peer URL. `limit` is the timeout of each request, including the time to connect.
@@ -94,16 +105,21 @@ pub struct Client<'a> {
     pub url: &'a Url,
     pub limit: Duration,
     expected: ExpectedIds,
+    pool: Option<&'a ConnectionPool>,
 }
 
 impl<'a> Client<'a> {
     /// Accepts the answer of any host at `url`.
     pub fn new(dialer: &'a Dialer, url: &'a Url, limit: Duration) -> Self {
-        Client { dialer, url, limit, expected: ExpectedIds::default() }
+        Client { dialer, url, limit, expected: ExpectedIds::default(), pool: None }
     }
 
     pub(crate) fn expecting(self, expected: ExpectedIds) -> Self {
         Client { expected, ..self }
+    }
+
+    pub(crate) fn with_pool(self, pool: Option<&'a ConnectionPool>) -> Self {
+        Client { pool, ..self }
     }
 
     /// `GET /members`.
@@ -113,7 +129,8 @@ impl<'a> Client<'a> {
         let answer = self.expect_ok(answer)?;
         let cluster_id = headers::text(answer.headers(), &CLUSTER_ID).and_then(headers::parse_id);
         let cluster_id = cluster_id.ok_or_else(|| self.unreadable(&"no cluster id"))?;
-        Ok(PeerMemberList { cluster_id, members: self.parse(&answer)? })
+        let responder = headers::text(answer.headers(), &RESPONDER).and_then(headers::parse_id);
+        Ok(PeerMemberList { cluster_id, members: self.parse(&answer)?, responder })
     }
 
     /// `GET /version`.
@@ -272,7 +289,6 @@ impl<'a> Client<'a> {
         term: u64,
         leases: &[i64],
         credential: Credential,
-        kept: &ConnectionPool,
     ) -> Result<Option<Vec<i64>>, Error> {
         let body = Bytes::from(own::Renewals { term, leases: leases.to_vec() }.encode_to_vec());
         let request = || {
@@ -281,7 +297,7 @@ impl<'a> Client<'a> {
             request.headers_mut().extend(Identity::new(ids.member, ids.cluster, &[]).headers());
             request
         };
-        let answer = self.send_on_kept(request, kept).await?;
+        let answer = self.send_on_kept(request).await?;
         if answer.status() == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -296,9 +312,9 @@ impl<'a> Client<'a> {
     ///
     /// # Errors
     /// [`Error::Lease`] when the leader refuses.
-    pub async fn renew_lease(self, id: i64, kept: &ConnectionPool) -> Result<i64, Error> {
+    pub async fn renew_lease(self, id: i64) -> Result<i64, Error> {
         let body = Bytes::from(pb::LeaseKeepAliveRequest { id }.encode_to_vec());
-        let answer = self.send_on_kept(|| post("/leases", body.clone()), kept).await?;
+        let answer = self.send_on_kept(|| post("/leases", body.clone())).await?;
         let answer = pb::LeaseKeepAliveResponse::decode(self.expect_lease(answer)?);
         answer.map(|answer| answer.ttl).map_err(|error| self.unreadable(&error))
     }
@@ -311,13 +327,12 @@ impl<'a> Client<'a> {
         self,
         id: i64,
         keys: bool,
-        kept: &ConnectionPool,
     ) -> Result<pb::LeaseTimeToLiveResponse, Error> {
         let request = leasepb::LeaseInternalRequest {
             lease_time_to_live_request: Some(pb::LeaseTimeToLiveRequest { id, keys }),
         };
         let body = Bytes::from(request.encode_to_vec());
-        let answer = self.send_on_kept(|| post("/leases/internal", body.clone()), kept).await?;
+        let answer = self.send_on_kept(|| post("/leases/internal", body.clone())).await?;
         let answer = self.expect_lease(answer)?;
         let answer = leasepb::LeaseInternalResponse::decode(answer);
         let answer = answer.map_err(|error| self.unreadable(&error))?;
@@ -407,11 +422,11 @@ impl<'a> Client<'a> {
     async fn send_on_kept(
         &self,
         request: impl Fn() -> Request<RequestBody>,
-        kept: &ConnectionPool,
     ) -> Result<Response<Bytes>, Error> {
         let exchange = async {
             loop {
-                let (mut connection, is_kept) = match kept.take(self.url) {
+                let (slot, kept) = self.pool.map(|it| it.take(Purpose::Leases, self.url)).unzip();
+                let (mut connection, is_kept) = match kept.flatten() {
                     Some(connection) => (connection, true),
                     None => (self.open().await?, false),
                 };
@@ -420,7 +435,9 @@ impl<'a> Client<'a> {
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
                     Ok(answer) => {
-                        kept.keep(self.url, connection);
+                        if let Some(slot) = slot {
+                            slot.keep(connection);
+                        }
                         return Ok(answer);
                     }
                 }

@@ -212,7 +212,7 @@ impl Task {
         url: &Url,
         offered: &Message,
     ) -> Result<(Message, u64), Failed> {
-        let mut caller = Caller::default();
+        let caller = Caller::default();
         let (format_max, without_keys) = (self.files.format_max(), !self.files.holds_keys());
         let open = own::Open {
             message: offered.clone(),
@@ -292,7 +292,7 @@ impl Task {
         let end = part.end;
         let mut offsets = part.step_by(PIECE_BYTES as usize);
         let shared = self.shared.clone();
-        let start = |mut caller: Caller, offset: u64| {
+        let start = |caller: Caller, offset: u64| {
             let (shared, url) = (shared.clone(), url.clone());
             let len = u32::try_from(end - offset).map_or(PIECE_BYTES, |rest| rest.min(PIECE_BYTES));
             AbortOnDropHandle::new(tokio::spawn(async move {

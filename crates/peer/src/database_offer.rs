@@ -41,7 +41,7 @@ pub(crate) async fn offer(
     let offer =
         own::Offer { id: lead.id(), message: Message { context, ..message.clone() }, sources };
     let limit = ANSWER_WAIT + shared.settings.request_timeout();
-    let mut caller = Caller::default();
+    let caller = Caller::default();
     let mut answered: Option<Instant> = None;
     loop {
         let url = peer.urls.pick();

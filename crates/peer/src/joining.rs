@@ -13,7 +13,9 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use retcd_config::UrlKind;
 use retcd_http_server::http_response::error;
+use retcd_net::Url;
 use retcd_net::listener::Listener;
+use retcd_net::url::split_host_port;
 use retcd_ports::connection_limit::AcceptFailures;
 use retcd_ports::listeners::TlsMode;
 use retcd_routes::PeerRoute;
@@ -34,12 +36,21 @@ const CALLER_URLS_MAX: usize = 32;
 pub struct Applicant {
     /// Its first peer URL.
     pub url: String,
+    /// Its other peer URLs. Releases before 0.2.4 send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_urls: Vec<String>,
     pub kind: MemberKind,
     /// A random ID by which the process recognizes its own responses.
     pub process: String,
     /// The host's evidence that a cluster already exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sign_of_cluster: Option<String>,
+}
+
+impl Applicant {
+    pub fn urls(&self) -> impl Iterator<Item = Url> {
+        [&self.url].into_iter().chain(&self.other_urls).filter_map(|url| Url::parse(url).ok())
+    }
 }
 
 /// The state of a host that waits for a cluster: its [`Applicant`] response, and the URLs of members that contacted it. Clones share it.
@@ -78,8 +89,13 @@ impl WaitingHost {
             return;
         };
         let mut observed = self.0.lock();
-        observed.applicant.sign_of_cluster =
-            Some(format!("member {member:x} of cluster {cluster:x} has called it"));
+        // A member that has dialed another name looks for a former owner of this host's address.
+        let dialed = headers::text(headers, &http::header::HOST).and_then(split_host_port);
+        let is_own = |(host, _)| observed.applicant.urls().any(|own| own.may_have_host(host));
+        if dialed.is_none_or(is_own) {
+            observed.applicant.sign_of_cluster =
+                Some(format!("member {member:x} of cluster {cluster:x} has called it"));
+        }
         let free = CALLER_URLS_MAX.saturating_sub(observed.caller_urls.len());
         observed.caller_urls.extend(urls.into_iter().take(free));
     }

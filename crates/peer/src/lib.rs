@@ -34,7 +34,9 @@
 //! | `stream_reader`, `stream_response` | the streams that this member reads |
 //! | `server`, [`requests`] | the peer port: Raft, and requests about members, leases, hashes |
 //! | `member_client` | sends such a request to a member, at whichever of its URLs works |
-//! | [`client`], `kept_connections` | the requests, at one URL |
+//! | [`client`] | the requests, at one URL |
+//! | `status`, `connection_pool` | whether a peer is active, and the idle connections to it |
+//! | `screening` | keeps a member without a log from voting under the ID of one that has started |
 //! | [`joining`] | requests of hosts that use `--join` |
 //! | `own_requests` | requests that only retcd's members exchange |
 //! | `database_offer`, `database_fetch` | retcd only: transfers of raw database files |
@@ -48,6 +50,7 @@ mod body;
 mod callbacks;
 mod chunks;
 pub mod client;
+mod connection_pool;
 mod credentials;
 mod database_fetch;
 mod database_offer;
@@ -55,7 +58,6 @@ mod foreign_calls;
 mod histories;
 mod ids;
 pub mod joining;
-mod kept_connections;
 mod member_client;
 mod metrics;
 mod minor_version;
@@ -66,6 +68,7 @@ mod pipeline;
 mod probe;
 mod read_notices;
 pub mod requests;
+mod screening;
 mod server;
 mod shared;
 mod snapshot_stream;
@@ -88,7 +91,6 @@ pub use callbacks::{
 pub use chunks::{ChunkSender, Chunks, chunks};
 pub use credentials::Credential;
 pub use ids::Ids;
-pub use kept_connections::ConnectionPool;
 pub use member_client::MemberClient;
 pub use minor_version::Minor;
 pub use network::Network;

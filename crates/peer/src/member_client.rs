@@ -13,6 +13,7 @@
 //! - An address is not an identity: an answer from another member or cluster counts as a failure
 //!   of that URL. See [`ExpectedIds`] for what can be checked.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -21,6 +22,8 @@ use retcd_net::{Dialer, Url};
 use tokio::time::{Instant, timeout};
 
 use crate::client::{Client, Error, ExpectedIds};
+use crate::connection_pool::ConnectionPool;
+use crate::shared::Peer;
 
 /// A client for all peer URLs of one member. A running member gets it from
 /// [`Network::client`](crate::Network::client).
@@ -29,22 +32,25 @@ pub struct MemberClient {
     dialer: Dialer,
     urls: Vec<Url>,
     expected: ExpectedIds,
+    pool: Option<Arc<ConnectionPool>>,
 }
 
 impl MemberClient {
     /// Invalid URLs are skipped.
     pub fn new(dialer: &Dialer, urls: &[String], expected: ExpectedIds) -> Self {
         let urls = urls.iter().filter_map(|url| Url::parse(url).ok()).collect();
-        MemberClient { dialer: dialer.clone(), urls, expected }
+        MemberClient { dialer: dialer.clone(), urls, expected, pool: None }
     }
 
     pub fn urls(&self) -> &[Url] {
         &self.urls
     }
 
-    /// Tries `url` first, if it is one of the member's.
-    pub(crate) fn prefer(&mut self, url: &Url) {
-        let position = self.urls.iter().position(|it| it == url);
+    /// Uses the idle connections to a peer, and tries its current URL first.
+    pub(crate) fn attach(&mut self, peer: &Peer) {
+        self.pool = Some(peer.pool.clone());
+        let url = peer.urls.pick();
+        let position = self.urls.iter().position(|it| *it == url);
         self.urls.rotate_left(position.unwrap_or(0));
     }
 
@@ -66,7 +72,7 @@ impl MemberClient {
         loop {
             if let Some(url) = untried.next() {
                 let client = Client::new(&self.dialer, url, remaining).expecting(self.expected);
-                running.push(request(client));
+                running.push(request(client.with_pool(self.pool.as_deref())));
             }
             let ended = match u32::try_from(untried.len()).unwrap_or(u32::MAX - 1) {
                 0 => Ok(running.next().await),

@@ -1,5 +1,6 @@
 //! [`Network`]: the transport's handle, which sends messages and adds and removes peers.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,7 @@ use super::callbacks::Callbacks;
 use super::credentials::{self, Credential};
 use super::foreign_calls::ForeignCalls;
 use super::outbox::{MessageKind, Waiting};
+use super::screening::{self, Screening};
 use super::shared::{Settings, Shared};
 use super::urls::parse_urls;
 use super::wire::headers::Identity;
@@ -45,6 +47,7 @@ impl Network {
             peers: RwLock::default(),
             has_work: Notify::new(),
             foreign_calls: ForeignCalls::default(),
+            screening: Screening::default(),
             history_changed: Notify::new(),
             runtime: OnceLock::new(),
             callbacks: RwLock::default(),
@@ -192,8 +195,28 @@ impl Network {
     /// The members that refuse this one for its history, with their own records.
     pub fn foreign_peers(&self) -> Vec<(u64, HistoryRecord)> {
         let peers = self.shared.peers.read();
-        let members = peers.members.values();
-        members.filter_map(|peer| Some((peer.id, peer.foreign_history.lock().clone()?))).collect()
+        let mut responders = BTreeSet::new();
+        // A stale name may lead to another member, which must not count twice.
+        let foreign = peers.members.values().filter_map(|peer| {
+            let (responder, record) = peer.foreign_history.lock().clone()?;
+            responders.insert(responder).then_some((peer.id, record))
+        });
+        foreign.collect()
+    }
+
+    /// Drops each peer's messages until [`screen_peers`](Self::screen_peers) has admitted it. To be
+    /// called before the start.
+    pub fn begin_screening(&self) {
+        self.shared.screening.begin();
+    }
+
+    /// Admits the peers that list this member as unstarted, and all peers once `has_leader` holds.
+    /// Returns at once if no screening has begun.
+    ///
+    /// # Errors
+    /// The ID of a peer that lists this member as started.
+    pub async fn screen_peers(&self, has_leader: impl Fn() -> bool) -> Result<(), u64> {
+        screening::run(&self.shared, has_leader).await
     }
 
     /// The number and size of queued messages, summed over all peers.
@@ -270,7 +293,7 @@ impl Network {
         let ids = Ids { cluster: self.shared.identity.cluster, member: id };
         let mut client = MemberClient::new(self.dialer(), urls, ids.into());
         if let Some(peer) = self.shared.member(id) {
-            client.prefer(&peer.urls.pick());
+            client.attach(&peer);
         }
         client
     }

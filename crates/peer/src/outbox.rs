@@ -123,7 +123,6 @@ impl Outbox {
     }
 
     /// Whether the peer reads a stream of this kind.
-    #[cfg(test)]
     pub(crate) fn has_stream(&self, kind: StreamKind) -> bool {
         self.stream(kind).has_reader()
     }
@@ -310,7 +309,6 @@ impl StreamQueue {
         self.state.lock().open.as_mut().map(|open| open.send(messages))
     }
 
-    #[cfg(test)]
     fn has_reader(&self) -> bool {
         self.state.lock().open.is_some()
     }

@@ -9,13 +9,14 @@ use http::{Response, StatusCode};
 use hyper::body::Incoming;
 use retcd_api::error::{Code, RpcError};
 use retcd_http_server::http_response::{error, not_found, respond};
-use retcd_net::http_connection::{self as connection, Connection};
+use retcd_net::http_connection as connection;
 use retcd_net::url::Url;
 use retcd_routes::PeerRoute;
 use retcd_state_machine::watch::Topic;
 use tokio::time::timeout;
 
 use super::callbacks::Follower;
+use super::connection_pool::{ConnectionPool, Purpose};
 use super::pipeline::{self, PROTOBUF};
 use super::shared::Shared;
 use super::wire::{headers, own};
@@ -26,14 +27,14 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of a database file in one response.
 pub(crate) const PIECE_BYTES: u32 = 1 << 20;
 
-/// Sends sequential requests to one member over a persistent connection.
+/// Sends requests to one member over persistent connections.
 #[derive(Default)]
-pub(crate) struct Caller(Option<(Url, Connection)>);
+pub(crate) struct Caller(pub(crate) Arc<ConnectionPool>);
 
 impl Caller {
     /// Sends a request, and retries if the reused connection fails. So the request may arrive twice.
     pub(crate) async fn call(
-        &mut self,
+        &self,
         shared: &Shared,
         (url, route): (&Url, PeerRoute),
         request: &impl prost::Message,
@@ -42,10 +43,10 @@ impl Caller {
         let body = Bytes::from(request.encode_to_vec());
         let exchange = async {
             loop {
-                let kept = self.0.take().filter(|(at, _)| at == url);
+                let (slot, kept) = self.0.take(Purpose::OwnRequests, url);
                 let is_kept = kept.is_some();
                 let mut connection = match kept {
-                    Some((_, connection)) => connection,
+                    Some(connection) => connection,
                     None => pipeline::dial(shared, url, limit).await?,
                 };
                 let body = connection::full_body(body.clone());
@@ -56,7 +57,7 @@ impl Caller {
                     Err(_) if is_kept => {}
                     Err(error) => return Err(error),
                     Ok(answer) => {
-                        self.0 = Some((url.clone(), connection));
+                        slot.keep(connection);
                         return Ok(answer);
                     }
                 }

@@ -12,9 +12,10 @@ use retcd_net::http_connection::{self as connection, Connection, RequestBody};
 use retcd_net::url::Url;
 use tokio::time::timeout;
 
+use super::connection_pool::Purpose;
 use super::histories;
 use super::shared::{Peer, Shared};
-use super::wire::headers::{Mismatch, Removed};
+use super::wire::headers::{Mismatch, REMOVED_MEMBER, Removed};
 
 /// The number of concurrent POSTs per peer.
 pub(crate) const WORKERS: usize = 4;
@@ -36,7 +37,6 @@ pub(crate) enum Error {
 
 /// Sends the pipeline's messages until the peer is removed or the transport stops.
 pub(crate) async fn run_worker(shared: Arc<Shared>, peer: Arc<Peer>) {
-    let mut connection = None;
     loop {
         let Some(message) = peer.outbox.pop_for_pipeline() else {
             peer.outbox.pipeline_ready.notified().await;
@@ -45,14 +45,13 @@ pub(crate) async fn run_worker(shared: Arc<Shared>, peer: Arc<Peer>) {
         let is_own = message.from == shared.identity.member;
         let body: Bytes = message.encode_to_vec().into();
         let bytes = body.len() as u64;
-        match post(&shared, &peer, &mut connection, body, is_own).await {
+        match post(&shared, &peer, body, is_own).await {
             Ok(()) => {
                 peer.status.activate();
                 peer.metrics.sent_bytes.add(bytes);
             }
             Err(error) => {
-                connection = None;
-                peer.status.deactivate("pipeline", "write", &error);
+                peer.note_send_failure("pipeline", "write", &error);
                 peer.metrics.send_failures.increment();
                 shared.note_loss(&peer);
                 if matches!(error, Error::Removed(_)) {
@@ -63,55 +62,34 @@ pub(crate) async fn run_worker(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn post(
-    shared: &Shared,
-    peer: &Peer,
-    connection: &mut Option<(Url, Connection)>,
-    body: Bytes,
-    is_own: bool,
-) -> Result<(), Error> {
-    let url = peer.urls.pick();
-    if connection.as_ref().is_some_and(|(at, connection)| *at != url || !connection.is_usable()) {
-        *connection = None;
-    }
-    let was_open = connection.is_some();
-    let result = try_post(shared, connection, &url, body.clone(), is_own).await;
-    let result = match result {
-        // The peer had closed an idle connection, so a new one may work. A request that may have arrived is never sent
-        // again: a proposal must not be made twice.
-        Err(Error::Request(error)) if was_open && error.is_unsent() => {
-            *connection = None;
-            try_post(shared, connection, &url, body, is_own).await
+async fn post(shared: &Shared, peer: &Peer, body: Bytes, is_own: bool) -> Result<(), Error> {
+    let (url, settings) = (peer.urls.pick(), &shared.settings);
+    let exchange = async {
+        loop {
+            let (slot, kept) = peer.pool.take(Purpose::Pipeline, &url);
+            let is_kept = kept.is_some();
+            let mut connection = match kept {
+                Some(connection) => connection,
+                None => dial(shared, &url, settings.write_timeout).await?,
+            };
+            let body = connection::full_body(body.clone());
+            match connection.call(post_request(shared, "/raft", PROTOBUF, body)).await {
+                // The peer had closed an idle connection, so a new one may work. A request that may
+                // have arrived is never sent again: a proposal must not be made twice.
+                Err(error) if is_kept && error.is_unsent() => {}
+                answer => {
+                    check_answer(&url, &answer?, is_own)?;
+                    slot.keep(connection);
+                    return Ok(());
+                }
+            }
         }
-        other => other,
     };
-    if result.is_err() {
-        peer.urls.avoid(&url);
-    }
-    result
-}
-
-async fn try_post(
-    shared: &Shared,
-    connection: &mut Option<(Url, Connection)>,
-    url: &Url,
-    body: Bytes,
-    is_own: bool,
-) -> Result<(), Error> {
-    let settings = &shared.settings;
     // A message that is not acknowledged in this time counts as lost.
     let limit = settings.read_timeout;
-    let answer = async {
-        let stall = settings.write_timeout;
-        let (_, connection) = match connection {
-            Some(open) => open,
-            None => connection.insert((url.clone(), dial(shared, url, stall).await?)),
-        };
-        connection.call(post_request(shared, "/raft", PROTOBUF, connection::full_body(body))).await
-    };
-    let answer = timeout(limit, answer).await;
-    let answer = answer.unwrap_or(Err(connection::Error::Timeout(limit)))?;
-    check_answer(url, &answer, is_own)
+    let result = timeout(limit, exchange).await;
+    let result = result.unwrap_or(Err(connection::Error::Timeout(limit).into()));
+    result.inspect_err(|_| peer.urls.avoid(&url))
 }
 
 pub(crate) const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
@@ -150,8 +128,8 @@ pub(crate) fn check_answer(url: &Url, answer: &Response<Bytes>, is_own: bool) ->
     let text = String::from_utf8_lossy(answer.body());
     match answer.status() {
         StatusCode::NO_CONTENT => Ok(()),
-        // etcd also returns 403 for a message that is addressed to another member.
-        StatusCode::FORBIDDEN if is_own && !text.contains("mismatch") => Err(Removed.into()),
+        // A 403 may also be for a message to another member, or come from a proxy at the address.
+        StatusCode::FORBIDDEN if is_own && text.contains(REMOVED_MEMBER) => Err(Removed.into()),
         status => {
             let reason = Mismatch::from_text(&text);
             let reason = reason.filter(|_| status == StatusCode::PRECONDITION_FAILED);
@@ -165,5 +143,21 @@ fn unexpected(status: StatusCode, url: &Url, text: &str) -> Error {
         status,
         url: url.to_string(),
         text: text.trim_end().chars().take(200).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_members_refusal_means_removal() {
+        let means_removal = |text: &'static str| {
+            let answer = Response::builder().status(403).body(Bytes::from(text)).unwrap();
+            let url = Url::parse("http://a:1").unwrap();
+            matches!(check_answer(&url, &answer, true), Err(Error::Removed(_)))
+        };
+        assert!(means_removal(r#"{"message":"cannot process message from removed member"}"#));
+        assert!(!means_removal("access denied"));
     }
 }

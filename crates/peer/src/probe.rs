@@ -7,12 +7,13 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use retcd_go_format::time;
 use retcd_http_server::http_response::{TEXT, respond};
-use retcd_net::http_connection::{self as connection, Connection};
+use retcd_net::http_connection as connection;
 use retcd_net::url::Url;
 use retcd_routes::PeerRoute;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::connection_pool::Purpose;
 use super::pipeline;
 use super::shared::{Peer, Shared};
 
@@ -68,17 +69,13 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut connection = None;
     let mut last_warning = None;
     loop {
         interval.tick().await;
         let url = peer.urls.pick();
         let limit = shared.settings.request_timeout();
-        let measured = timeout(limit, probe(&shared, &url, &mut connection)).await;
+        let measured = timeout(limit, probe(&shared, &peer, &url)).await;
         let measured = measured.unwrap_or(Err(connection::Error::Timeout(limit).into()));
-        if measured.is_err() {
-            connection = None;
-        }
         let may_warn = last_warning.is_none_or(|at: Instant| at.elapsed() >= WARNING_INTERVAL);
         let has_warned = note(&peer, measured, may_warn);
         if has_warned {
@@ -87,20 +84,11 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
     }
 }
 
-async fn probe(
-    shared: &Shared,
-    url: &Url,
-    connection: &mut Option<(Url, Connection)>,
-) -> Result<Measured, Error> {
-    if connection.as_ref().is_some_and(|(at, connection)| at != url || !connection.is_usable()) {
-        *connection = None;
-    }
-    let (_, connection) = match connection {
-        Some(open) => open,
-        None => connection.insert((
-            url.clone(),
-            pipeline::dial(shared, url, shared.settings.request_timeout()).await?,
-        )),
+async fn probe(shared: &Shared, peer: &Peer, url: &Url) -> Result<Measured, Error> {
+    let (slot, kept) = peer.pool.take(Purpose::Probe, url);
+    let mut connection = match kept {
+        Some(connection) => connection,
+        None => pipeline::dial(shared, url, shared.settings.request_timeout()).await?,
     };
     let mut request = Request::new(connection::empty_body());
     *request.method_mut() = Method::GET;
@@ -113,6 +101,7 @@ async fn probe(
     }
     let health: Health = serde_json::from_slice(answer.body()).map_err(|_| Error::Unreadable)?;
     let theirs = time::parse_rfc3339(&health.now).filter(|_| health.ok).ok_or(Error::Unreadable)?;
+    slot.keep(connection);
     Ok(Measured { round_trip, drift: minimum_drift(sent_at, round_trip, theirs) })
 }
 

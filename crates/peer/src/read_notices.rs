@@ -28,8 +28,6 @@ pub(crate) struct ReadNotices {
     /// Unsent notices: the highest revision read for each topic.
     waiting: BTreeMap<Topic, i64>,
     is_sending: bool,
-    /// Holds the connection while no send task runs.
-    caller: Caller,
 }
 
 /// Queues a notice if `peer` watches `topic` or its topic list is stale, and starts a send task if none runs. Never blocks.
@@ -42,18 +40,18 @@ pub(crate) fn announce(shared: &Arc<Shared>, peer: &Arc<Peer>, topic: Topic, rev
     let highest = notices.waiting.entry(topic).or_default();
     *highest = revision.max(*highest);
     if !std::mem::replace(&mut notices.is_sending, true) {
-        let caller = std::mem::take(&mut notices.caller);
         drop(notices);
-        shared.spawn(&peer.stop, send(shared.clone(), peer.clone(), caller));
+        shared.spawn(&peer.stop, send(shared.clone(), peer.clone()));
     }
 }
 
-async fn send(shared: Arc<Shared>, peer: Arc<Peer>, mut caller: Caller) {
+async fn send(shared: Arc<Shared>, peer: Arc<Peer>) {
+    let caller = Caller(peer.pool.clone());
     loop {
         let waiting = {
             let mut notices = peer.read_notices.lock();
             if notices.waiting.is_empty() {
-                (notices.is_sending, notices.caller) = (false, caller);
+                notices.is_sending = false;
                 return;
             }
             notices.asked = Some(Instant::now());

@@ -46,7 +46,7 @@ pub(crate) async fn vacancy(
 /// cluster has any.
 pub(crate) fn members(
     requests: &dyn PeerRequests,
-    cluster_id: u64,
+    own: &headers::Identity,
     head: &Parts,
 ) -> Response<Bytes> {
     const REFUSAL: &str = "this cluster has observers or an arbiter: members of etcd and of older releases cannot join it";
@@ -57,7 +57,11 @@ pub(crate) fn members(
         tracing::warn!("{REFUSAL}");
         return http_response::error(StatusCode::CONFLICT, REFUSAL);
     }
-    headers::with_cluster_id(cluster_id, json_line(&members))
+    let mut response = headers::with_cluster_id(own.cluster, json_line(&members));
+    if head.headers.contains_key(KNOWS_KINDS) {
+        response.headers_mut().insert(headers::RESPONDER, headers::id_value(own.member));
+    }
+    response
 }
 
 pub(crate) fn version(requests: &dyn PeerRequests) -> Response<Bytes> {

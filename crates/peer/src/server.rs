@@ -211,7 +211,7 @@ async fn answer(shared: &Arc<Shared>, request: Request<Incoming>, remote: &str) 
         PeerRoute::Applicant => not_found(),
         _ if head.method != method => method_not_allowed(&method),
         PeerRoute::Version => requests::version(member),
-        PeerRoute::Members => requests::members(member, cluster, &head),
+        PeerRoute::Members => requests::members(member, &shared.identity, &head),
         PeerRoute::HashKv => requests::hash_kv(member, cluster, &head, body).await,
         PeerRoute::ForwardedPromote => {
             let is_member = credentials::is_from_member(shared, &head.headers);
@@ -290,6 +290,9 @@ fn check(
     let mut response = error(StatusCode::PRECONDITION_FAILED, &mismatch.to_string());
     if mismatch == Mismatch::History {
         histories::add_header(shared, response.headers_mut());
+        response
+            .headers_mut()
+            .insert(headers::RESPONDER, headers::id_value(shared.identity.member));
     }
     Some(response)
 }
@@ -339,6 +342,9 @@ async fn message(
     match shared.step(message) {
         Ok(()) => {
             shared.inbox().stepped();
+            if let Some(peer) = headers::sender(headers).and_then(|(id, _)| shared.member(id)) {
+                peer.note_post();
+            }
             accepted()
         }
         Err(refusal) => forbidden(refusal, headers),

@@ -1,6 +1,7 @@
 //! The state that the transport's tasks share: settings, peers with their queues, and the member's callbacks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,15 +16,18 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::callbacks::{Callbacks, Inbox};
+use super::connection_pool::ConnectionPool;
 use super::credentials::Exchange;
 use super::database_fetch::Fetch;
 use super::foreign_calls::ForeignCalls;
 use super::metrics::{PeerMetrics, StatusMetrics};
 use super::outbox::Outbox;
 use super::read_notices::ReadNotices;
+use super::screening::Screening;
 use super::status::Status;
 use super::urls::{UrlPicker, parse_urls};
 use super::wire::headers::Identity;
+use super::wire::stream_kind::StreamKind;
 
 /// Why a Raft message is not accepted, in etcd's words.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -70,6 +74,7 @@ pub(crate) struct Shared {
     pub(super) has_work: Notify,
     pub(super) history_changed: Notify,
     pub(super) foreign_calls: ForeignCalls,
+    pub(super) screening: Screening,
     /// Set by [`Network::start`](super::Network::start).
     pub(super) runtime: OnceLock<Handle>,
     /// `Some` from [`Network::start`](super::Network::start) until [`Network::release`](super::Network::release).
@@ -107,8 +112,10 @@ pub(crate) struct Peer {
     pub metrics: PeerMetrics,
     pub credentials: Exchange,
     pub read_notices: Mutex<ReadNotices>,
-    /// Its record, if it has refused the last stream request for this member's history.
-    pub foreign_history: Mutex<Option<HistoryRecord>>,
+    pub pool: Arc<ConnectionPool>,
+    /// If the last stream request was refused for this member's history: the ID and the record of
+    /// the member that has answered.
+    pub foreign_history: Mutex<Option<(u64, HistoryRecord)>>,
     pub(super) stop: CancellationToken,
 }
 
@@ -148,7 +155,9 @@ impl Shared {
     /// Like [`step`](Self::step), but also accepts a snapshot message, whose database must already be saved.
     pub(crate) fn step_received(&self, message: Message) -> Result<(), Refusal> {
         self.check_received(&message)?;
-        self.inbox().step(message);
+        if self.screening.admits(message.from) {
+            self.inbox().step(message);
+        }
         Ok(())
     }
 
@@ -207,6 +216,7 @@ impl Shared {
             metrics: PeerMetrics::new(&self.metrics, id),
             credentials: Exchange::new(),
             read_notices: Mutex::default(),
+            pool: Arc::default(),
             foreign_history: Mutex::default(),
             stop: self.stop.child_token(),
         }))
@@ -247,6 +257,40 @@ impl Shared {
 }
 
 impl Peer {
+    /// Whether the peer reads a stream of this member, so that messages to it need no POST.
+    fn has_stream_to(&self) -> bool {
+        self.outbox.has_stream(StreamKind::Message)
+    }
+
+    /// A message from the peer has arrived by POST.
+    pub(crate) fn note_post(&self) {
+        self.status.note_post();
+        if self.has_stream_to() {
+            self.status.activate();
+        }
+    }
+
+    /// A POST to the peer has failed. It may have gone to an address that the peer has left since.
+    pub(crate) fn note_send_failure(&self, source: &str, action: &str, error: &dyn Display) {
+        if !self.has_stream_to() {
+            self.status.deactivate(source, action, error);
+        }
+    }
+
+    /// A stream from the peer has broken or cannot be opened. If only the peer's name is outdated,
+    /// the peer reads this member's streams and has sent a POST within `recent`.
+    pub(crate) fn note_receive_failure(
+        &self,
+        kind: StreamKind,
+        action: &str,
+        error: &dyn Display,
+        recent: Duration,
+    ) {
+        if !(self.has_stream_to() && self.status.has_posted_within(recent)) {
+            self.status.deactivate(kind.name(), action, error);
+        }
+    }
+
     pub(super) fn end(&self) {
         self.stop.cancel();
         self.outbox.close();

@@ -61,7 +61,7 @@ pub(crate) async fn run_sender(shared: Arc<Shared>, peer: Arc<Peer>) {
         let sent = send(&shared, &peer, &id, message).await;
         in_flight.decrement();
         if let Err(error) = &sent {
-            peer.status.deactivate("sendMsgSnap", "post", error);
+            peer.note_send_failure("sendMsgSnap", "post", error);
             peer.metrics.send_failures.increment();
             shared.metrics.network_snapshot_send_failures.with([&id]).increment();
             if matches!(error, SendError::Post(Error::Removed(_))) {

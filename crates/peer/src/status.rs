@@ -1,4 +1,7 @@
 //! The connection status of a peer: whether it is active, and since when.
+//!
+//! Each direction has two channels, streams and POSTs. A peer is active while messages pass in both
+//! directions, so the failure of one channel does not count while the other one works.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -15,6 +18,8 @@ pub(crate) struct Status {
     peer: u64,
     metrics: Arc<StatusMetrics>,
     active_since: Mutex<Option<Instant>>,
+    /// When the peer has last sent a message by POST.
+    last_post: Mutex<Option<Instant>>,
     /// Open streams from the peer.
     streams: AtomicUsize,
     /// The last measured round trip in microseconds; 0 if there is none.
@@ -29,6 +34,7 @@ impl Status {
             peer,
             metrics,
             active_since: Mutex::default(),
+            last_post: Mutex::default(),
             streams: AtomicUsize::new(0),
             round_trip: AtomicU64::new(0),
             may_have_died: Mutex::default(),
@@ -80,6 +86,14 @@ impl Status {
         } else {
             tracing::debug!(peer_id, source, action, %error, "peer deactivated again");
         }
+    }
+
+    pub(crate) fn note_post(&self) {
+        *self.last_post.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn has_posted_within(&self, time: Duration) -> bool {
+        self.last_post.lock().is_some_and(|at| at.elapsed() < time)
     }
 
     /// A stream from the peer was opened.

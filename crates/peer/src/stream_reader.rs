@@ -21,7 +21,7 @@ use super::shared::{Peer, Shared};
 use super::stream_response::StreamResponse;
 use super::wire::append;
 use super::wire::frame::{self, Item, MESSAGE_BYTES_MAX};
-use super::wire::headers::{self, Mismatch, RAFT_TO, Removed};
+use super::wire::headers::{self, Mismatch, RAFT_TO, REMOVED_MEMBER, Removed};
 use super::wire::stream_kind::StreamKind;
 use super::{credentials, histories};
 
@@ -53,8 +53,9 @@ enum Error {
     Unknown,
     #[error("{0}")]
     Mismatch(Mismatch),
+    /// With the member that has answered, if it tells.
     #[error("the peer has {0}")]
-    OtherHistory(Box<HistoryRecord>),
+    OtherHistory(Box<HistoryRecord>, Option<u64>),
     #[error("the cluster at {0} has replaced this member's cluster")]
     Fenced(String),
     #[error("unexpected status {0}")]
@@ -119,7 +120,9 @@ impl Reader<'_> {
         let opened = timeout(limit, self.open_at(&url)).await;
         let opened = opened.unwrap_or(Err(Error::Silent(limit)));
         *self.peer.foreign_history.lock() = match &opened {
-            Err(Error::OtherHistory(record)) => Some((**record).clone()),
+            Err(Error::OtherHistory(record, responder)) => {
+                Some((responder.unwrap_or(self.peer.id), (**record).clone()))
+            }
             _ => None,
         };
         if opened.is_err() {
@@ -143,12 +146,13 @@ impl Reader<'_> {
                 Ok(text) if text.trim_end() == histories::FENCED => {
                     Err(Error::Fenced(url.to_string()))
                 }
-                _ => Err(Removed.into()),
+                Ok(text) if text.contains(REMOVED_MEMBER) => Err(Removed.into()),
+                _ => Err(Error::Status(StatusCode::GONE)),
             },
             StatusCode::NOT_FOUND => Err(Error::Unknown),
             StatusCode::PRECONDITION_FAILED => {
                 if let Some(record) = answer.history.take() {
-                    return Err(Error::OtherHistory(record.into()));
+                    return Err(Error::OtherHistory(record.into(), answer.responder));
                 }
                 let text = answer.into_text().await?;
                 let reason = Mismatch::from_text(&text);
@@ -183,6 +187,7 @@ impl Reader<'_> {
             }
         };
         self.peer.status.stream_closed();
+        self.peer.pool.clear();
         tracing::warn!(
             stream_reader_type = self.kind.name(),
             local_member_id = %format!("{:x}", self.shared.identity.member),
@@ -192,8 +197,13 @@ impl Reader<'_> {
         );
         if !matches!(error, Error::Ended) {
             self.peer.metrics.receive_failures.increment();
-            self.peer.status.deactivate(self.kind.name(), "read", &error);
         }
+        self.peer.note_receive_failure(
+            self.kind,
+            "read",
+            &error,
+            self.shared.settings.read_timeout,
+        );
         since.elapsed() >= STEADY_AFTER
     }
 
@@ -265,7 +275,7 @@ impl Reader<'_> {
         match error {
             Error::Removed(_) => self.shared.inbox().local_removed(),
             Error::Fenced(by) => self.shared.inbox().local_fenced(by),
-            Error::OtherHistory(_) => self.shared.inbox().history_refused(),
+            Error::OtherHistory(..) => self.shared.inbox().history_refused(),
             Error::Mismatch(Mismatch::Version) if is_new => {
                 tracing::warn!(
                     local_member_id,
@@ -285,7 +295,7 @@ impl Reader<'_> {
             }
             _ => {}
         }
-        self.peer.status.deactivate(self.kind.name(), "dial", error);
+        self.peer.note_receive_failure(self.kind, "dial", error, self.shared.settings.read_timeout);
     }
 
     /// Called when all URLs of the peer refuse connections. Reports the exit of its process, at most once per loss.

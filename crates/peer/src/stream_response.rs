@@ -15,7 +15,7 @@ use retcd_state_machine::history::HistoryRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::wire::chunked::InPlace;
-use super::wire::headers::SERVER_VERSION;
+use super::wire::headers::{RESPONDER, SERVER_VERSION, parse_id};
 use super::{credentials, histories};
 
 /// The buffer space for each read from the socket.
@@ -33,6 +33,7 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct StreamResponse {
     pub status: StatusCode,
     pub history: Option<HistoryRecord>,
+    pub responder: Option<u64>,
     pub release: Option<EtcdRelease>,
     pub has_credentials: bool,
     socket: Stream,
@@ -59,7 +60,7 @@ impl StreamResponse {
             if socket.read_buf(&mut buffer).await? == 0 {
                 return Err(ended("connection closed before message completed"));
             }
-            if let Some(Head { status, body, history, release, has_credentials }) =
+            if let Some(Head { status, body, history, responder, release, has_credentials }) =
                 take_head(&mut buffer)?
             {
                 let ends_at_close = body.is_none();
@@ -67,6 +68,7 @@ impl StreamResponse {
                 let mut response = Self {
                     status,
                     history,
+                    responder,
                     release,
                     has_credentials,
                     socket,
@@ -156,6 +158,7 @@ struct Head {
     status: StatusCode,
     body: Option<Decoder>,
     history: Option<HistoryRecord>,
+    responder: Option<u64>,
     release: Option<EtcdRelease>,
     has_credentials: bool,
 }
@@ -190,9 +193,10 @@ fn take_head(buffer: &mut BytesMut) -> io::Result<Option<Head>> {
     };
     let history = value(&histories::HEADER).and_then(|it| HistoryRecord::from_json(it.as_bytes()));
     let release = value(&SERVER_VERSION).and_then(|it| EtcdRelease::parse(&it));
+    let responder = value(&RESPONDER).and_then(|it| parse_id(&it));
     let has_credentials = value(&credentials::HEADER).is_some();
     buffer.advance(len);
-    Ok(Some(Head { status, body, history, release, has_credentials }))
+    Ok(Some(Head { status, body, history, responder, release, has_credentials }))
 }
 
 /// For fuzzing: whether the input is the response to a stream request.

@@ -271,6 +271,7 @@ impl<'a> OpenStream<'a> {
         let writer = Writer::new(socket, kind, head, peer.metrics.sent_bytes.clone());
         let (ticket, replaces) = peer.outbox.stream(kind).attach(writer);
         if replaces {
+            peer.pool.clear();
             log(shared, peer, kind, "closed TCP streaming connection with remote peer");
             shared.note_loss(peer);
         }
@@ -291,6 +292,7 @@ impl Drop for OpenStream<'_> {
         let Self { shared, peer, kind, ticket } = *self;
         if peer.outbox.stream(kind).detach(ticket) {
             log(shared, peer, kind, "lost TCP streaming connection with remote peer");
+            peer.pool.clear();
             peer.metrics.send_failures.increment();
             peer.status.deactivate(kind.name(), "write", &"the connection has ended");
             shared.note_loss(peer);

@@ -1,4 +1,4 @@
-//! Runtimes of one thread, which keep another one for work that blocks: DNS lookups, databases for others.
+//! Runtimes of one thread, which keep another one for work that blocks, such as reading a database.
 //!
 //! tokio starts threads for such work when it comes, and panics if the system allows no thread and there is none that could
 //! take the work later. So the first one is started together with the runtime, and stays.

@@ -1,67 +1,6 @@
-//! Signals that stop the process, those that must not, and the readiness notification for systemd.
+//! Signals that must not stop the process, and the readiness notification for systemd.
 
 use std::io;
-
-use tokio::signal::unix::{SignalKind, signal};
-
-/// A signal that asks the member to stop.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Signal {
-    Terminate,
-    Interrupt,
-}
-
-impl Signal {
-    pub fn name(self) -> &'static str {
-        match self {
-            Signal::Terminate => "terminated",
-            Signal::Interrupt => "interrupt",
-        }
-    }
-
-    fn number(self) -> libc::c_int {
-        match self {
-            Signal::Terminate => libc::SIGTERM,
-            Signal::Interrupt => libc::SIGINT,
-        }
-    }
-}
-
-/// The stream of such signals.
-pub struct Signals {
-    terminate: tokio::signal::unix::Signal,
-    interrupt: tokio::signal::unix::Signal,
-}
-
-impl Signals {
-    pub fn new() -> io::Result<Self> {
-        Ok(Signals {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-        })
-    }
-
-    pub async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.terminate.recv() => Signal::Terminate,
-            _ = self.interrupt.recv() => Signal::Interrupt,
-        }
-    }
-}
-
-/// Ends the process by the signal that it has received, as etcd does, so that a supervisor sees the reason. Process 1
-/// has no default actions and returns.
-#[allow(unsafe_code, reason = "there is no safe call that gives a signal its default action back")]
-pub fn exit_by(signal: Signal) {
-    if std::process::id() == 1 {
-        return;
-    }
-    // SAFETY: both calls take plain numbers; the handler that is replaced has no work left to do.
-    unsafe {
-        libc::signal(signal.number(), libc::SIG_DFL);
-        libc::raise(signal.number());
-    }
-}
 
 /// Signals that end a process by default, and that Go's runtime catches to do nothing, as Linux's own ones: log
 /// rotation, timers and supervisors send some of them to all kinds of servers. SIGXFSZ comes with a write beyond the limit

@@ -8,7 +8,6 @@ use retcd_config::logging;
 use retcd_net::Stream;
 use retcd_net::dns::Service;
 use retcd_net::tls::{self, Connector};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use retcd_net::discovery::{self as dns, ClientRecord};
@@ -84,7 +83,7 @@ async fn verify(record: &ClientRecord, connector: &Connector) -> Result<(), Stri
     }
     let Service { host, port, .. } = &record.service;
     let dial = async {
-        let stream = TcpStream::connect((host.as_str(), *port)).await?;
+        let stream = retcd_api::tcp::connect(host, *port, None).await?;
         connector.connect(Stream::Tcp(stream), host).await
     };
     let dialled = timeout(DIAL_TIMEOUT, dial).await;

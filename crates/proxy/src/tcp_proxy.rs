@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use retcd_api::{resolver, tcp};
 use retcd_config::logging;
 use retcd_go_format::os_error;
 use retcd_net::descriptors;
 use retcd_net::dns::Service;
-use retcd_net::tls;
 use retcd_net::url::split_host_port;
+use retcd_net::{listener, tls};
 use retcd_ports::connection_limit::{AcceptFailures, ConnectionLimit};
 use retcd_ports::runtime;
 use retcd_ports::signal;
@@ -145,26 +146,27 @@ async fn listen(address: &str, endpoints: &[Endpoint]) -> Result<TcpListener, Er
     let parts = split_host_port(address);
     let parts = parts.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
     let (host, port) = parts.ok_or_else(|| Error::ListenAddress(address.to_owned()))?;
-    let own = resolve(host, port).await.ok_or_else(|| Error::ListenHost(host.to_owned()))?;
+    let own = listener::listen_ip(host).await.map_err(|_| Error::ListenHost(host.to_owned()))?;
+    let own = SocketAddr::new(own, port);
     for Endpoint { host, port, .. } in endpoints {
-        let found = resolve(host, *port).await;
-        let found = found.ok_or_else(|| Error::EndpointHost(host.clone()))?;
-        if let Some(same) = found.iter().find(|address| own.contains(address)) {
-            let (ip, listen_addr) = (same.ip(), address.to_owned());
+        let found = resolver::current_addresses(host, *port).await;
+        let found = found.map_err(|_| Error::EndpointHost(host.clone()))?;
+        if found.contains(&own) {
+            let (ip, listen_addr) = (own.ip(), address.to_owned());
             return Err(Error::Loop { host: host.clone(), port: *port, ip, listen_addr });
         }
     }
     if endpoints.is_empty() {
         return Err(Error::NoEndpoints);
     }
-    let listener = TcpListener::bind(&*own).await;
+    // `own` lacks the zone of a link-local address.
+    let listener = if host.contains('%') {
+        TcpListener::bind(address).await
+    } else {
+        listener::bind_tcp(&own.ip().to_string(), port, listener::Options::default())
+            .and_then(TcpListener::from_std)
+    };
     listener.map_err(|source| Error::Bind(address.to_owned(), source))
-}
-
-/// None when the host has no address.
-async fn resolve(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
-    let found: Vec<_> = tokio::net::lookup_host((host, port)).await.ok()?.collect();
-    Some(found).filter(|found| !found.is_empty())
 }
 
 /// How many clients may be connected. Each needs a second connection, to its member.
@@ -196,7 +198,9 @@ impl Remote {
     }
 
     async fn dial(&self) -> io::Result<TcpStream> {
-        let stream = timeout(DIAL_TIMEOUT, TcpStream::connect(&self.address)).await;
+        let stream =
+            timeout(DIAL_TIMEOUT, tcp::connect(&self.endpoint.host, self.endpoint.port, None))
+                .await;
         let stream = stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         stream.set_nodelay(true)?;
         Ok(stream)

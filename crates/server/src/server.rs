@@ -26,6 +26,7 @@ use retcd_ports::client_threads::ClientThreads;
 use retcd_ports::connection_limit::{ConnectionLimit, Shares};
 use retcd_ports::listeners::{ClientListener, Listeners, Scope, TlsMode};
 use retcd_ports::runtime;
+use retcd_startup::bootstrap;
 use retcd_startup::waiting_ports::READY_TIMEOUT;
 use retcd_state_machine::backend::Failure;
 use retcd_storage_thread::{Importer, damage};
@@ -137,7 +138,10 @@ impl Member {
         let threads = self.start_client_threads(&tasks)?;
         let node = &self.services.node;
         if self.checks_at_start {
-            let check = at_start::check(node, &self.services.reader).await;
+            let check = at_start::check(node, &self.services.reader);
+            let Some(check) = self.stop_request.run_until_cancelled(check).await else {
+                return Ok(Reason::End(End::Stopped));
+            };
             if let Err(error @ InitialCheckError::Inconsistent { is_outvoted: true, .. }) = &check
                 && node.failures.damage().is_enabled()
             {
@@ -176,6 +180,7 @@ impl Member {
         accept(metrics, &ConnectionLimit::new("readers of metrics", shares.metrics))?;
         let serve = async {
             let mut ready = std::pin::pin!(async {
+                self.screen_peers().await;
                 publish::publish(node, reader, &self.config).await;
                 required_auth::enable(&self.services).await;
             });
@@ -238,6 +243,17 @@ impl Member {
         };
         self.supervisor.started(control).map_err(Error::Thread)?;
         Ok(threads)
+    }
+
+    /// Fails the member if it has lost its log.
+    async fn screen_peers(&self) {
+        let node = &self.services.node;
+        let has_leader = || node.status.leader().is_some();
+        if let Err(peer) = node.membership.network().screen_peers(has_leader).await {
+            let error = bootstrap::Error::AlreadyBootstrapped(node.local.member_id());
+            node.failures.stop(format!("according to member {peer:x}, {error}"));
+            std::future::pending::<()>().await;
+        }
     }
 
     async fn reason_to_stop(&self) -> Reason {

@@ -4,16 +4,19 @@
 //! the settings of connections, which come from several variables.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::{DnsFuture, DnsResolver};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{
     BackoffConfig, Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, RetryConfig,
 };
+use retcd_api::resolver;
 use url::Url;
 
 use super::cause::cause;
@@ -194,7 +197,24 @@ fn retry() -> RetryConfig {
 }
 
 fn options() -> ClientOptions {
-    ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout(TIMEOUT)
+    let options = ClientOptions::new().with_dns_resolver(Arc::new(ProcessResolver));
+    options.with_connect_timeout(CONNECT_TIMEOUT).with_timeout(TIMEOUT)
+}
+
+#[derive(Debug)]
+struct ProcessResolver;
+
+impl DnsResolver for ProcessResolver {
+    fn resolve(&self, host: &str) -> DnsFuture {
+        let host = host.to_owned();
+        Box::pin(async move {
+            Ok(resolver::addresses(&host, 0, resolver::Patience::Long)
+                .await?
+                .iter()
+                .map(SocketAddr::ip)
+                .collect())
+        })
+    }
 }
 
 /// How to connect to an endpoint; `None` for that of the cloud. `has_keys`: no other server is asked for credentials.

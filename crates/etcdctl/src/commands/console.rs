@@ -38,7 +38,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         .map_err(|_| Failure::bad_args("--port must be between 0 and 65535"))?;
     let session = Session::open(invocation)?;
     session.printer.simple_only()?;
-    let served = session.block_on(tokio::task::LocalSet::new().run_until(async {
+    session.block_on(tokio::task::LocalSet::new().run_until(async {
         let cannot_listen = |error| {
             Failure::new(
                 Exit::Error,
@@ -62,9 +62,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             () = interrupts.next() => {}
         }
         Ok(())
-    }));
-    session.close();
-    served
+    }))
 }
 
 fn refused(error: &retcd_client::Error) -> Failure {

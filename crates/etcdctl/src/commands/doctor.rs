@@ -72,7 +72,6 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             flags.bool("hash-large"),
         ));
     }
-    session.close();
     facts.login_error = login_error.map(|error| error.message().into_owned());
 
     let report = retcd_health::examine(&facts);

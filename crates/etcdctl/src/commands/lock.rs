@@ -106,6 +106,8 @@ async fn execute(
         .env("ETCD_LOCK_KEY", to_os(&locked.key().to_vec()))
         .env("ETCD_LOCK_REV", revision(held.header.as_ref()).to_string())
         .stdin(Stdio::null());
+    // As in etcd. An exit would free the lock while the command still runs.
+    retcd_command_line::termination::ignore();
     let status = match descriptors::with_first_limit(|| command.spawn()) {
         Ok(mut child) => tokio::select! {
             status = child.wait() => status,

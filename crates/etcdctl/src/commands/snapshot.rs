@@ -16,6 +16,7 @@ use crate::log;
 use crate::print::{size, write_out};
 use crate::session::Session;
 use retcd_command_line::progress::{Progress, Unit};
+use retcd_command_line::termination::{Cleanup, clean_up_on_signal};
 use retcd_command_line::{Action, Command, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::{duration, os_error};
@@ -98,6 +99,7 @@ struct Output {
     /// such as the pipe of a program that encrypts: it gets the snapshot directly, and stays what it is.
     part: Option<PathBuf>,
     is_stdout: bool,
+    _on_signal: Option<Cleanup>,
 }
 
 struct Received {
@@ -116,16 +118,19 @@ impl Output {
                 OpenOptions::new().write(true).open(path)
             };
             let file = file.map_err(|error| not_opened(path, &error))?;
-            return Ok(Output { file, part: None, is_stdout });
+            return Ok(Output { file, part: None, is_stdout, _on_signal: None });
         }
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
         let path = PathBuf::from(name);
+        let part = path.clone();
+        let on_signal = clean_up_on_signal(move || drop(std::fs::remove_file(&part)));
+        let on_signal = on_signal.map_err(|error| interrupted(format!("signal: {error}")))?;
         let opened =
             OpenOptions::new().write(true).create(true).truncate(true).mode(MODE).open(&path);
         let file = opened.map_err(|error| not_opened(&path, &error))?;
         log::info("created temporary db file", &[("path", &path.display().to_string())]);
-        Ok(Output { file, part: Some(path), is_stdout: false })
+        Ok(Output { file, part: Some(path), is_stdout: false, _on_signal: Some(on_signal) })
     }
 
     /// Writes all of the snapshot.

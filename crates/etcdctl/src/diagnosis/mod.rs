@@ -52,8 +52,6 @@ pub(crate) fn explain(failure: Failure) -> Failure {
         return failure;
     };
     let facts = runtime.block_on(survey::quick(&connector)).facts;
-    // A lookup of a host name may hang.
-    runtime.shutdown_background();
     if stage == Stage::Login && !facts.members.is_empty() {
         let found =
             notes::cause(&facts).unwrap_or_else(|| "no answer within --dial-timeout".to_owned());

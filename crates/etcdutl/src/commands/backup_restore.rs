@@ -14,8 +14,8 @@ use super::restore::{
     ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
     cluster_at, layout, make,
 };
-use crate::file::WorkDir;
 use crate::growth::Growth;
+use crate::unfinished::WorkDir;
 use crate::{keys, log};
 
 pub(super) const COMMAND: Command = Command {

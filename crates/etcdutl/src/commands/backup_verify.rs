@@ -7,8 +7,8 @@ use retcd_command_line::units::size;
 use retcd_command_line::{Action, Command, Failure, Flag, Invocation, write_out};
 
 use super::backup::{self, ALLOW_UNENCRYPTED, CLUSTER, KEY_FILE, wait_for};
-use crate::file::WorkDir;
 use crate::keys;
+use crate::unfinished;
 
 const RESTORE: Flag = Flag::bool(
     "restore",
@@ -34,9 +34,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let [location] = invocation.args.as_slice() else { return Err(invocation.wrong_count("1")) };
     let (keys, only) = (backup::keys(invocation)?, backup::selected(invocation)?);
     let scratch = if invocation.flags.bool(RESTORE.name) {
+        let keys = keys::read(invocation)?;
         let dir = tempfile::TempDir::with_prefix("etcdutl-verify-");
         let dir = dir.map_err(|error| Failure::error(&format!("$TMPDIR: {error}")))?;
-        Some((WorkDir::make(dir.path())?, keys::read(invocation)?, dir))
+        let on_signal = unfinished::remove_on_signal(vec![dir.path().to_owned()])?;
+        Some((dir, keys, on_signal))
     } else {
         None
     };

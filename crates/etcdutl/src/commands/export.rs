@@ -64,6 +64,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         export_in_place(&from, target, &keys)
     } else {
         let _growth = Growth::of("export", &to.snap_dir(), size);
+        let _on_signal = crate::unfinished::new_member(&to)?;
         export(&from, &to, target, &keys)
     };
     let exported = match result {

@@ -12,8 +12,9 @@ use super::restore::{
     ACCEPT_LOSS, BUMP, DATA_DIR, INITIAL_CLUSTER, NAME, PEER_URLS, TOKEN, WAL_DIR, bumped,
     cluster_at, layout, make,
 };
-use crate::file::{WorkDir, lock_member, path_of, require_exists};
+use crate::file::{lock_member, path_of, require_exists};
 use crate::growth::Growth;
+use crate::unfinished::WorkDir;
 use crate::{keys, log};
 
 const FENCE: Flag = Flag::bool(

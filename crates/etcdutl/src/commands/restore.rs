@@ -12,8 +12,9 @@ use retcd_state_machine::history::HistoryRecord;
 use retcd_storage::data_dir::{Layout, is_bbolt};
 use retcd_storage::encryption::Keys;
 
-use crate::file::{LockedDatabase, WorkDir, path_of};
+use crate::file::{LockedDatabase, path_of};
 use crate::growth::Growth;
+use crate::unfinished::{self, WorkDir};
 use crate::{keys, log};
 
 pub(super) const DATA_DIR: Flag =
@@ -92,9 +93,10 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let snapshot = LockedDatabase::open(&path, invocation, &keys)?;
     let size = snapshot.backend.size().map_err(|error| Failure::error(&error))?;
     let growth = Growth::of("restore", &snap_dir, size.in_use_bytes);
+    let on_signal = unfinished::new_member(&to)?;
     let history = restore(&*snapshot.backend, &to, &new_cluster, bump, &keys)
         .map_err(|error| Failure::error(&error))?;
-    drop(growth);
+    drop((on_signal, growth));
     for member in &new_cluster.members {
         log::info(
             "added member",
@@ -165,6 +167,7 @@ pub(super) fn make(
 ) -> Result<(String, String), Failure> {
     let size = state.size().map_err(|error| Failure::error(&error))?;
     let _growth = Growth::of("restore", &to.snap_dir(), size.in_use_bytes);
+    let _on_signal = unfinished::new_member(to)?;
     let history = restore(state, to, cluster, bumped.map(Bump::To), keys);
     let history = history.map_err(|error| Failure::error(&error))?;
     Ok((history.start_revision().unwrap_or_default().to_string(), id_text(&history)))

@@ -1,11 +1,14 @@
 //! Comparison of a client's certificate with the address that it connects from.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use retcd_api::certificates::{Names, other_host};
+use retcd_api::resolver::{self, Patience};
 use retcd_go_format::quote::quote_list;
 
-use crate::dns::Resolver;
+use crate::dns::NAMES;
 
 /// Checks a client's certificate against its address, as etcd does between members. One that names no host passes.
 ///
@@ -29,25 +32,39 @@ pub(super) async fn check(names: &Names, ip: IpAddr) -> Result<(), String> {
     Err(other_host(&ip, &names.comparable(&ip)))
 }
 
+/// All lookups run at the same time, and the first match counts. An earlier answer can accept the
+/// client, but only a current one refuses it.
 async fn check_names(dns_names: &[String], ip: IpAddr) -> Result<(), String> {
-    let mut last_error = None;
-    match names_of(ip).await {
-        Ok(own) if own.iter().any(|own| is_named(dns_names, own)) => return Ok(()),
-        Ok(_) => {}
-        Err(error) => last_error = Some(error),
-    }
-    for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-        match tokio::net::lookup_host((name.as_str(), 0)).await {
-            Ok(mut found) => {
-                if found.any(|found| found.ip().to_canonical() == ip) {
-                    return Ok(());
-                }
-            }
-            Err(error) => last_error = Some(format!("lookup {name}: {error}")),
+    let text = &ip.to_string();
+    let reverse = async {
+        let has_name = |own: &[String]| own.iter().any(|own| is_named(dns_names, own));
+        let failed = |error: resolver::Failure| Some(error.to_string());
+        if has_name(&NAMES.best(text, Patience::Short).await.map_err(failed)?) {
+            return Ok(());
+        }
+        has_name(&NAMES.current(text).await.map_err(failed)?).then_some(()).ok_or(None::<String>)
+    };
+    let forward = dns_names.iter().filter(|name| !name.starts_with("*.")).map(|name| async move {
+        let has_ip = |found: Vec<SocketAddr>| found.iter().any(|it| it.ip().to_canonical() == ip);
+        let failed = |error: std::io::Error| Some(error.to_string());
+        if has_ip(resolver::addresses(name, 0, Patience::Short).await.map_err(failed)?) {
+            return Ok(());
+        }
+        has_ip(resolver::current_addresses(name, 0).await.map_err(failed)?)
+            .then_some(())
+            .ok_or(None::<String>)
+    });
+    let mut checks: FuturesUnordered<_> =
+        forward.map(FutureExt::boxed).chain([reverse.boxed()]).collect();
+    let mut error: Option<String> = None;
+    while let Some(outcome) = checks.next().await {
+        match outcome {
+            Ok(()) => return Ok(()),
+            Err(failure) => error = failure.or(error),
         }
     }
     let names = quote_list(dns_names);
-    let reason = last_error.map(|error| format!(" ({error})")).unwrap_or_default();
+    let reason = error.map(|error| format!(" ({error})")).unwrap_or_default();
     Err(format!("tls: \"{ip}\" does not match any of DNSNames {names}{reason}"))
 }
 
@@ -56,26 +73,6 @@ fn is_named(dns_names: &[String], own: &str) -> bool {
         Some(end) if end.starts_with('.') => own.ends_with(end),
         _ => name == own,
     })
-}
-
-/// From `/etc/hosts`, or else from DNS.
-async fn names_of(ip: IpAddr) -> Result<Vec<String>, String> {
-    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-    let listed = listed_names(&hosts, ip);
-    if !listed.is_empty() {
-        return Ok(listed);
-    }
-    let resolver = Resolver::of_system().map_err(|error| error.to_string())?;
-    resolver.names(ip).await.map_err(|error| error.to_string())
-}
-
-fn listed_names(hosts: &str, ip: IpAddr) -> Vec<String> {
-    let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
-    let entries = lines.filter_map(|line| {
-        let mut words = line.split_whitespace();
-        (words.next()?.parse() == Ok(ip)).then_some(words)
-    });
-    entries.flatten().map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -117,12 +114,5 @@ mod tests {
         for own in ["example.com", "c"] {
             assert!(!is_named(&dns, own), "{own}");
         }
-    }
-
-    #[test]
-    fn etc_hosts_lists_names() {
-        let hosts = "# 10.0.0.1 no\n127.0.0.1\tlocalhost l # comment\n10.0.0.1 a\n10.0.0.1 b\n";
-        assert_eq!(listed_names(hosts, [10, 0, 0, 1].into()), ["a", "b"]);
-        assert_eq!(listed_names(hosts, [127, 0, 0, 1].into()), ["localhost", "l"]);
     }
 }

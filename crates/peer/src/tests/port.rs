@@ -14,8 +14,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::member::{CLUSTER, DEADLINE, Member, run};
+use crate::LeaseError;
 use crate::client::{self, Client};
-use crate::{ConnectionPool, LeaseError};
+use crate::connection_pool::{ConnectionPool, Purpose};
+use retcd_net::http_connection::Connection;
 
 /// Sends a raw request and returns the response: status, headers in lower case, body.
 async fn exchange(member: &Member, head: &str, body: &[u8]) -> (u16, String, String) {
@@ -231,35 +233,29 @@ fn calls_between_members_are_answered() {
             client::Error::Lease(error) => error,
             other => panic!("{other}"),
         };
-        let kept = ConnectionPool::default();
         let ids = crate::Ids { cluster: CLUSTER, member: 2 };
         assert_eq!(
             client
-                .renew_leases(ids, 3, &[7, -8], crate::Credential::PENDING, &kept)
+                .renew_leases(ids, 3, &[7, -8], crate::Credential::PENDING)
                 .await
                 .unwrap()
                 .unwrap(),
             [723, -777]
         );
         let stranger = crate::Ids { cluster: CLUSTER + 1, ..ids };
-        assert!(
-            client
-                .renew_leases(stranger, 3, &[7], crate::Credential::PENDING, &kept)
-                .await
-                .is_err()
-        );
-        assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 70);
+        assert!(client.renew_leases(stranger, 3, &[7], crate::Credential::PENDING).await.is_err());
+        assert_eq!(client.renew_lease(7).await.unwrap(), 70);
         let of_older_release = "POST /leases HTTP/1.1\nX-Server-From: 2\nX-Raft-Term: 3";
         assert_eq!(exchange(&a, of_older_release, b"\x08\x07").await.2, "\x10\x07\x18\x49");
         for (id, reason) in
             [(1, LeaseError::NotFound), (2, LeaseError::NotPrimary), (3, LeaseError::ApplyTimeout)]
         {
-            assert_eq!(lease(client.renew_lease(id, &kept).await.unwrap_err()), reason);
+            assert_eq!(lease(client.renew_lease(id).await.unwrap_err()), reason);
         }
-        let answer = client.lease_time_to_live(7, true, &kept).await.unwrap();
+        let answer = client.lease_time_to_live(7, true).await.unwrap();
         assert_eq!((answer.ttl, answer.granted_ttl, answer.keys.len()), (7, 9, 1));
         assert!(answer.header.is_some());
-        let refused = client.lease_time_to_live(2, false, &kept).await.unwrap_err();
+        let refused = client.lease_time_to_live(2, false).await.unwrap_err();
         assert_eq!(lease(refused), LeaseError::NotPrimary);
 
         let hash = client.hash_kv(5).await.unwrap();
@@ -278,7 +274,6 @@ fn only_the_addressed_member_answers() {
     run(async {
         let a = Member::start(1, CLUSTER);
         let (dialer, url) = (Dialer::default(), Url::parse(&a.url).unwrap());
-        let kept = ConnectionPool::default();
         let client = |cluster, member| {
             Client::new(&dialer, &url, DEADLINE).expecting(client::ExpectedIds { cluster, member })
         };
@@ -293,7 +288,7 @@ fn only_the_addressed_member_answers() {
                 client.version().await.err(),
                 client.hash_kv(5).await.err(),
                 client.read_barrier().await.err(),
-                client.renew_lease(7, &kept).await.err(),
+                client.renew_lease(7).await.err(),
             ] {
                 assert_eq!(format!("{error:?}"), format!("{expected:?}"));
             }
@@ -355,14 +350,33 @@ fn renewals_use_a_connection_as_long_as_it_lasts() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         let dialer = Dialer::default();
-        let client = Client::new(&dialer, &url, DEADLINE);
-        let kept = ConnectionPool::default();
+        let pool = ConnectionPool::default();
+        let client = Client::new(&dialer, &url, DEADLINE).with_pool(Some(&pool));
         let renew = async {
             for _ in 0..5 {
-                assert_eq!(client.renew_lease(7, &kept).await.unwrap(), 9);
+                assert_eq!(client.renew_lease(7).await.unwrap(), 9);
             }
         };
         let (connections, ()) = tokio::join!(serve_renewals(listener, 5), renew);
         assert_eq!(connections, 3);
+    });
+}
+
+#[test]
+fn a_cleared_pool_keeps_no_earlier_connection() {
+    run(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let (dialer, pool) = (Dialer::default(), ConnectionPool::default());
+        let open = async || Connection::open(&dialer, &url, DEADLINE).await.unwrap();
+        let take = || pool.take(Purpose::Pipeline, &url);
+        let (idle, in_use) = (take().0, take().0);
+        idle.keep(open().await);
+        pool.clear();
+        in_use.keep(open().await);
+        let (later, kept) = take();
+        assert!(kept.is_none());
+        later.keep(open().await);
+        assert!(take().1.is_some());
     });
 }

@@ -14,6 +14,8 @@ const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-min-cluster-v
 pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// A retcd extension: the sender supports observers and arbiters.
 pub const KNOWS_KINDS: HeaderName = HeaderName::from_static("x-retcd-kinds");
+/// A retcd extension: the member that has sent a response.
+pub const RESPONDER: HeaderName = HeaderName::from_static("x-retcd-responder");
 const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 /// A retcd extension: the sender's term.
@@ -21,6 +23,9 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 /// The refusal of a request whose [`RAFT_TO`] names another member.
 pub const OTHER_ADDRESSEE: &str = "to field mismatch";
+
+/// Part of each refusal that a removed member gets.
+pub const REMOVED_MEMBER: &str = "removed member";
 
 /// The minimum cluster version, as in etcd 3.x.
 const MIN_CLUSTER: &str = "3.0.0";

@@ -112,30 +112,27 @@ impl Sources for Proxy {
     }
 }
 
-/// Runs until SIGTERM or SIGINT.
-pub fn run(settings: Settings) -> Result<(), Error> {
-    let runtime = runtime::new().map_err(Error::Thread)?;
-    let end = runtime.block_on(serve(settings))?;
-    drop(runtime);
-    signal::exit_by(end);
-    Ok(())
+/// Runs until `stop` is cancelled.
+pub fn run(settings: Settings, stop: CancellationToken) -> Result<(), Error> {
+    runtime::new().map_err(Error::Thread)?.block_on(serve(settings, stop))
 }
 
-async fn serve(settings: Settings) -> Result<signal::Signal, Error> {
-    let mut signals = signal::Signals::new().map_err(Error::Thread)?;
-    let ports = ports::bind_all(&settings)?;
-    let client = cluster::client(&settings).await?;
-    let listen_addr = settings.listen_addr.clone();
-    if settings.is_ordered {
-        tokio::select! {
-            () = cluster::recover_order(&client) => {}
-            end = signals.next() => return Ok(end),
+async fn serve(settings: Settings, stop: CancellationToken) -> Result<(), Error> {
+    let start = async {
+        let ports = ports::bind_all(&settings).await?;
+        let client = cluster::client(&settings).await?;
+        if settings.is_ordered {
+            cluster::recover_order(&client).await;
         }
-    }
+        Ok::<_, Error>((ports, client))
+    };
+    let Some((ports, client)) = stop.run_until_cancelled(start).await.transpose()? else {
+        return Ok(());
+    };
+    let listen_addr = settings.listen_addr.clone();
     let proxy = Arc::new(Proxy::new(settings, &client)?);
 
-    let (stop, tasks, connections) =
-        (CancellationToken::new(), TaskTracker::new(), TaskTracker::new());
+    let (tasks, connections) = (TaskTracker::new(), TaskTracker::new());
     let count = u16::try_from(host::client_threads()).unwrap_or(u16::MAX);
     let threads = ClientThreads::start(count, |_, runtime, end| {
         runtime.block_on(end.run_until_cancelled(wake_list::run()));
@@ -165,16 +162,14 @@ async fn serve(settings: Settings) -> Result<signal::Signal, Error> {
     tracing::info!(address = listen_addr, "started gRPC proxy");
     signal::notify_supervisor();
 
-    let end = signals.next().await;
-    tracing::info!(signal = end.name(), "received signal; shutting down");
-    stop.cancel();
+    stop.cancelled().await;
     tasks.close();
     tasks.wait().await;
     connections.close();
     let _ = tokio::time::timeout(STOP_TIMEOUT, connections.wait()).await;
     drop(threads);
     tracing::info!(address = listen_addr, "stop listening gRPC proxy client requests");
-    Ok(end)
+    Ok(())
 }
 
 impl Proxy {

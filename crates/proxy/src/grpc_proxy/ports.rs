@@ -1,20 +1,21 @@
 //! The proxy's listeners: the client port and the optional metrics port.
 
-use std::net::ToSocketAddrs;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use retcd_net::Url;
 use retcd_net::listener::{self, Bound};
 use retcd_net::tls::{self, Acceptor, create_self_signed};
+use retcd_net::url::split_host_port;
 use retcd_ports::listeners::{CLIENT_PROTOCOLS, Scope, TlsMode};
 
 use super::{Error, Settings};
 
 /// Binds the client port, then the metrics port if one is configured.
-pub(super) fn bind_all(settings: &Settings) -> Result<Vec<(Bound, TlsMode, Scope)>, Error> {
+pub(super) async fn bind_all(settings: &Settings) -> Result<Vec<(Bound, TlsMode, Scope)>, Error> {
     let tls = own_tls(settings)?;
     let address = &*settings.listen_addr;
-    let (bound, tls_mode) = bind(&client_url(address, &tls)?, &tls)?;
+    let (bound, tls_mode) = bind(&client_url(address, &tls).await?, &tls)?;
     tracing::info!(address, "listening for gRPC proxy client requests");
     let mut ports = vec![(bound, tls_mode, Scope::Client)];
     let address = &*settings.metrics_addr;
@@ -41,16 +42,14 @@ fn own_tls(settings: &Settings) -> Result<tls::Settings, Error> {
     Ok(tls.clone())
 }
 
-/// The listen URL of the client port. A host name is resolved to its first address.
-fn client_url(address: &str, tls: &tls::Settings) -> Result<Url, Error> {
+/// The listen URL of the client port.
+async fn client_url(address: &str, tls: &tls::Settings) -> Result<Url, Error> {
     let failed = |reason: String| Error::Address(address.to_owned(), reason);
     let scheme = if tls.is_empty() { "http" } else { "https" };
-    let resolved = if address.starts_with(':') {
-        format!("0.0.0.0{address}")
-    } else {
-        let mut found = address.to_socket_addrs().map_err(|error| failed(error.to_string()))?;
-        found.next().ok_or_else(|| failed("no such host".to_owned()))?.to_string()
-    };
+    let parts = split_host_port(address).and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or_else(|| failed("invalid socket address".to_owned()))?;
+    let ip = listener::listen_ip(host).await.map_err(|error| failed(error.to_string()))?;
+    let resolved = SocketAddr::new(ip, port);
     Url::parse(&format!("{scheme}://{resolved}")).map_err(|error| failed(error.to_string()))
 }
 

@@ -4,6 +4,7 @@
 //! - **Any sign of an existing cluster forbids bootstrapping**: a [`Pin`], a call from a member, or a file that a member has left
 //!   behind, at any of the hosts. The cluster may have grown beyond the addresses that the hosts were given.
 //! - **Silence proves nothing**: a member with all data may be down. So all addresses must answer.
+//! - **Each host counts once.** A stale name may lead to another host, which then answers twice.
 //! - **At most one host bootstraps**, of those that were given the same addresses: the first by URL. After that it no longer
 //!   answers as [`Waiting`].
 //! - **A host never chooses between two clusters**, unless it is pinned to one of them.
@@ -60,8 +61,8 @@ pub enum Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     #[error(
-        "waiting for a member of the cluster; a new cluster is bootstrapped only when all addresses of --join answer, this \
-         host's among them"
+        "waiting for a member of the cluster; a new cluster is bootstrapped only when a different host answers at each \
+         address of --join, this one among them"
     )]
     NoMember,
     #[error(
@@ -81,7 +82,7 @@ pub enum Obstacle {
 
 /// What the host `own` does next.
 ///
-/// `answers` has one element per configured address. `callers` are the clusters whose members call the host and list its peer
+/// `answers` has one element per configured host. `callers` are the clusters whose members call the host and list its peer
 /// URL.
 pub fn decide(own: &Waiting, pin: Pin, answers: &[Answer], callers: &[u64]) -> Decision {
     let pin = if is_on(Mutant::IgnorePin) { Pin::None } else { pin };
@@ -107,8 +108,9 @@ pub fn decide(own: &Waiting, pin: Pin, answers: &[Answer], callers: &[u64]) -> D
     if respects_signs && waiting.iter().chain([&own]).any(|host| host.knows_of_cluster) {
         return Decision::Wait(Obstacle::ClusterExists);
     }
-    let all_wait = waiting.len() == answers.len() || is_on(Mutant::FoundWithoutAllAnswers);
-    let is_alone = waiting.len() == answers.len() && waiting.iter().all(|host| host.url == own.url);
+    let hosts: BTreeSet<_> = waiting.iter().map(|host| &host.url).collect();
+    let all_wait = hosts.len() == answers.len() || is_on(Mutant::FoundWithoutAllAnswers);
+    let is_alone = answers.len() == 1;
     let first = waiting.iter().filter(|host| host.may_bootstrap).map(|host| &host.url).min();
     if all_wait && !is_alone && first == Some(&own.url) {
         Decision::Bootstrap
@@ -139,6 +141,8 @@ mod tests {
         assert_eq!(own.map(|own| bootstraps(own, &all)), [false, true, false, false]);
         assert!(!bootstraps("b", &[waits("b"), waits("c"), Silent]));
         assert!(!bootstraps("b", &[waits("b"), waits("b")]), "it has asked only itself");
+        assert!(!bootstraps("b", &[waits("b")]));
+        assert!(!bootstraps("b", &[waits("b"), waits("c"), waits("c")]), "the name of d is stale");
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl Failures {
     }
 
     /// Halts a member that must not serve, although its files are intact.
-    pub(super) fn stop(&self, reason: String) {
+    pub(crate) fn stop(&self, reason: String) {
         self.report(reason, false);
     }
 

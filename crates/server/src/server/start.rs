@@ -86,6 +86,7 @@ impl Member {
             snapshot_index,
             log_bytes,
             is_new,
+            needs_screening,
             peers,
         } = boot;
         tracing::info!(
@@ -142,6 +143,9 @@ impl Member {
             },
             metrics.clone(),
         );
+        if needs_screening {
+            network.begin_screening();
+        }
         let applied = Position { term: machine.applied_term(), index: machine.applied_index() };
         let tail = config.backup.is_some().then(|| Arc::new(Tail::new(applied, reader.revision())));
         if let Some(tail) = &tail {

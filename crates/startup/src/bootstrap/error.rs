@@ -58,7 +58,10 @@ pub enum Error {
          contains. `etcdutl recover` creates a new cluster from this data directory and those of other members"
     )]
     DatabaseAhead { commit: u64, last: u64 },
-    #[error("member {0:x} has already been bootstrapped")]
+    #[error(
+        "member {0:x} has already been bootstrapped, but its log is missing here: restore its data directory; or remove \
+         the member, add it again and start it with an empty data directory; or start it empty with --join"
+    )]
     AlreadyBootstrapped(u64),
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"

@@ -1,19 +1,29 @@
 //! First start of a member that a running cluster has added, by `member add` or by `--join`.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+use retcd_api::error::RpcError;
 use retcd_config::Config;
 use retcd_net::{DNS_TIMEOUT, UrlList, are_same};
-use retcd_peer::Ids;
-use retcd_peer::client::PeerMemberList;
+use retcd_peer::client::{Client, ExpectedIds, PeerMemberList};
+use retcd_peer::{Ids, MemberClient};
 use retcd_state_machine::cluster::{Member, MemberKind};
+use retcd_telemetry::reminder::Reminder;
 
 use super::checks::{check_pin, refuse_old_members};
 use super::error::Error;
 use super::initial_cluster::{next_members, request_members};
 use super::log::{Start, create_log};
 use crate::context::StartContext;
+use crate::replacement::waiting_host;
+use crate::waiting_ports::WaitingPorts;
+
+/// The pause between two rounds of requests.
+const PAUSE: Duration = Duration::from_millis(200);
+const WAITING: &str = "this member has no log, and waits until more voters confirm that it has not started before; \
+                       start the missing members, or use `etcdutl recover` if they are lost";
 
 /// A member that others have added to their cluster.
 pub(crate) struct Joined {
@@ -35,36 +45,131 @@ pub(super) fn join(
     Ok(Start::empty(ids, create_log(dir, ids, context)?, members))
 }
 
-/// Requests the member list from the other members of `--initial-cluster`, and finds this member in it.
-///
-/// A lagging member may not list this member yet, or may still list its predecessor. So the first response is final only if it
-/// lists this member as unstarted.
+/// Requests the member list from the other members of `--initial-cluster`, and finds this member in
+/// it. Waits until enough members have answered to prove that this member has not started before.
 pub(super) async fn find_running_cluster(
     config: &Config,
     context: &StartContext<'_>,
 ) -> Result<(Ids, Vec<Member>), Error> {
-    let mut requests = request_members(config, context.dialer);
-    let mut best = Err(Error::NoAnswer);
-    while let Some(running) = next_members(&mut requests).await {
-        match find_own_member(config, context.profile.kind, running) {
-            Ok((ids, members))
-                if members.iter().any(|it| it.id == ids.member && !it.is_published()) =>
-            {
-                return Ok((ids, members));
-            }
-            found if best.is_err() => best = found,
-            _ => {}
+    let ports = WaitingPorts::new(config, context.client_listeners);
+    let sign = Some("it has --initial-cluster-state=existing".to_owned());
+    let host = waiting_host(config, context.profile.kind, sign);
+    let _answers = context.serve_as(Some(&host), config).map_err(Error::Listen)?;
+    let mut warning = Reminder::default();
+    let mut has_waited = false;
+    loop {
+        match ask_members(config, context).await {
+            Ok(Some(found)) => return Ok(found),
+            Err(Error::NoAnswer) if has_waited => {}
+            Err(error) => return Err(error),
+            Ok(None) => has_waited = true,
         }
+        ports.set_reason(WAITING, RpcError::NoLeader);
+        if warning.is_due() {
+            tracing::warn!("{WAITING}");
+        }
+        tokio::time::sleep(PAUSE).await;
     }
-    best
 }
 
-fn find_own_member(
+/// One round of requests. `None` if too few members have answered.
+///
+/// A lagging member may not list this member yet, may still list its predecessor, or may not know
+/// that it has started. So no single answer is final.
+async fn ask_members(
+    config: &Config,
+    context: &StartContext<'_>,
+) -> Result<Option<(Ids, Vec<Member>)>, Error> {
+    let mut requests = request_members(config, context.dialer, true);
+    // Each list with the ID that it has for this member.
+    let mut answers: Vec<(PeerMemberList, Result<u64, Error>)> = Vec::new();
+    let mut waiting_hosts = 0;
+    loop {
+        let list = next_members(&mut requests).await;
+        let is_last = list.is_none();
+        if let Some(list) = list.filter(|new| !answers.iter().any(|it| it.0.has_responder_of(new)))
+        {
+            let own = find_own_member(config, context.profile.kind, &list.members).await;
+            answers.push((list, own));
+        }
+        let lists: Vec<_> = answers.iter().map(|(list, _)| list).collect();
+        let found = answers.iter().filter_map(|(list, own)| Some((list, *own.as_ref().ok()?)));
+        let best = found.map(|(list, own)| (evidence(own, list, &lists, waiting_hosts), own, list));
+        match best.max_by_key(|(evidence, ..)| *evidence) {
+            Some((Evidence::Unstarted, member, list)) => {
+                return Ok(Some((Ids { cluster: list.cluster_id, member }, list.members.clone())));
+            }
+            _ if !is_last => {}
+            Some((Evidence::Insufficient, ..)) if waiting_hosts == 0 => {
+                waiting_hosts = count_waiting_hosts(config, context).await;
+                if waiting_hosts == 0 {
+                    return Ok(None);
+                }
+            }
+            Some((Evidence::Insufficient, ..)) => return Ok(None),
+            Some((Evidence::Started, member, _)) => return Err(Error::AlreadyBootstrapped(member)),
+            None => return Err(answers.pop().and_then(|it| it.1.err()).unwrap_or(Error::NoAnswer)),
+        }
+    }
+}
+
+/// How many other hosts of `--initial-cluster` answer that they have no log either.
+async fn count_waiting_hosts(config: &Config, context: &StartContext<'_>) -> usize {
+    let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
+    let waits = async |(_, urls): (&str, &UrlList)| {
+        let member = MemberClient::new(context.dialer, &urls.to_strings(), ExpectedIds::default());
+        let host = member.ask(config.peer_timeout(), Client::applicant).await;
+        host.is_ok_and(|host| host.urls().any(|url| urls.contains(&url)))
+    };
+    join_all(others.map(waits)).await.into_iter().filter(|waits| *waits).count()
+}
+
+/// What member lists prove about a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    Started,
+    Insufficient,
+    Unstarted,
+}
+
+/// Judges the member `own` of `list`. `answers` are the lists of distinct members.
+///
+/// A quorum has committed the publication of a started member. So the answers must come from so
+/// many other voters that one of them is in every quorum. The first members of a cluster would wait
+/// for each other, so it is also enough that all voters answer, some as hosts that wait without a
+/// log, and none knows of a started member.
+fn evidence(
+    own: u64,
+    list: &PeerMemberList,
+    answers: &[&PeerMemberList],
+    waiting_hosts: usize,
+) -> Evidence {
+    let answers = || answers.iter().filter(|answer| answer.cluster_id == list.cluster_id);
+    let started = || answers().flat_map(|it| &it.members).filter(|member| member.is_published());
+    if started().any(|member| member.id == own) {
+        return Evidence::Started;
+    }
+    let voters = || list.members.iter().filter(|member| !member.is_learner);
+    let is_other_voter = |id| id != own && voters().any(|voter| voter.id == id);
+    let witnesses = answers().filter(|answer| answer.responder.is_none_or(is_other_voter)).count();
+    let quorum = voters().count() / 2 + 1;
+    let is_new = started().next().is_none() && witnesses + waiting_hosts + 1 >= voters().count();
+    if witnesses + quorum > voters().count() || is_new {
+        Evidence::Unstarted
+    } else {
+        Evidence::Insufficient
+    }
+}
+
+/// Pairs the members of `--initial-cluster` with the listed ones, and returns the ID of this member.
+///
+/// Equal URLs are paired first. Only the rest is compared by address, because a stale name may have
+/// the address of another member.
+async fn find_own_member(
     config: &Config,
     kind: MemberKind,
-    running: PeerMemberList,
-) -> Result<(Ids, Vec<Member>), Error> {
-    let PeerMemberList { cluster_id, members } = running;
+    members: &[Member],
+) -> Result<u64, Error> {
     let other = |reason: String| Error::OtherCluster {
         urls: members
             .iter()
@@ -77,23 +182,29 @@ fn find_own_member(
     if members.len() != config.initial_cluster.len() {
         return Err(other("member count is unequal".to_owned()));
     }
-    let mut own = None;
-    let deadline = Instant::now() + DNS_TIMEOUT;
+    let parse = |member: &Member| UrlList::parse(&member.peer_urls.join(",")).unwrap_or_default();
+    let mut unpaired: Vec<_> = members.iter().map(|member| (member, parse(member))).collect();
+    let (mut pairs, mut inexact) = (Vec::new(), Vec::new());
     for (name, urls) in config.initial_cluster.members() {
-        let has_these = |member: &&Member| {
-            let theirs = UrlList::parse(&member.peer_urls.join(","));
-            theirs.is_ok_and(|theirs| are_same(&theirs, urls, deadline).unwrap_or(false))
-        };
-        let known = members.iter().find(has_these);
-        let known = known
-            .ok_or_else(|| other(format!("unmatched member while checking PeerURLs ({urls})")))?;
-        if name == config.name {
-            check_kind(known.kind, kind)?;
-            own = Some(known.id);
+        match unpaired.iter().position(|(_, theirs)| theirs == urls) {
+            Some(position) => pairs.push((name, unpaired.remove(position).0)),
+            None => inexact.push((name, urls)),
         }
     }
-    let member = own.ok_or_else(|| other(format!("couldn't find local name {:?}", config.name)))?;
-    Ok((Ids { member, cluster: cluster_id }, members))
+    let deadline = Instant::now() + DNS_TIMEOUT;
+    for (name, urls) in inexact {
+        let comparisons = unpaired.iter().map(|(_, theirs)| are_same(theirs, urls, deadline));
+        let comparisons = join_all(comparisons).await;
+        let mut same = (0..unpaired.len()).filter(|it| matches!(comparisons[*it], Ok(true)));
+        let (Some(position), None) = (same.next(), same.next()) else {
+            return Err(other(format!("unmatched member while checking PeerURLs ({urls})")));
+        };
+        pairs.push((name, unpaired.remove(position).0));
+    }
+    let own = pairs.into_iter().find(|(name, _)| *name == config.name);
+    let (_, own) =
+        own.ok_or_else(|| other(format!("couldn't find local name {:?}", config.name)))?;
+    check_kind(own.kind, kind).map(|()| own.id)
 }
 
 /// Checks the flags against the kind the cluster added. An observer needs no flag, and any voter may be started as an arbiter.
@@ -105,5 +216,50 @@ fn check_kind(added: MemberKind, wanted: MemberKind) -> Result<(), Error> {
             Err(Error::OtherKind { added: added.name(), wanted: wanted.name() })
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter per member, whose ID is its position: `v` and `l` for a voter and a learner, in
+    /// capitals if it has started.
+    fn list(responder: u64, members: &str) -> PeerMemberList {
+        let member = |(letter, id): (char, u64)| Member {
+            id,
+            is_learner: letter.eq_ignore_ascii_case(&'l'),
+            client_urls: Vec::from_iter(letter.is_uppercase().then(String::new)),
+            ..Member::default()
+        };
+        let members = members.chars().zip(0..).map(member).collect();
+        PeerMemberList { cluster_id: 1, members, responder: Some(responder) }
+    }
+
+    #[test]
+    fn an_unstarted_member_needs_a_witness_in_every_quorum() {
+        use Evidence::{Insufficient, Started, Unstarted};
+        for (answers, expected) in [
+            (&[(1, "vV")][..], Unstarted),
+            (&[(1, "vVV")], Insufficient),
+            (&[(1, "vVV"), (2, "vVV")], Unstarted),
+            (&[(1, "vVV"), (2, "VVV")], Started),
+            (&[(1, "vVVL"), (3, "vVVL")], Insufficient),
+            (&[(1, "vVVV"), (2, "vVVV")], Unstarted),
+            (&[(1, "lVV")], Unstarted),
+            (&[(1, "lVVV")], Insufficient),
+            (&[(1, "vvv")], Insufficient),
+        ] {
+            let lists: Vec<_> =
+                answers.iter().map(|(from, members)| list(*from, members)).collect();
+            let found = evidence(0, &lists[0], &lists.iter().collect::<Vec<_>>(), 0);
+            assert_eq!(found, expected, "{answers:?}");
+        }
+        for (members, expected) in
+            [("vvv", Unstarted), ("vVV", Insufficient), ("vvvv", Insufficient)]
+        {
+            let list = list(1, members);
+            assert_eq!(evidence(0, &list, &[&list], 1), expected, "{members}");
+        }
     }
 }

@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 
+use futures_util::future::join_all;
 use retcd_config::{Config, Discovery, InitialCluster};
 use retcd_consensus::{FirstMember, InitialState};
 use retcd_net::Dialer;
-use retcd_peer::Ids;
-use retcd_peer::client::{Client, PeerMemberList};
+use retcd_peer::client::{Client, ExpectedIds, PeerMemberList};
+use retcd_peer::{Ids, MemberClient};
 use retcd_state_machine::cluster::{self, Member};
 use retcd_storage::wal::{EntryRef, Wal};
 use tokio::task::JoinSet;
@@ -77,13 +78,24 @@ impl FirstMembers {
 
 type MemberRequests = JoinSet<Result<PeerMemberList, retcd_peer::client::Error>>;
 
-/// Requests the member list from all other members of `--initial-cluster` concurrently.
-pub(super) fn request_members(config: &Config, dialer: &Dialer) -> MemberRequests {
+/// Requests the member list from all other members of `--initial-cluster` concurrently. With
+/// `awaits_names`, the timeout of a request begins only after its name has been looked up.
+pub(super) fn request_members(
+    config: &Config,
+    dialer: &Dialer,
+    awaits_names: bool,
+) -> MemberRequests {
     let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut requests = JoinSet::new();
-    for url in others.flat_map(|(_, urls)| urls.iter()) {
-        let (dialer, url, limit) = (dialer.clone(), url.clone(), config.peer_timeout());
-        requests.spawn(async move { Client::new(&dialer, &url, limit).members().await });
+    for (_, urls) in others {
+        let member = MemberClient::new(dialer, &urls.to_strings(), ExpectedIds::default());
+        let (dialer, limit) = (dialer.clone(), config.peer_timeout());
+        requests.spawn(async move {
+            if awaits_names {
+                join_all(member.urls().iter().map(|url| dialer.look_up(url))).await;
+            }
+            member.ask(limit, Client::members).await
+        });
     }
     requests
 }

@@ -7,6 +7,9 @@
 //! - **existing**: a running cluster has added this member before. Another member returns the member list; this member
 //!   finds its id by its peer URLs, and gets everything else from the leader.
 //!
+//! Either way, a member without a log refuses the ID of one that has started: it could vote for a
+//! member that lacks acknowledged writes.
+//!
 //! With `--join` none of these flags counts: [`replacement`](crate::replacement) joins a cluster or bootstraps one.
 //!
 //! `--force-new-cluster` restarts with this member only: it drops uncommitted entries and adds some that remove all
@@ -56,6 +59,9 @@ pub struct Boot {
     /// The size of the WAL entries after that snapshot.
     pub log_bytes: u64,
     pub is_new: bool,
+    /// The log has only the first entries of a new cluster with several members. A member also
+    /// writes them after the loss of its disk.
+    pub needs_screening: bool,
     /// Members of the cluster that the log does not contain yet.
     pub peers: Vec<Member>,
 }
@@ -104,6 +110,12 @@ pub(crate) fn boot(
     let Start { ids, wal, initial, snapshot, log_bytes, is_new, peers } = start;
     let machine = open(&snapshot, &initial)?;
     let snapshot_index = snapshot.index;
+    // Without pre-vote, a member raises its term by its own campaigns.
+    let needs_screening = snapshot_index == 0
+        && initial.entries.len() > 1
+        && initial.entries.iter().all(|entry| entry.term == 1)
+        && (initial.hard_state.term <= 1 || initial.hard_state.vote == ids.member)
+        && !config.force_new_cluster;
     let mut raft_config =
         retcd_consensus::Config::new(ids.member, ids.member ^ u64::from(std::process::id()));
     raft_config.election_ticks = config.election_ticks();
@@ -111,5 +123,16 @@ pub(crate) fn boot(
     raft_config.is_arbiter = !context.profile.holds_keys;
     raft_config.priority = config.leader_priority;
     let raft = start::start_raft(&raft_config, initial, &machine)?;
-    Ok(Boot { ids, wal, machine, raft, snapshots, snapshot_index, log_bytes, is_new, peers })
+    Ok(Boot {
+        ids,
+        wal,
+        machine,
+        raft,
+        snapshots,
+        snapshot_index,
+        log_bytes,
+        is_new,
+        needs_screening,
+        peers,
+    })
 }

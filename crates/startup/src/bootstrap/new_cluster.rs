@@ -37,7 +37,9 @@ async fn check_not_bootstrapped(
 ) -> Result<(), Error> {
     // The members of a new cluster query each other concurrently. Respond meanwhile, or they would all wait for the timeout.
     let _answers = context.serve_as(None, config).map_err(Error::Listen)?;
-    let Some(running) = next_members(&mut request_members(config, context.dialer)).await else {
+    // If no member answers now, the transport's screening repeats the check later.
+    let Some(running) = next_members(&mut request_members(config, context.dialer, false)).await
+    else {
         return Ok(());
     };
     let known = running.members.iter().find(|member| member.id == own);

@@ -45,10 +45,16 @@ pub(super) fn restart(
     check_pin(config, ids.cluster)?;
     if from.index == 0 && replayed.entries.is_empty() {
         // The last start was interrupted between the creation of the log and its first entries.
-        if let Some(Joined { members, .. }) = joined.filter(|joined| joined.ids == ids) {
-            return Ok(Start::empty(ids, wal, members));
+        let mut start = match joined.filter(|joined| joined.ids == ids) {
+            Some(Joined { members, .. }) => Start::empty(ids, wal, members),
+            None => restart_empty(config, dir, ids, wal, context)?,
+        };
+        if start.initial.entries.is_empty() {
+            // A joining voter may have voted before it got its first entry.
+            let kept = &mut start.initial.hard_state;
+            (kept.term, kept.vote) = (replayed.hard_state.term, replayed.hard_state.vote);
         }
-        return restart_empty(config, dir, ids, wal, context);
+        return Ok(start);
     }
     let log_bytes = replayed.data_bytes;
     let mut initial = start::initial_state(&from, replayed);

@@ -299,7 +299,14 @@ impl Replacement<'_> {
                 "joining is delayed by members that do not answer"
             );
         }
-        let answers: Vec<PeerMemberList> = answers.into_iter().flatten().collect();
+        // A stale name may lead to another member, which must not count twice.
+        let mut distinct: Vec<PeerMemberList> = Vec::new();
+        for list in answers.into_iter().flatten() {
+            if !distinct.iter().any(|other| other.has_responder_of(&list)) {
+                distinct.push(list);
+            }
+        }
+        let answers = distinct;
         let longest = answers.iter().max_by_key(|answer| answer.members.len());
         if let Some(longest) = longest.filter(|_| !own.is_empty()) {
             let others = longest.members.iter().filter(|member| !own.contains(&member.id));

@@ -1,6 +1,7 @@
 //! Cluster search by a host without data: it queries the `--join` addresses and the members that call it, and responds to other
 //! such hosts.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use retcd_api::error::RpcError;
@@ -37,14 +38,16 @@ pub(crate) fn bootstrap_config(config: &Config) -> Config {
 }
 
 /// Describes this host to the peers that call it before its member has started.
-pub(super) fn waiting_host(
+pub(crate) fn waiting_host(
     config: &Config,
     kind: MemberKind,
     sign_of_cluster: Option<String>,
 ) -> WaitingHost {
-    let url = config.initial_advertise_peer_urls.to_strings().into_iter().min().unwrap_or_default();
+    let mut other_urls = config.initial_advertise_peer_urls.to_strings();
+    other_urls.sort_by(|one, other| other.cmp(one));
+    let url = other_urls.pop().unwrap_or_default();
     let process = retcd_tokens::random_letters();
-    WaitingHost::new(Applicant { url, kind, process, sign_of_cluster })
+    WaitingHost::new(Applicant { url, other_urls, kind, process, sign_of_cluster })
 }
 
 /// A running search. While it exists, the peer ports report that this host is waiting.
@@ -98,8 +101,7 @@ impl<'a> Search<'a> {
         let (mut warning, mut denied) = (Reminder::first_at(listen_until + PAUSE), None);
         loop {
             let has_listened = Instant::now() >= listen_until;
-            let (answers, callers) =
-                tokio::join!(self.ask_all(self.config.joining.urls.clone()), self.ask_callers());
+            let (answers, callers) = tokio::join!(self.ask_given(), self.ask_callers());
             let all = || answers.iter().chain(&callers);
             let given: Vec<_> = answers.iter().map(|(_, answer)| answer.summary()).collect();
             let calling: Vec<_> =
@@ -145,6 +147,42 @@ impl<'a> Search<'a> {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Probes the addresses of `--join`. Returns one answer per host that they name.
+    async fn ask_given(&self) -> Vec<(Url, Answer)> {
+        let given = &self.config.joining.urls;
+        // A list with this host's peer URL consists of peer URLs, and not of aliases or a Service.
+        let is_exact =
+            self.config.initial_advertise_peer_urls.iter().any(|own| given.contains(own));
+        let is_named =
+            |asked: &Url, url: &Url| asked.may_have_host(url.host().unwrap_or("localhost"));
+        let mut answers = self.ask_all(given.clone()).await;
+        for (asked, answer) in answers.iter_mut().filter(|_| is_exact) {
+            let is_stranger = match (&*answer, answer.list()) {
+                (Answer::Applicant(host), _) => !host.urls().any(|url| is_named(asked, &url)),
+                (_, Some(list)) if self.pin() != Pin::Cluster(list.cluster_id) => {
+                    let urls = list.members.iter().flat_map(|member| &member.peer_urls);
+                    let mut urls = urls.filter_map(|url| Url::parse(url).ok());
+                    !urls.any(|url| {
+                        given.iter().any(|it| is_named(it, &url) || domain(it) == domain(&url))
+                    })
+                }
+                _ => false,
+            };
+            if is_stranger {
+                *answer = Answer::Nothing(format!("a host with another name answers ({answer})"));
+            }
+        }
+        // A host may be listed with several of its peer URLs.
+        let mut hosts = BTreeSet::new();
+        answers.retain(|(asked, answer)| match answer {
+            Answer::Applicant(host) if host.urls().any(|url| url == *asked) => {
+                hosts.insert(host.url.clone())
+            }
+            _ => true,
+        });
+        answers
     }
 
     async fn ask_all(&self, urls: Vec<Url>) -> Vec<(Url, Answer)> {
@@ -245,18 +283,33 @@ impl<'a> Search<'a> {
     /// Checks that no other running process responds at this host's peer URLs.
     async fn check_own_urls(&self) -> Result<(), Error> {
         for url in &self.config.initial_advertise_peer_urls {
-            match ask(self.context.dialer, url, self.config.peer_timeout()).await {
-                Answer::Applicant(applicant)
-                    if applicant.process == self.host.applicant().process => {}
-                // Not every host can reach its own public address.
-                Answer::Nothing(_) => {}
-                Answer::Member(_) | Answer::Applicant(_) => {
-                    return Err(Error::UrlInUse(url.to_string()));
+            // While this host's name is stale, it leads to a host that does not claim the name.
+            let is_claimed = |other: Url| url.may_have_host(other.host().unwrap_or("localhost"));
+            self.context.dialer.look_up(url).await;
+            let is_in_use = match ask(self.context.dialer, url, self.config.peer_timeout()).await {
+                Answer::Applicant(host) => {
+                    host.process != self.host.applicant().process && host.urls().any(is_claimed)
                 }
+                Answer::Member(list) => {
+                    let own = list.members.iter().find(|it| Some(it.id) == list.responder);
+                    own.is_none_or(|it| {
+                        it.peer_urls.iter().flat_map(|url| Url::parse(url)).any(is_claimed)
+                    })
+                }
+                // Not every host can reach its own public address.
+                Answer::Nothing(_) => false,
+            };
+            if is_in_use {
+                return Err(Error::UrlInUse(url.to_string()));
             }
         }
         Ok(())
     }
+}
+
+/// The host without its first label. In Kubernetes, each cluster has a domain of its own.
+fn domain(url: &Url) -> Option<&str> {
+    Some(url.host()?.split_once('.')?.1)
 }
 
 async fn ask(dialer: &Dialer, url: &Url, limit: Duration) -> Answer {

@@ -14,5 +14,6 @@ mod faults;
 mod fixture;
 mod last_release;
 mod server;
+mod signals;
 mod simulation;
 mod tools;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use retcd_api::etcdserverpb as pb;
 use retcd_net::descriptors;
 use retcd_peer::client;
-use retcd_peer::{ConnectionPool, Ids, MemberClient};
+use retcd_peer::{Ids, MemberClient};
 use retcd_ports::connection_limit::forwards_max;
 use retcd_replica::{LeaseState, Replica};
 use tokio::sync::{Semaphore, oneshot};
@@ -41,7 +41,6 @@ pub(in crate::services) struct Forwarder {
     single_lease_term: AtomicU64,
     /// A permit for each request about a single lease.
     permits: Semaphore,
-    connections: ConnectionPool,
 }
 
 #[derive(Default)]
@@ -62,7 +61,6 @@ impl Forwarder {
             queue: Mutex::default(),
             single_lease_term: AtomicU64::new(0),
             permits: Semaphore::new(forwards_max(descriptors::limit()).min(CONNECTIONS_MAX)),
-            connections: ConnectionPool::default(),
         }
     }
 
@@ -108,7 +106,7 @@ pub(super) async fn time_to_live(
         let _permit = permit.await.ok()?;
         let leader = node.membership.leader_client();
         let answer = leader.ask(services.config.request_timeout(), |client| {
-            client.lease_time_to_live(request.id, request.keys, &forwarder.connections)
+            client.lease_time_to_live(request.id, request.keys)
         });
         let log = |error: &_| tracing::debug!(%error, "could not ask the leader about a lease");
         answer.await.inspect_err(log).ok()
@@ -148,7 +146,7 @@ async fn send(services: &Services, leases: &[i64]) -> Option<Vec<i64>> {
     if forwarder.single_lease_term.load(Ordering::Relaxed) != term {
         let answer = leader.ask(node.local.peer_timeout(), |client| {
             let credential = node.membership.network().credential(client.url);
-            client.renew_leases(ids, term, leases, credential, &forwarder.connections)
+            client.renew_leases(ids, term, leases, credential)
         });
         match answer.await {
             Ok(Some(ttls)) => return Some(ttls),
@@ -172,9 +170,8 @@ async fn send_singly(
     let Services { node, forwarder, .. } = services;
     let renew_one = async |position: usize| {
         let _permit = forwarder.permits.acquire().await;
-        let answer = leader.ask(node.local.peer_timeout(), |client| {
-            client.renew_lease(leases[position], &forwarder.connections)
-        });
+        let answer =
+            leader.ask(node.local.peer_timeout(), |client| client.renew_lease(leases[position]));
         let log = |error: &_| tracing::debug!(%error, "could not renew a lease at the leader");
         (position, answer.await.inspect_err(log).map_or(0, |ttl| ttl.max(0)))
     };

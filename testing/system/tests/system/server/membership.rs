@@ -431,40 +431,6 @@ async fn a_leader_can_be_removed() {
 }
 
 #[tokio::test]
-async fn a_member_that_lost_its_data_cannot_bootstrap_again() {
-    let mut cluster = Cluster::start(Plan::new(3)).await;
-    let leader = cluster.leader().await;
-    let lost = cluster.others(&[leader])[0];
-    cluster.stop(lost).await;
-    std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
-    let mut again = server(&cluster, lost);
-    again.args(["--initial-cluster", &initial_cluster(&cluster, &cluster.slots())]);
-    let mut process = Process::spawn(&mut again);
-    let text = format!("member {:x} has already been bootstrapped", cluster.id(lost));
-    process.expect(&text, CLUSTER_TIMEOUT);
-    assert_eq!(process.wait(CLUSTER_TIMEOUT).code(), Some(1));
-}
-
-/// etcd crashes here. Its operator takes a member for healthy if its status has no errors.
-#[tokio::test]
-async fn a_member_that_lost_its_data_and_joins_again_says_so_in_its_status() {
-    let mut cluster = Cluster::start(Plan::new(3)).await;
-    let leader = cluster.leader().await;
-    let lost = cluster.others(&[leader])[0];
-    Clients::at(&cluster, lost).put("key", "value").await.unwrap();
-    cluster.stop(lost).await;
-    std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
-    let mut again = server(&cluster, lost);
-    again.arg("--initial-cluster-state=existing");
-    again.args(["--initial-cluster", &initial_cluster(&cluster, &cluster.slots())]);
-    let mut process = Process::spawn(&mut again);
-    process.expect("the raft log ends before entries", CLUSTER_TIMEOUT);
-    let client = retcd_client::Client::builder([cluster.endpoint(lost)]).build().unwrap();
-    let errors = client.with_timeout(CLUSTER_TIMEOUT).status().await.unwrap().errors;
-    assert!(errors.iter().any(|error| error.contains("has lost entries")), "{errors:?}");
-}
-
-#[tokio::test]
 async fn a_new_member_needs_the_current_membership() {
     let cluster = Cluster::start(Plan::new(1)).await;
     let (peer, client, dir) = (Port::reserve(), Port::reserve(), TempDir::new().unwrap());

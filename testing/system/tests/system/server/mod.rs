@@ -33,6 +33,7 @@ pub(crate) mod limits;
 mod locks;
 mod losses;
 mod lost_files;
+mod lost_logs;
 mod member_repair;
 mod membership;
 mod mixed;

@@ -1,26 +1,40 @@
-//! DNS lookups beyond those of libc: the hosts and ports of a service (SRV records), and the names of an address (PTR
-//! records).
+//! [`Resolver`]: a client of the name servers in `resolv.conf`.
 //!
-//! A [`Resolver`] queries the system's name servers in their order, as Go's does: over UDP, over TCP when the answer does
-//! not fit a datagram, and the next server when one is silent or broken. That a name does not exist is an answer, too:
-//! no further server is queried.
+//! It gets the same answers as Go's resolver: the names of the search list and the servers count in
+//! their order, TCP is used for an answer that does not fit a datagram, and "no such host" is an
+//! answer too. Unlike Go's, it does not wait out a timeout before it starts the next query.
 
 use std::cmp::Reverse;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::future::{Either, select};
+use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use retcd_api::resolver::Failure;
 use simple_dns::rdata::{OPT, RData};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, RCODE, SimpleDnsError, TYPE};
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, RCODE, SimpleDnsError, TYPE, header_buffer,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// `address:port` of a name server to be used instead of the system's: for servers that only know a cluster's members.
 const SERVER_VARIABLE: &str = "RETCD_DNS_SERVER";
 const PORT: u16 = 53;
+const HEADER_BYTES: usize = 12;
 /// What passes nearly every network in one piece.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
+/// How long a query may be unanswered before the next name of the search list is queried too. Also
+/// how long the addresses of one IP version wait for those of the other.
+const NEXT_QUERY_DELAY: Duration = Duration::from_millis(250);
+/// How long a server may be silent before the next one is queried too.
+const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
+/// A datagram may be lost, so an unanswered one is sent again after this time.
+const RESEND_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One place where a service runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +56,20 @@ pub struct Error {
     /// The last one that was queried; none if the name itself is invalid.
     server: Option<SocketAddr>,
     reason: Reason,
+}
+
+impl Error {
+    /// Whether the name certainly does not exist.
+    fn is_missing(&self) -> bool {
+        matches!(self.reason, Reason::NoSuchHost | Reason::Name(_))
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let text = error.to_string();
+        if error.is_missing() { Failure::Missing(text) } else { Failure::Unanswered(text) }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -115,6 +143,7 @@ pub struct Resolver {
     timeout: Duration,
     /// How often each server is queried.
     attempts: u32,
+    uses_only_tcp: bool,
 }
 
 impl Resolver {
@@ -128,24 +157,39 @@ impl Resolver {
             let server = value.parse().map_err(|source| WrongServer { value, source })?;
             return Ok(Resolver { servers: vec![server], ..Self::of_configuration(b"") });
         }
+        Ok(Self::of_resolv_conf())
+    }
+
+    pub(super) fn of_resolv_conf() -> Self {
         // A missing file counts as an empty one, as it does for libc and Go.
-        Ok(Self::of_configuration(&std::fs::read("/etc/resolv.conf").unwrap_or_default()))
+        let read = |path| std::fs::read(path).unwrap_or_default();
+        let mut resolver = Self::of_configuration(&read("/etc/resolv.conf"));
+        if resolver.search.domains.is_empty() {
+            let host = String::from_utf8(read("/proc/sys/kernel/hostname")).unwrap_or_default();
+            let domain = host.trim().trim_end_matches('.').split_once('.');
+            resolver.search.domains.extend(domain.map(|(_, domain)| domain.to_owned()));
+        }
+        resolver
     }
 
     fn of_configuration(text: &[u8]) -> Self {
         // Lines that are not understood are passed over, as by libc and Go.
         let (config, _) = resolv_conf::Config::parse_with_errors(text);
-        let mut ips: Vec<IpAddr> = config.nameservers.iter().map(IpAddr::from).collect();
-        if ips.is_empty() {
-            ips = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        // These are numeric, so libc only translates the zone of a link-local address.
+        let ips = config.nameservers.iter().map(ToString::to_string);
+        let mut servers: Vec<SocketAddr> =
+            ips.filter_map(|ip| (ip, PORT).to_socket_addrs().ok()?.next()).collect();
+        if servers.is_empty() {
+            servers = vec![(Ipv4Addr::LOCALHOST, PORT).into(), (Ipv6Addr::LOCALHOST, PORT).into()];
         }
         let domains = config.get_last_search_or_domain().map(|domain| domain.trim_matches('.'));
         let domains = domains.filter(|domain| !domain.is_empty()).map(str::to_owned).collect();
         Resolver {
-            servers: ips.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect(),
+            servers,
             search: Search { domains, dots: config.ndots.try_into().unwrap_or(usize::MAX) },
             timeout: Duration::from_secs(config.timeout.max(1).into()),
             attempts: config.attempts.max(1),
+            uses_only_tcp: config.use_vc,
         }
     }
 
@@ -155,17 +199,59 @@ impl Resolver {
     /// # Errors
     /// There are none, or no server answers.
     pub async fn services(&self, name: &str) -> Result<Vec<Service>, Error> {
-        let mut first_error = None;
-        for name in self.search.names(name) {
-            match self.look_up(&name, TYPE::SRV, service).await {
-                Ok(mut services) => {
-                    services.sort_by_key(|service| (service.priority, Reverse(service.weight)));
-                    return Ok(services);
-                }
-                Err(error) => drop(first_error.get_or_insert(error)),
+        let look_up = |name: String| async move { self.look_up(&name, TYPE::SRV, service).await };
+        let mut services = self.search(name, look_up).await?;
+        services.sort_by_key(|service| (service.priority, Reverse(service.weight)));
+        Ok(services)
+    }
+
+    /// The addresses of a host, whose name the search list may complete.
+    pub(super) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
+        self.search(name, |name| async move { self.addresses_of_full_name(&name).await }).await
+    }
+
+    async fn addresses_of_full_name(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
+        let v4 = pin!(self.look_up(name, TYPE::A, address));
+        let v6 = pin!(self.look_up(name, TYPE::AAAA, address));
+        let (Either::Left((first, other)) | Either::Right((first, other))) = select(v4, v6).await;
+        match first {
+            // Some servers never answer for one IP version.
+            Ok(mut found) => {
+                let others = timeout(NEXT_QUERY_DELAY, other).await;
+                found.extend(others.into_iter().flatten().flatten());
+                Ok(found)
+            }
+            Err(error) => {
+                other.await.map_err(|other| if error.is_missing() { other } else { error })
             }
         }
-        Err(first_error.expect("there is at least the name itself"))
+    }
+
+    /// The records of the first name of the search list that has any.
+    async fn search<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        name: &str,
+        look_up: impl Fn(String) -> F,
+    ) -> Result<T, Error> {
+        let (mut names, mut running) = (self.search.names(name).into_iter(), FuturesOrdered::new());
+        let mut failure: Option<Error> = None;
+        loop {
+            running.extend(names.next().map(&look_up));
+            tokio::select! {
+                outcome = running.next() => match outcome {
+                    Some(Ok(found)) => return Ok(found),
+                    // The name is missing only if every server that was needed has said so.
+                    Some(Err(error)) if failure.as_ref().is_none_or(Error::is_missing) => {
+                        failure = Some(error);
+                    }
+                    Some(Err(_)) => {}
+                    None => break,
+                },
+                () = sleep(NEXT_QUERY_DELAY), if names.len() > 0 => {}
+            }
+        }
+        let failure = failure.expect("there is at least the name itself");
+        Err(Error { name: name.trim_end_matches('.').to_owned(), ..failure })
     }
 
     /// The names of an address, without a dot at their ends.
@@ -191,25 +277,53 @@ impl Resolver {
         let failed = |server, reason| Error { name: shown.to_owned(), server, reason };
         let question = Question::new(shown, kind).map_err(|reason| failed(None, reason))?;
         let packet = question.packet().map_err(|error| failed(None, error.into()))?;
-        let mut last = failed(None, Reason::NoSuchHost);
-        for _ in 0..self.attempts {
-            for &server in &self.servers {
-                match self.query(server, &question, &packet).await {
-                    Ok(records) => {
-                        let found: Vec<T> = records.iter().filter_map(&pick).collect();
-                        if found.is_empty() {
-                            return Err(failed(Some(server), Reason::NoSuchHost));
-                        }
-                        return Ok(found);
-                    }
-                    Err(Reason::NoSuchHost) => {
-                        return Err(failed(Some(server), Reason::NoSuchHost));
-                    }
-                    Err(reason) => last = failed(Some(server), reason),
+        let ask = |server| {
+            let (question, packet, pick) = (&question, &packet, &pick);
+            async move {
+                let records = self.query(server, question, packet).await;
+                let records = records.map_err(|reason| failed(Some(server), reason))?;
+                let found: Vec<T> = records.iter().filter_map(pick).collect();
+                if found.is_empty() {
+                    Err(failed(Some(server), Reason::NoSuchHost))
+                } else {
+                    Ok(found)
                 }
             }
+        };
+        let mut attempts = 1..self.attempts;
+        loop {
+            match self.ask_servers(&ask).await {
+                Err(error) if !error.is_missing() && attempts.next().is_some() => {}
+                outcome => return outcome,
+            }
         }
-        Err(last)
+    }
+
+    /// Records from any server end the query. "No such host" counts only once all earlier servers
+    /// have failed, since a fallback server may not know the internal names.
+    async fn ask_servers<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        ask: impl Fn(SocketAddr) -> F,
+    ) -> Result<T, Error> {
+        let (mut untried, mut running) = (self.servers.iter().enumerate(), FuturesUnordered::new());
+        let mut errors: Vec<Option<Error>> = self.servers.iter().map(|_| None).collect();
+        loop {
+            if let Some((position, server)) = untried.next() {
+                let outcome = ask(*server);
+                running.push(async move { (position, outcome.await) });
+            }
+            tokio::select! {
+                Some((position, outcome)) = running.next() => match outcome {
+                    Ok(found) => return Ok(found),
+                    Err(error) => errors[position] = Some(error),
+                },
+                () = sleep(NEXT_SERVER_DELAY), if untried.len() > 0 => {}
+            }
+            let deciding = errors.iter().position(|it| it.as_ref().is_none_or(Error::is_missing));
+            if let Some(error) = errors[deciding.unwrap_or(self.servers.len() - 1)].take() {
+                return Err(error);
+            }
+        }
     }
 
     async fn query(
@@ -218,14 +332,17 @@ impl Resolver {
         question: &Question,
         packet: &[u8],
     ) -> Result<Vec<RData<'static>>, Reason> {
-        let mut answer = timeout(self.timeout, over_udp(server, question, packet))
-            .await
-            .map_err(|_| Reason::Timeout)??;
-        if answer.is_truncated {
-            answer = timeout(self.timeout, over_tcp(server, question, packet))
-                .await
-                .map_err(|_| Reason::Timeout)??;
+        let mut answer = None;
+        if !self.uses_only_tcp {
+            let received = timeout(self.timeout, over_udp(server, question, packet)).await;
+            answer = Some(received.map_err(|_| Reason::Timeout)??).filter(|it| !it.is_truncated);
         }
+        let answer = match answer {
+            Some(answer) => answer,
+            None => timeout(self.timeout, over_tcp(server, question, packet))
+                .await
+                .map_err(|_| Reason::Timeout)??,
+        };
         match answer.code {
             RCODE::NoError => Ok(answer.records),
             RCODE::NameError => Err(Reason::NoSuchHost),
@@ -254,6 +371,13 @@ impl Question {
 
     /// Reads the answer to this question; `None` for anything else.
     fn answer(&self, packet: &[u8]) -> Option<Answer> {
+        // A truncated answer may end inside a record, so only its header is read.
+        let header = packet.get(..HEADER_BYTES)?;
+        if header_buffer::has_flags(header, PacketFlag::TRUNCATION).ok()?
+            && header_buffer::id(header).ok()? == self.id
+        {
+            return Some(Answer { is_truncated: true, code: RCODE::NoError, records: Vec::new() });
+        }
         let packet = Packet::parse(packet).ok()?;
         let [question] = packet.questions.as_slice() else {
             return None;
@@ -262,9 +386,14 @@ impl Question {
             && packet.has_flags(PacketFlag::RESPONSE)
             && question.qtype == QTYPE::TYPE(self.kind)
             && question.qname.to_string().eq_ignore_ascii_case(&self.name);
+        // A server that neither knows the zone nor recurses says nothing about the name.
+        let is_referral = packet.rcode() == RCODE::NoError
+            && packet.answers.is_empty()
+            && !packet.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+            && !packet.has_flags(PacketFlag::RECURSION_AVAILABLE);
         is_ours.then(|| Answer {
-            is_truncated: packet.has_flags(PacketFlag::TRUNCATION),
-            code: packet.rcode(),
+            is_truncated: false,
+            code: if is_referral { RCODE::ServerFailure } else { packet.rcode() },
             records: packet.answers.into_iter().map(|record| record.rdata.into_owned()).collect(),
         })
     }
@@ -296,10 +425,16 @@ async fn over_udp(
     };
     let socket = UdpSocket::bind((own, 0)).await?;
     socket.connect(server).await?;
-    socket.send(packet).await?;
+    let mut sends = tokio::time::interval(RESEND_INTERVAL);
     let mut buffer = [0; DATAGRAM_BYTES_MAX as usize];
     loop {
-        let length = socket.recv(&mut buffer).await?;
+        let length = tokio::select! {
+            length = socket.recv(&mut buffer) => length?,
+            _ = sends.tick() => {
+                socket.send(packet).await?;
+                continue;
+            }
+        };
         // Anybody can send a datagram that looks as if it came from the server: what does not fit is not the answer.
         if let Some(answer) = question.answer(&buffer[..length]) {
             return Ok(answer);
@@ -317,7 +452,15 @@ async fn over_tcp(
     socket.write_all(&[&length.to_be_bytes(), packet].concat()).await?;
     let mut buffer = vec![0; socket.read_u16().await?.into()];
     socket.read_exact(&mut buffer).await?;
-    question.answer(&buffer).ok_or(Reason::Misbehaving)
+    question.answer(&buffer).filter(|answer| !answer.is_truncated).ok_or(Reason::Misbehaving)
+}
+
+fn address(record: &RData<'_>) -> Option<IpAddr> {
+    match record {
+        RData::A(record) => Some(Ipv4Addr::from(record.address).into()),
+        RData::AAAA(record) => Some(Ipv6Addr::from(record.address).into()),
+        _ => None,
+    }
 }
 
 fn service(record: &RData<'_>) -> Option<Service> {
@@ -377,6 +520,7 @@ mod tests {
     fn reply(question: &[u8]) -> Packet<'static> {
         let question = Packet::parse(question).unwrap();
         let mut reply = Packet::new_reply(question.id());
+        reply.set_flags(PacketFlag::RECURSION_AVAILABLE);
         reply
             .questions
             .extend(question.questions.into_iter().map(simple_dns::Question::into_owned));
@@ -404,6 +548,7 @@ mod tests {
             search: Search::default(),
             timeout: Duration::from_secs(1),
             attempts: 2,
+            uses_only_tcp: false,
         }
     }
 
@@ -486,8 +631,12 @@ mod tests {
     async fn a_silent_or_broken_server_is_passed_over() {
         let silent = server(|_| Vec::new());
         let broken = server(|answer| vec![with_code(answer, RCODE::ServerFailure)]);
+        let lame = server(|mut answer| {
+            answer.remove_flags(PacketFlag::RECURSION_AVAILABLE);
+            vec![answer]
+        });
         let works = server(|answer| vec![with(answer, &[(1, 1, "a.", 1)])]);
-        assert_eq!(hosts(&resolver(&[silent, broken, works])).await, ["a:1"]);
+        assert_eq!(hosts(&resolver(&[silent, broken, lame, works])).await, ["a:1"]);
         assert_eq!(
             refusal(&resolver(&[silent])).await,
             format!("lookup {NAME} on {silent}: i/o timeout")
@@ -496,6 +645,46 @@ mod tests {
             refusal(&resolver(&[broken])).await,
             format!("lookup {NAME} on {broken}: server misbehaving")
         );
+    }
+
+    fn with_address(mut answer: Packet<'static>, last_byte: u8) -> Packet<'static> {
+        let name = answer.questions[0].qname.clone();
+        let data = RData::A(Ipv4Addr::new(10, 0, 0, last_byte).into());
+        answer.answers.push(ResourceRecord::new(name, CLASS::IN, 60, data));
+        answer
+    }
+
+    /// musl ends the search at a name without records, and skips it for a name with enough dots.
+    #[tokio::test]
+    async fn a_host_is_searched_in_all_domains_and_needs_only_one_ip_version() {
+        let server = server(|answer| {
+            let question = &answer.questions[0];
+            match (&*question.qname.to_string(), question.qtype == QTYPE::TYPE(TYPE::A)) {
+                ("a.b.second", true) => vec![with_address(answer, 1)],
+                ("a.b.second", false) | ("silent.first", _) => Vec::new(),
+                _ => vec![answer],
+            }
+        });
+        let search = Search { domains: vec!["first".to_owned(), "second".to_owned()], dots: 1 };
+        let resolver = Resolver { search, attempts: 1, ..resolver(&[server]) };
+        assert_eq!(resolver.addresses("a.b").await.unwrap(), [IpAddr::from([10, 0, 0, 1])]);
+        assert!(resolver.addresses("other").await.unwrap_err().is_missing());
+        assert!(!resolver.addresses("silent").await.unwrap_err().is_missing());
+    }
+
+    #[tokio::test]
+    async fn a_fallback_server_cannot_deny_what_a_slow_server_knows() {
+        let (denied, denials) = std::sync::mpsc::channel();
+        let fallback = server(move |answer| {
+            let _ = denied.send(());
+            vec![with_code(answer, RCODE::NameError)]
+        });
+        // It answers only the repeated query, which follows the fallback's denial.
+        let slow = server(move |answer| {
+            Vec::from_iter(denials.try_recv().ok().map(|()| with(answer, &[(1, 1, "a.", 1)])))
+        });
+        let timeout = retcd_testkit::TIMEOUT;
+        assert_eq!(hosts(&Resolver { timeout, ..resolver(&[slow, fallback]) }).await, ["a:1"]);
     }
 
     #[tokio::test]

@@ -1,0 +1,84 @@
+//! Screening: keeps a member that has lost its log from voting under its old ID.
+//!
+//! A member of a new cluster may start while no other member answers. It then cannot tell its first
+//! start from the loss of its disk. So it drops each peer's messages until that peer's member list
+//! shows it as unstarted. The screening ends when the member has a leader, before it publishes
+//! itself.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use retcd_telemetry::reminder::Reminder;
+use tokio::time::sleep;
+
+use super::client::Client;
+use super::shared::{Peer, Shared};
+use super::{Ids, MemberClient};
+
+/// How often local state is checked for a leader and for new peers.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Pause after a request has failed, however long that took.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(crate) struct Screening {
+    is_on: AtomicBool,
+    admitted: Mutex<BTreeSet<u64>>,
+}
+
+impl Screening {
+    pub(crate) fn begin(&self) {
+        self.is_on.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn admits(&self, sender: u64) -> bool {
+        !self.is_on.load(Ordering::Acquire) || self.admitted.lock().contains(&sender)
+    }
+}
+
+pub(crate) async fn run(shared: &Shared, has_leader: impl Fn() -> bool) -> Result<(), u64> {
+    let screening = &shared.screening;
+    let (mut asked, mut requests) = (BTreeSet::new(), FuturesUnordered::new());
+    while screening.is_on.load(Ordering::Acquire) && !has_leader() {
+        let new: Vec<_> =
+            shared.peers.read().all().filter(|it| asked.insert(it.id)).cloned().collect();
+        for peer in new {
+            requests.push(async move { (peer.id, lists_as_started(shared, &peer).await) });
+        }
+        tokio::select! {
+            Some((peer, is_started)) = requests.next() => {
+                if is_started {
+                    return Err(peer);
+                }
+                screening.admitted.lock().insert(peer);
+            }
+            () = sleep(POLL_INTERVAL) => {}
+        }
+    }
+    screening.is_on.store(false, Ordering::Release);
+    Ok(())
+}
+
+/// Asks until the peer answers.
+async fn lists_as_started(shared: &Shared, peer: &Peer) -> bool {
+    let (settings, own) = (&shared.settings, shared.identity.member);
+    let expected = Ids { cluster: shared.identity.cluster, member: peer.id }.into();
+    let mut warning = Reminder::first_at(Instant::now() + settings.request_timeout());
+    loop {
+        let client = MemberClient::new(&settings.dialer, &peer.urls.to_strings(), expected);
+        match client.ask(settings.dial_timeout, Client::members).await {
+            Ok(list) => return list.members.iter().any(|it| it.id == own && it.is_published()),
+            Err(error) if warning.is_due() => tracing::warn!(
+                remote_peer_id = %format!("{:x}", peer.id),
+                %error,
+                "this member has no log yet, and ignores a peer until it gets the peer's member list"
+            ),
+            Err(_) => {}
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

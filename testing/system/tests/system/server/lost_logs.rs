@@ -1,0 +1,138 @@
+//! A member without a log never takes part under the ID of one that has started.
+
+use std::process::Command;
+
+use retcd_client::{Get, Put};
+use retcd_testkit::fixture::client_of;
+use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Plan, Process, Server, ServerFlags, server_binary};
+
+const WAITS: &str = "waits until more voters confirm";
+
+/// Three members, of which each knows that the first has started. The first is down and empty.
+async fn cluster_with_lost_log() -> Cluster {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    client_of(&cluster, 0).put(Put::new("key", "value")).await.unwrap();
+    for slot in [1, 2] {
+        client_of(&cluster, slot).range(Get::key("key")).await.unwrap();
+    }
+    cluster.stop(0).await;
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
+    cluster
+}
+
+fn start_first(cluster: &Cluster, state: &str) -> Process {
+    let members = cluster.slots().into_iter().map(|slot| cluster.flags(slot).cluster_entry());
+    let mut command = cluster.flags(0).command(&server_binary());
+    command.args(["--initial-cluster", &members.collect::<Vec<_>>().join(",")]);
+    Process::spawn(command.args(["--initial-cluster-state", state, "--pre-vote=false"]))
+}
+
+fn expect_refusal(cluster: &Cluster, mut process: Process) {
+    let text = format!("member {:x} has already been bootstrapped", cluster.id(0));
+    process.expect(&text, CLUSTER_TIMEOUT);
+    assert_eq!(process.wait(CLUSTER_TIMEOUT).code(), Some(1));
+}
+
+#[tokio::test]
+async fn a_member_that_lost_its_data_cannot_bootstrap_again() {
+    let cluster = cluster_with_lost_log().await;
+    for state in ["new", "existing"] {
+        expect_refusal(&cluster, start_first(&cluster, state));
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_lost_its_data_stops_when_the_others_return() {
+    let mut cluster = cluster_with_lost_log().await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    let mut process = start_first(&cluster, "new");
+    process.expect("became candidate", CLUSTER_TIMEOUT);
+    cluster.start_again(1);
+    expect_refusal(&cluster, process);
+    // The log that it has written meanwhile proves nothing.
+    expect_refusal(&cluster, start_first(&cluster, "new"));
+}
+
+#[tokio::test]
+async fn an_added_voter_waits_for_members_that_would_know_of_an_earlier_start() {
+    let mut cluster =
+        Cluster::start(Plan::new(2).with_args(&["--strict-reconfig-check=false"])).await;
+    let server = Server::new("added");
+    let client = client_of(&cluster, 0);
+    client.add_member([server.peer.url()], retcd_client::Suffrage::Voter).await.unwrap();
+    cluster.stop(1).await;
+    let members =
+        [&cluster.flags(0), &cluster.flags(1), &server.flags].map(ServerFlags::cluster_entry);
+    let mut command = server.flags.command(&server_binary());
+    command.args(["--initial-cluster", &members.join(","), "--initial-cluster-state=existing"]);
+    let mut process = Process::spawn(&mut command);
+    process.expect(WAITS, CLUSTER_TIMEOUT);
+    // An interrupted first start can be repeated.
+    drop(process);
+    let mut process = Process::spawn(&mut command);
+    process.expect(WAITS, CLUSTER_TIMEOUT);
+    cluster.start_again(1);
+    process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
+async fn a_first_member_may_start_late() {
+    let servers = ["m0", "m1", "m2"].map(Server::new);
+    let members = servers.each_ref().map(|it| it.flags.cluster_entry()).join(",");
+    let start = |slot: usize| {
+        let mut command = servers[slot].flags.command(&server_binary());
+        Process::spawn(command.args(["--initial-cluster", &members]))
+    };
+    let mut first = [0, 1].map(start);
+    for process in &mut first {
+        process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+        process.pause();
+    }
+    let mut late = start(2);
+    late.expect("serving peer traffic", CLUSTER_TIMEOUT);
+    first[0].resume();
+    late.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
+async fn first_members_may_start_with_the_state_existing() {
+    let servers = ["m0", "m1", "m2"].map(Server::new);
+    let members = servers.each_ref().map(|it| it.flags.cluster_entry()).join(",");
+    let start = |slot: usize, state: &str, line: &str| {
+        let mut command = servers[slot].flags.command(&server_binary());
+        command.args(["--initial-cluster", &members, "--initial-cluster-state", state]);
+        let mut process = Process::spawn(&mut command);
+        process.expect(line, CLUSTER_TIMEOUT);
+        process
+    };
+    let ready = "ready to serve client requests";
+    let _first = start(0, "new", "serving peer traffic");
+    let mut second = start(1, "existing", WAITS);
+    let _third = start(2, "existing", ready);
+    second.expect(ready, CLUSTER_TIMEOUT);
+}
+
+/// etcd crashes here.
+#[tokio::test]
+async fn a_member_that_lost_the_end_of_its_log_says_so_and_catches_up() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let leader = cluster.leader().await;
+    let lost = cluster.others(&[leader])[0];
+    let (data, copy) = (cluster.data_dir(lost), cluster.data_dir(lost).with_extension("copy"));
+    client_of(&cluster, lost).put(Put::new("key", "old")).await.unwrap();
+    cluster.stop(lost).await;
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    cluster.start_again(lost);
+    cluster.serving(lost).await;
+    for _ in 0..3 {
+        client_of(&cluster, lost).put(Put::new("key", "new")).await.unwrap();
+    }
+    cluster.stop(lost).await;
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(copy, data).unwrap();
+    cluster.start_again(lost);
+    cluster.process(lost).expect("the raft log ends before entries", CLUSTER_TIMEOUT);
+    let client = client_of(&cluster, lost).with_timeout(CLUSTER_TIMEOUT);
+    assert_eq!(client.range(Get::key("key")).await.unwrap().kvs[0].value, "new");
+}
