@@ -44,6 +44,12 @@ impl Mount {
         Mount(dir.to_owned())
     }
 
+    /// Covers `target` with the file `source`.
+    pub(crate) fn file(source: &Path, target: &Path) -> Self {
+        mount(Command::new("mount").arg("--bind").args([source, target]));
+        Mount(target.to_owned())
+    }
+
     pub(crate) fn read_only(dir: &Path) -> Self {
         mount(Command::new("mount").args(["--bind", "-o", "ro"]).args([dir, dir]));
         Mount(dir.to_owned())

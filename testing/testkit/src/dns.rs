@@ -14,14 +14,16 @@ pub fn name_server(ports: impl Fn(&str) -> Vec<u16> + Send + 'static) -> u16 {
         while let Ok((length, from)) = socket.recv_from(&mut packet) {
             let (name, question) = question(&packet[..length]);
             let ports = ports(&name.to_lowercase());
-            let _ = socket.send_to(&response(&packet[..2], question, &ports), from);
+            let records: Vec<_> = ports.iter().map(|port| service(*port)).collect();
+            let _ = socket
+                .send_to(&response(&packet[..2], question, !ports.is_empty(), &records), from);
         }
     });
     port
 }
 
 /// The queried name, and the bytes of the question section: the name, a type and a class.
-fn question(packet: &[u8]) -> (String, &[u8]) {
+pub(crate) fn question(packet: &[u8]) -> (String, &[u8]) {
     const HEADER_BYTES: usize = 12;
     let mut labels = Vec::new();
     let mut at = HEADER_BYTES;
@@ -33,25 +35,34 @@ fn question(packet: &[u8]) -> (String, &[u8]) {
     (labels.join("."), &packet[HEADER_BYTES..at + 5])
 }
 
-fn response(id: &[u8], question: &[u8], ports: &[u16]) -> Vec<u8> {
+/// The data of an SRV record for `localhost`.
+fn service(port: u16) -> Vec<u8> {
+    [[1, 1, port].map(u16::to_be_bytes).concat(), encode_name("localhost")].concat()
+}
+
+pub(crate) fn encode_name(name: &str) -> Vec<u8> {
+    let label =
+        |it: &str| [&[u8::try_from(it.len()).expect("a short label")], it.as_bytes()].concat();
+    name.split('.').chain([""]).flat_map(label).collect()
+}
+
+/// `records` are the data of records that have the name and the type of the question.
+pub(crate) fn response(id: &[u8], question: &[u8], exists: bool, records: &[Vec<u8>]) -> Vec<u8> {
     const NO_SUCH_NAME: u16 = 3;
-    let flags = 0x8580 | if ports.is_empty() { NO_SUCH_NAME } else { 0 };
-    let count = u16::try_from(ports.len()).expect("a few ports");
+    let flags = 0x8580 | if exists { 0 } else { NO_SUCH_NAME };
+    let count = u16::try_from(records.len()).expect("a few records");
     let mut packet = id.to_vec();
     for number in [flags, 1, count, 0, 0] {
         packet.extend(number.to_be_bytes());
     }
     packet.extend(question);
-    for port in ports {
-        let target = b"\x09localhost\x00";
-        // A pointer to the name in the question, type SRV, class IN.
-        packet.extend([0xc0, 12, 0, 33, 0, 1]);
+    for data in records {
+        // A pointer to the name in the question, and the question's type and class.
+        packet.extend([0xc0, 12]);
+        packet.extend(&question[question.len() - 4..]);
         packet.extend(60_u32.to_be_bytes());
-        let length = u16::try_from(6 + target.len()).expect("a short name");
-        for number in [length, 1, 1, *port] {
-            packet.extend(number.to_be_bytes());
-        }
-        packet.extend(target);
+        packet.extend(u16::try_from(data.len()).expect("a short record").to_be_bytes());
+        packet.extend(data);
     }
     packet
 }

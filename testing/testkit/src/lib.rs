@@ -6,6 +6,7 @@
 //!   Tool        etcdctl, run to its end              Member    a cluster of one member
 //!   Cluster     servers that form a cluster: stopped, killed, paused, restarted, added, replaced
 //!   Links       the network between members: partitions, delays, loss, in each direction
+//!   Pods        hosts that are containers, with changing addresses and a NameServer
 //!   Relay       a link between a client and a server, with faults
 //!   GrpcProxy   `etcd grpc-proxy` in front of a cluster
 //!   BucketServer S3 for backups, which can fail
@@ -53,6 +54,7 @@ mod lease_keeper;
 mod links;
 mod manual;
 mod member;
+mod pods;
 mod ports;
 mod process;
 mod proxy;
@@ -80,6 +82,7 @@ pub use lease_keeper::{KeptLeases, LeaseKeeper};
 pub use links::{Fault, Links, SLOW};
 pub use manual::{Manual, flag_table, man_head, man_item, man_see_also, roff};
 pub use member::Member;
+pub use pods::{NameServer, Pod, Pods};
 pub use ports::Port;
 pub use process::Process;
 pub use proxy::GrpcProxy;

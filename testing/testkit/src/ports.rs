@@ -12,31 +12,40 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::net::TcpSocket;
 
-/// A reserved port on loopback. Nothing answers on it until the test starts a server there.
+/// A port for a server. Nothing answers on it until the test starts the server.
 #[derive(Debug)]
 pub struct Port {
-    number: u16,
-    /// Reserves the port.
-    _socket: TcpSocket,
+    address: SocketAddr,
+    /// Reserves a port on loopback.
+    _socket: Option<TcpSocket>,
 }
 
 impl Port {
-    /// Reserves a free port.
+    /// Reserves a free port on loopback.
     ///
     /// # Panics
     /// No port is free.
     pub fn reserve() -> Self {
         let (number, socket) = bind_free_port().expect("loopback has free ports");
-        Port { number, _socket: socket }
+        Port { address: (Ipv4Addr::LOCALHOST, number).into(), _socket: Some(socket) }
+    }
+
+    /// A port at the Service address of a [pod](crate::Pods), which needs no reservation.
+    pub fn of_pod(ip: Ipv4Addr, number: u16) -> Self {
+        Port { address: (ip, number).into(), _socket: None }
+    }
+
+    pub fn socket_address(&self) -> SocketAddr {
+        self.address
     }
 
     pub fn number(&self) -> u16 {
-        self.number
+        self.address.port()
     }
 
     /// `127.0.0.1:port`
     pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.number)
+        self.address.to_string()
     }
 
     /// `http://127.0.0.1:port`

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::pods::Container;
+
 /// The time between two checks whether a process has ended; the standard library cannot wait with a deadline.
 const EXIT_POLL: Duration = Duration::from_millis(5);
 
@@ -25,6 +27,8 @@ pub struct Process {
     readers: Vec<JoinHandle<()>>,
     /// The number of lines that [`Self::expect`] has consumed.
     seen: usize,
+    /// If the child is `runc`.
+    container: Option<Container>,
 }
 
 /// The output of the process so far.
@@ -64,7 +68,12 @@ impl Process {
             output.clone().collect(Stream::Stdout, stdout),
             output.clone().collect(Stream::Stderr, stderr),
         ];
-        Process { stdin: child.stdin.take(), child, output, readers, seen: 0 }
+        Process { stdin: child.stdin.take(), child, output, readers, seen: 0, container: None }
+    }
+
+    /// From now on the process stands for process 1 of the container that it runs.
+    pub(crate) fn set_container(&mut self, container: Container) {
+        self.container = Some(container);
     }
 
     /// Waits for a line that contains `text`, on either stream, after the lines that earlier calls returned.
@@ -169,7 +178,7 @@ impl Process {
     }
 
     pub fn id(&self) -> u32 {
-        self.child.id()
+        self.container.as_ref().and_then(Container::process_id).unwrap_or_else(|| self.child.id())
     }
 
     /// Sends SIGTERM.
@@ -198,6 +207,9 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
+        if let Some(container) = &self.container {
+            return container.signal(signal);
+        }
         let pid = i32::try_from(self.child.id())
             .ok()
             .and_then(Pid::from_raw)
@@ -209,6 +221,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        self.container = None;
         let _ = self.child.kill();
         let _ = self.child.wait();
         // Not joined: if a grandchild has inherited the pipes, the reader threads run until it ends.

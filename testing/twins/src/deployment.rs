@@ -1,17 +1,19 @@
 //! Three members with mTLS, their clients, and the fault of one member.
 
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use retcd_testkit::{
-    Authority, CLUSTER_TIMEOUT, Fault as LinkFault, Links, Port, Process, Server, clean_command,
+    CLUSTER_TIMEOUT, Fault as LinkFault, NameServer, Pods, Process, clean_command,
 };
 
 use crate::device::Mode;
+use crate::hosts::Hosts;
 use crate::page_cache;
 use crate::schedule::{Disk, Fault, Role, Scenario};
-use crate::verdict::{ELECTION_TIMEOUT_MS, Report};
+use crate::verdict::Report;
 use crate::volume::Volume;
 
 /// The slots of the members, as the workload expects them.
@@ -28,20 +30,38 @@ const LITTLE_MEMORY: [(&str, &str); 2] = [
     ("ETCD_EXPERIMENTAL_REQUEST_MEMORY_BYTES", "67108864"),
     ("ETCD_EXPERIMENTAL_VALUE_CACHE_BYTES", "8388608"),
 ];
-/// The members' certificate, and those of the workload's users.
-const COMMON_NAMES: [&str; 6] = ["member", "root", "bulk", "app0", "app1", "app2"];
+/// How long the name of a restarted pod stays stale.
+const NAME_LAG: Duration = Duration::from_secs(1);
+const SLOW_ANSWER: Duration = Duration::from_secs(3);
+/// The time between a member's readiness and the next stop of a rolling restart.
+const ROLLOUT_PAUSE: Duration = Duration::from_secs(3);
+const READY: &str = "ready to serve client requests";
 
 /// The fields are dropped in order: processes first, then their disks and ports.
 pub(crate) struct Deployment {
     clients: Process,
-    members: Vec<Process>,
+    /// By slot. Each is `None` only during its restart.
+    members: [Option<Process>; 3],
     volume: Option<Volume>,
-    links: Links,
-    servers: [Server; 3],
-    _proxy_ports: Vec<Port>,
-    _ca: Authority,
+    hosts: Hosts,
+    /// The restarts that the fault still has to do.
+    restarts: VecDeque<Restart>,
+    /// The output of the members' earlier processes.
+    earlier_logs: [Vec<u8>; 3],
+    binary: PathBuf,
+    wal_dir: Option<PathBuf>,
     fault: Fault,
     logs: Option<PathBuf>,
+    began: Instant,
+}
+
+/// One step of a restart. None of them blocks, so both twins proceed at their own pace.
+#[derive(Debug, Clone, Copy)]
+enum Restart {
+    Terminate(usize),
+    StartAfterExit(usize),
+    AwaitReadiness(usize),
+    PauseUntil(Instant),
 }
 
 impl Deployment {
@@ -53,21 +73,10 @@ impl Deployment {
         logs: Option<PathBuf>,
     ) -> anyhow::Result<Self> {
         let fault = scenario.fault;
-        let ca = Authority::new();
-        for name in COMMON_NAMES {
-            ca.sign(name, &["127.0.0.1"]);
-        }
-        let (links, mut ports) = (Links::new(), Vec::new());
+        let is_partition = matches!(fault, Fault::CannotSend | Fault::CannotReceive);
+        let mut hosts = Hosts::new(is_partition || scenario.round_trip.is_some());
         if let Some(round_trip) = scenario.round_trip {
-            links.set_round_trip(round_trip);
-        }
-        let mut servers = ["m0", "m1", "m2"].map(Server::new);
-        for (slot, server) in servers.iter_mut().enumerate() {
-            let proxy = links.add_member(slot, server.peer.number());
-            server.flags.client_url = server.client.https_url();
-            server.flags.listen_peer_url = server.peer.https_url();
-            server.flags.advertised_peer_url = proxy.https_url();
-            ports.push(proxy);
+            hosts.links.set_round_trip(round_trip);
         }
 
         let (mut volume, mut wal_dir) = (None, None);
@@ -76,57 +85,87 @@ impl Deployment {
             wal_dir = Some(match disk {
                 Disk::Wal => on_volume,
                 Disk::Database => {
-                    servers[TARGET].flags.data_dir = on_volume;
-                    servers[TARGET].dir().join("wal")
+                    hosts.servers[TARGET].flags.data_dir = on_volume;
+                    hosts.servers[TARGET].dir().join("wal")
                 }
             });
         }
 
-        let cluster = servers.each_ref().map(|server| server.flags.cluster_entry()).join(",");
-        let mut members = Vec::new();
-        for (slot, server) in servers.iter().enumerate() {
-            let mut command = member_command(binary, server, &cluster, &ca);
-            if let (TARGET, Some(dir)) = (slot, &wal_dir) {
-                command.arg("--wal-dir").arg(dir);
-            }
-            if volume.is_some() {
-                command = with_parent_death_signal(&command);
-            }
-            if slot == TARGET && fault.disk() == Some(Disk::Database) {
-                command.envs(LITTLE_MEMORY);
-            }
-            let member = Process::spawn(&mut command);
-            links.register_process(member.id(), slot);
-            members.push(member);
-        }
-
-        let narrow = links.add_member(NARROW_LINK[1], servers[TARGET].client.number());
+        let narrow = hosts.add_client_proxy(TARGET, NARROW_LINK[1])?;
         let leader = match scenario.target {
             Role::Leader => TARGET,
             Role::Follower => OTHERS[0],
         };
         let clients = Process::spawn(
             clean_command(workload)
-                .args(["-certificates", &ca.file(""), "-leader", &leader.to_string()])
-                .args(["-action", fault.action(), "-narrow-link", &narrow.https_url()])
+                .args(["-certificates", &hosts.ca.file(""), "-leader", &leader.to_string()])
+                .args(["-action", fault.action(), "-narrow-link", &narrow])
                 .arg(format!("-auth={}", fault != Fault::HungWalWithoutAuth))
                 .arg(format!("-short-ttl={}", fault.short_ttl().as_secs()))
                 .arg(format!("-duration={}s", fault.duration().as_secs()))
-                .args(servers.iter().map(|server| &server.flags.client_url)),
+                .args(hosts.servers.iter().map(|server| &server.flags.client_url)),
         );
-        links.register_process(clients.id(), NARROW_LINK[0]);
-        ports.push(narrow);
-        Ok(Self {
+        hosts.links.register_process(clients.id(), NARROW_LINK[0]);
+        let mut deployment = Self {
             clients,
-            members,
+            members: Default::default(),
             volume,
-            links,
-            servers,
-            _proxy_ports: ports,
-            _ca: ca,
+            hosts,
+            restarts: VecDeque::new(),
+            earlier_logs: Default::default(),
+            binary: binary.to_owned(),
+            wal_dir,
             fault,
             logs,
-        })
+            began: Instant::now(),
+        };
+        for slot in 0..3 {
+            deployment.start_member(slot, Duration::ZERO);
+        }
+        Ok(deployment)
+    }
+
+    fn start_member(&mut self, slot: usize, lag: Duration) {
+        if let Some(earlier) = self.members[slot].take() {
+            self.earlier_logs[slot].extend(earlier.stderr());
+        }
+        let mut command = self.hosts.command(&self.binary, slot);
+        if let (TARGET, Some(dir)) = (slot, &self.wal_dir) {
+            command.arg("--wal-dir").arg(dir);
+        }
+        if slot == TARGET && self.fault.disk() == Some(Disk::Database) {
+            command.envs(LITTLE_MEMORY);
+        }
+        let volume = self.volume.as_ref().filter(|_| slot == TARGET).map(Volume::path);
+        self.members[slot] = Some(self.hosts.start(slot, command, volume.as_deref(), lag));
+    }
+
+    fn member(&mut self, slot: usize) -> &mut Process {
+        self.members[slot].as_mut().expect("each member has been started")
+    }
+
+    fn names(&self) -> Option<&NameServer> {
+        self.hosts.pods.as_ref().map(Pods::names)
+    }
+
+    /// Takes the next step of the fault's restarts, if it is due. Returns true when all are done.
+    pub(crate) fn advance(&mut self) -> anyhow::Result<bool> {
+        let Some(step) = self.restarts.pop_front() else { return Ok(true) };
+        ensure!(self.began.elapsed() < 2 * CLUSTER_TIMEOUT, "a restart hangs at {step:?}");
+        match step {
+            Restart::Terminate(slot) => self.member(slot).terminate(),
+            Restart::StartAfterExit(slot) if self.member(slot).ended().is_some() => {
+                self.start_member(slot, NAME_LAG);
+            }
+            Restart::AwaitReadiness(slot)
+                if self.member(slot).lines_after(0).iter().any(|line| line.contains(READY)) =>
+            {
+                self.restarts.push_front(Restart::PauseUntil(Instant::now() + ROLLOUT_PAUSE));
+            }
+            Restart::PauseUntil(time) if time <= Instant::now() => {}
+            _ => self.restarts.push_front(step),
+        }
+        Ok(false)
     }
 
     /// Waits until the workload has completed a phase.
@@ -140,7 +179,9 @@ impl Deployment {
 
     pub(crate) fn inject(&mut self) -> anyhow::Result<()> {
         let volume = self.volume.as_mut().context("the fault has no volume");
-        let target = &self.members[TARGET];
+        let target = self.members[TARGET].as_ref().context("the target has no process")?;
+        let Hosts { servers, links, pods, .. } = &self.hosts;
+        let names = pods.as_ref().map(Pods::names).context("the fault has no name server");
         match self.fault {
             Fault::HungWal | Fault::HungWalWithoutAuth | Fault::HungDatabase => {
                 volume?.set_mode(Mode::Hung);
@@ -154,32 +195,52 @@ impl Deployment {
                 volume.set_mode(Mode::Hung);
             }
             Fault::DeletedDirectory => {
-                std::fs::remove_dir_all(&self.servers[TARGET].flags.data_dir)?;
+                std::fs::remove_dir_all(&servers[TARGET].flags.data_dir)?;
             }
             Fault::CannotSend => {
                 for other in OTHERS {
-                    self.links.set(TARGET, other, LinkFault::Silent);
+                    links.set(TARGET, other, LinkFault::Silent);
                 }
             }
             Fault::CannotReceive => {
                 for other in OTHERS {
-                    self.links.set(other, TARGET, LinkFault::Silent);
+                    links.set(other, TARGET, LinkFault::Silent);
                 }
             }
             Fault::Pause => target.pause(),
-            Fault::NarrowDownload => self.links.among(&NARROW_LINK, DOWNLINK),
-            Fault::NarrowUpload => self.links.among(&NARROW_LINK, UPLINK),
+            Fault::NarrowDownload => links.among(&NARROW_LINK, DOWNLINK),
+            Fault::NarrowUpload => links.among(&NARROW_LINK, UPLINK),
             Fault::Burst | Fault::RoleChange => {}
+            Fault::RollingRestart => {
+                let steps = [Restart::Terminate, Restart::StartAfterExit, Restart::AwaitReadiness];
+                self.restarts.extend((0..3).flat_map(|slot| steps.map(|step| step(slot))));
+            }
+            Fault::DnsOutage => {
+                names?.set_silent(true);
+                self.restarts.extend([Restart::Terminate(TARGET), Restart::StartAfterExit(TARGET)]);
+            }
+            Fault::SlowDns => {
+                names?.set_delay(SLOW_ANSWER);
+                let steps = [Restart::Terminate, Restart::StartAfterExit];
+                self.restarts.extend(steps.iter().flat_map(|step| [TARGET, OTHERS[1]].map(step)));
+            }
         }
         self.clients.send_line("begin");
         Ok(())
     }
 
-    /// Ends the fault. A member that has exited stays down.
+    /// Ends the fault. A member that has exited is restarted.
     pub(crate) fn heal(&mut self) -> anyhow::Result<()> {
         self.volume.as_mut().map_or(Ok(()), Volume::heal)?;
-        self.links.heal();
-        self.members[TARGET].resume();
+        self.hosts.links.heal();
+        if let Some(names) = self.names() {
+            names.set_silent(false);
+            names.set_delay(Duration::ZERO);
+        }
+        self.member(TARGET).resume();
+        if self.member(TARGET).ended().is_some() {
+            self.start_member(TARGET, NAME_LAG);
+        }
         self.clients.send_line("end");
         Ok(())
     }
@@ -193,8 +254,9 @@ impl Deployment {
     fn save_logs(&self) -> std::io::Result<()> {
         let Some(dir) = &self.logs else { return Ok(()) };
         std::fs::create_dir_all(dir)?;
-        for (slot, member) in self.members.iter().enumerate() {
-            std::fs::write(dir.join(format!("m{slot}.log")), member.stderr())?;
+        for (slot, member) in self.members.iter().flatten().enumerate() {
+            let log = [&self.earlier_logs[slot][..], &member.stderr()].concat();
+            std::fs::write(dir.join(format!("m{slot}.log")), log)?;
         }
         std::fs::write(dir.join("clients.log"), self.clients.last_lines(usize::MAX))
     }
@@ -210,26 +272,4 @@ impl Drop for Deployment {
             println!("cannot save the logs: {error}");
         }
     }
-}
-
-fn member_command(binary: &Path, server: &Server, cluster: &str, ca: &Authority) -> Command {
-    let mut command = server.flags.command(binary);
-    command.args(["--initial-cluster", cluster]);
-    command.arg(format!("--election-timeout={ELECTION_TIMEOUT_MS}"));
-    for prefix in ["--", "--peer-"] {
-        command.args([
-            format!("{prefix}cert-file={}", ca.file("member.crt")),
-            format!("{prefix}key-file={}", ca.file("member.key")),
-            format!("{prefix}trusted-ca-file={}", ca.file("ca.crt")),
-            format!("{prefix}client-cert-auth"),
-        ]);
-    }
-    command
-}
-
-/// Makes a member exit if the tester is killed. An orphan would keep the mount namespace alive.
-fn with_parent_death_signal(command: &Command) -> Command {
-    let mut wrapped = clean_command(Path::new("setpriv"));
-    wrapped.arg("--pdeathsig=KILL").arg(command.get_program()).args(command.get_args());
-    wrapped
 }

@@ -5,6 +5,8 @@
 //!   schedule.rs     the faults, and the scenarios of a seed
 //!   trial.rs        one scenario on two new clusters, side by side
 //!   deployment.rs   one cluster with its clients; injection of faults
+//!   hosts.rs        its members' addresses and processes, in pods if possible
+//!   sandbox.rs      the namespaces of the run
 //!   verdict.rs      the comparison, and its confirmation by repeats
 //!   table.rs        the results in Markdown
 //!   volume.rs  device.rs  page_cache.rs    disks that hang, freeze, fail and fill up
@@ -15,7 +17,9 @@
 
 mod deployment;
 mod device;
+mod hosts;
 mod page_cache;
+mod sandbox;
 mod schedule;
 mod table;
 mod trial;
@@ -29,7 +33,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::{Args, Parser};
 use retcd_checkers::Rng;
-use retcd_testkit::go_program;
+use retcd_testkit::{Pods, go_program};
 
 use schedule::{Fault, Role, Scenario};
 use table::Table;
@@ -80,12 +84,13 @@ struct Options {
 fn main() -> anyhow::Result<ExitCode> {
     let command = Command::parse();
     let (Command::Run { options, .. } | Command::Table(options)) = &command;
+    let own = std::env::current_exe()?.with_file_name("");
+    // Go may need the network, which the sandbox lacks. There it finds the program in its cache.
+    let workload = options.workload.clone().or_else(|| go_program(WORKLOAD_SOURCE));
     let selected = select(options)?;
     if selected.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    let own = std::env::current_exe()?.with_file_name("");
-    let workload = options.workload.clone().or_else(|| go_program(WORKLOAD_SOURCE));
     let setup = Setup {
         retcd: options.members.as_ref().unwrap_or(&own).join("etcd"),
         etcd: options.etcd.join("etcd"),
@@ -113,8 +118,14 @@ fn select(options: &Options) -> anyhow::Result<Vec<Scenario>> {
     selected.retain(|it| options.fault.is_empty() || options.fault.contains(&it.fault));
     selected.retain(|it| options.target.is_none_or(|role| role == it.target));
     ensure!(!selected.is_empty(), "none of these faults is aimed at that role");
+    let sandbox = sandbox::enter();
+    if sandbox.is_err() || !Pods::are_available() {
+        for scenario in selected.extract_if(.., |it| it.fault.needs_pods()) {
+            println!("skipped: {scenario}: needs {}", Pods::NEEDS);
+        }
+    }
     if selected.iter().any(|it| it.fault.disk().is_some())
-        && let Err(error) = volume::prepare_process()
+        && let Err(error) = sandbox.and_then(|()| volume::Volume::mount())
     {
         for scenario in selected.extract_if(.., |it| it.fault.disk().is_some()) {
             println!("skipped: {scenario}: needs root, FUSE and loop devices: {error:#}");

@@ -46,6 +46,12 @@ pub(crate) enum Fault {
     Burst,
     /// A client uses a permission right after it is granted
     RoleChange,
+    /// All members are restarted in turn with new addresses, whose names are stale for a second
+    RollingRestart,
+    /// The name server is silent, and the member is restarted with a new address
+    DnsOutage,
+    /// Each DNS answer takes 3 s, and the member and one other are restarted with new addresses
+    SlowDns,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +92,10 @@ impl Fault {
         self.profile().disk
     }
 
+    pub(crate) fn needs_pods(self) -> bool {
+        matches!(self, Fault::RollingRestart | Fault::DnsOutage | Fault::SlowDns)
+    }
+
     /// The workload's `-action`.
     pub(crate) fn action(self) -> &'static str {
         self.profile().action
@@ -120,13 +130,15 @@ impl Fault {
             Fault::FailingDatabase => Profile { disk: database.disk, action: "ballast", ..member },
             // etcd notices the deletion when it purges old files, every 30 s.
             Fault::DeletedDirectory => Profile { action: "late-write", seconds: 31, ..member },
-            Fault::CannotSend | Fault::CannotReceive => member,
+            Fault::CannotSend | Fault::CannotReceive | Fault::RollingRestart => member,
             // In a longer pause, the time of its last renewal would decide the long lease's fate.
             Fault::Pause => Profile { seconds: 8, ..member },
             Fault::NarrowDownload => client("download"),
             Fault::NarrowUpload => client("upload"),
             Fault::Burst => Profile { targets, ..client("burst") },
             Fault::RoleChange => client("role-change"),
+            // Longer than a lookup takes to fail, and than etcd needs to reconnect.
+            Fault::DnsOutage | Fault::SlowDns => Profile { seconds: 20, ..member },
         }
     }
 }

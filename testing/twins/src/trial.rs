@@ -1,10 +1,13 @@
 //! A trial: one scenario on two new clusters. They run side by side, under the same host load.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::deployment::Deployment;
 use crate::schedule::{Scenario, name};
 use crate::verdict::Twins;
+
+const RESTART_POLL: Duration = Duration::from_millis(10);
 
 /// The programs of a run, and the directory for their output.
 pub(crate) struct Setup {
@@ -27,6 +30,9 @@ pub(crate) fn run(setup: &Setup, scenario: &Scenario, number: usize) -> anyhow::
     wait_for(&mut both, "running");
     std::thread::sleep(scenario.delay);
     both.iter_mut().try_for_each(Deployment::inject)?;
+    while !(both[0].advance()? & both[1].advance()?) {
+        std::thread::sleep(RESTART_POLL);
+    }
     wait_for(&mut both, "elapsed");
     both.iter_mut().try_for_each(Deployment::heal)?;
     let [etcd, retcd] = &mut both;

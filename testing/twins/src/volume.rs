@@ -18,19 +18,6 @@ use crate::device::{Device, Mode};
 
 /// Enough for etcd's two preallocated WAL segments. The image is sparse.
 const VOLUME_BYTES: u64 = 512 << 20;
-/// This variable is set once the program runs in its own mount namespace.
-const IS_ISOLATED: &str = "RETCD_TWINS_ISOLATED";
-
-/// Restarts the program in a private mount namespace, and checks there that volumes work.
-pub(crate) fn prepare_process() -> anyhow::Result<()> {
-    if std::env::var_os(IS_ISOLATED).is_some() {
-        return Volume::mount().map(drop);
-    }
-    run(Command::new("unshare").args(["--mount", "setpriv", "--pdeathsig=KILL", "true"]))?;
-    let mut command = Command::new("unshare");
-    command.arg("--mount").arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
-    Err(command.env(IS_ISOLATED, "1").exec().into())
-}
 
 pub(crate) struct Volume {
     /// Keeps the file system frozen until its stdin is closed.

@@ -120,6 +120,9 @@ pub(super) struct Addresses {
     pub(super) proxy: Option<Port>,
     /// Always without TLS.
     pub(super) metrics: Port,
+    /// The name and the port at which other members reach a pod. The ports above are then at its
+    /// Service address.
+    pub(super) pod_name: Option<String>,
 }
 
 impl Addresses {
@@ -133,7 +136,17 @@ impl Addresses {
 
     /// The URL that the member advertises to the others.
     pub(super) fn peer_url(&self) -> String {
-        self.url(self.proxy.as_ref().unwrap_or(&self.peer))
+        match &self.pod_name {
+            Some(name) => format!("{}://{name}", self.scheme),
+            None => self.url(self.proxy.as_ref().unwrap_or(&self.peer)),
+        }
+    }
+
+    pub(super) fn listen_peer_url(&self) -> String {
+        match self.pod_name {
+            Some(_) => format!("{}://0.0.0.0:{}", self.scheme, self.peer.number()),
+            None => self.url(&self.peer),
+        }
     }
 }
 
@@ -244,6 +257,12 @@ impl Host {
     pub(super) fn complaint(&self) -> &str {
         let complaint = self.running.as_ref().and_then(|running| running.complaint.as_ref());
         complaint.map_or("no warning", |(_, line)| line)
+    }
+
+    /// Whether it has no process, not even one that a step has taken over.
+    pub(super) fn is_down(&self) -> bool {
+        self.running.is_none()
+            && matches!(self.state, State::Stopped | State::Failed | State::Removed)
     }
 
     pub(super) fn is_member(&self) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use retcd_testkit::{Fault, Port, Process};
+use retcd_testkit::{Fault, Port};
 
 use super::host::{Addresses, Affiliation, Bootstrap, Damage, Host, Running, State};
 use super::monitor::{Monitor, Target};
@@ -27,13 +27,13 @@ impl Run {
         let disk = self.dir.path().join(&name);
         std::fs::create_dir(&disk).expect("a directory can be made");
         let is_small = self.settings.has(Choice::SmallDisk);
-        let peer = Port::reserve();
-        let addresses = Addresses {
-            scheme: self.settings.scheme(),
-            proxy: self.links.as_ref().map(|links| links.add_member(slot, peer.number())),
-            peer,
-            client: Port::reserve(),
-            metrics: Port::reserve(),
+        let scheme = self.settings.scheme();
+        let addresses = if let Some(scheduler) = &self.scheduler {
+            scheduler.addresses(slot, &name, scheme, self.links.is_some())
+        } else {
+            let (peer, client, metrics) = (Port::reserve(), Port::reserve(), Port::reserve());
+            let proxy = self.links.as_ref().map(|links| links.add_member(slot, peer.number()));
+            Addresses { scheme, client, peer, proxy, metrics, pod_name: None }
         };
         let host = Host {
             name,
@@ -92,11 +92,9 @@ impl Run {
             host.kind,
             flags.join(" ")
         ));
-        let process = Process::spawn(&mut command);
-        if let Some(links) = &self.links {
-            links.register_process(process.id(), slot);
-        }
-        self.hosts[slot].client = self.settings.root_client(&host.addresses.client_url());
+        let process = self.spawn(slot, &mut command);
+        let url = self.hosts[slot].addresses.client_url();
+        self.hosts[slot].client = self.settings.root_client(&url);
         let log = self.log_dir.join(format!("{}.log", self.hosts[slot].name));
         let running = Running::new(process, self.new_monitor(slot), self.steps_begun, &log);
         self.hosts[slot].running = Some(running);
@@ -141,7 +139,7 @@ impl Run {
         Monitor::start(Target {
             client: host.client.clone(),
             kind: host.kind,
-            metrics_port: host.addresses.metrics.number(),
+            metrics: host.addresses.metrics.socket_address(),
             snap_dir: host.snap_dir(),
             needs_login: self.settings.needs_login(),
             cluster_id: self.cluster_id.subscribe(),

@@ -13,6 +13,7 @@ mod commands;
 mod host;
 mod hosts;
 mod monitor;
+mod scheduler;
 mod settings;
 mod steps;
 mod stop;
@@ -22,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use retcd_checkers::Rng;
-use retcd_testkit::Links;
+use retcd_testkit::{Links, Pods};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
@@ -32,6 +33,7 @@ use crate::{programs, sandbox};
 use checks::Expected;
 use clients::{Background, Ledger, User};
 use host::Host;
+use scheduler::Scheduler;
 use settings::{SLOW_ROUND_TRIP, Settings};
 use steps::Lineage;
 use stop::{Finding, Outcome, Stop};
@@ -44,6 +46,8 @@ struct Run {
     settings: Settings,
     hosts: Vec<Host>,
     links: Option<Links>,
+    /// In stories whose hosts are pods.
+    scheduler: Option<Scheduler>,
     /// The id of the cluster, unless it is being made.
     cluster_id: watch::Sender<Option<u64>>,
     /// All encryption keys so far.
@@ -92,8 +96,16 @@ impl Run {
         if let Some(links) = links.as_ref().filter(|_| is_slow) {
             links.set_round_trip(SLOW_ROUND_TRIP);
         }
+        let has_pods =
+            story.setup.contains(&Choice::Pods) && sandbox::is_inside() && Pods::are_available();
+        let scheduler = has_pods.then(Scheduler::new);
         Ok(Run {
-            settings: Settings::new(&story.setup, dir.path()),
+            settings: Settings::new(
+                &story.setup,
+                dir.path(),
+                scheduler.as_ref().map(Scheduler::pods),
+            ),
+            scheduler,
             hosts: Vec::new(),
             links,
             cluster_id: watch::Sender::new(None),
@@ -120,6 +132,9 @@ impl Run {
         require_program(story.origin())?;
         if self.settings.has(Choice::SmallDisk) {
             require_sandbox()?;
+        }
+        if self.settings.has(Choice::Pods) && self.scheduler.is_none() {
+            return Err(Stop::Lacks(Pods::NEEDS.to_owned()));
         }
         self.report.choices.clone_from(&story.setup);
         Box::pin(self.set_up(story.origin())).await?;

@@ -2,6 +2,7 @@
 //!
 //! So the checks also see what happens while a step waits for a command, and a host that does not answer delays nothing else.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -44,7 +45,7 @@ pub(super) struct Observation {
 pub(super) struct Target {
     pub(super) client: Client,
     pub(super) kind: Kind,
-    pub(super) metrics_port: u16,
+    pub(super) metrics: SocketAddr,
     pub(super) snap_dir: PathBuf,
     /// A login needs a quorum, so a member that waits cannot be asked for its status.
     pub(super) needs_login: bool,
@@ -148,7 +149,7 @@ async fn probe_arbiter(target: &Target) -> Result<(), String> {
 }
 
 async fn expect_page(target: &Target, path: &str, text: &str) -> Result<(), String> {
-    let page = tokio::time::timeout(PROBE_TIMEOUT, http_get(target.metrics_port, path)).await;
+    let page = tokio::time::timeout(PROBE_TIMEOUT, http_get(target.metrics, path)).await;
     let page = page.ok().flatten().ok_or_else(|| format!("{path} has no answer"))?;
     if page.contains(text) { Ok(()) } else { Err(format!("{path} lacks {:?}", text.trim())) }
 }
@@ -160,7 +161,7 @@ async fn ask_for_reasons(target: &Target, shared: &Shared) {
             continue;
         }
         let has_reason = if target.needs_login {
-            let page = http_get(target.metrics_port, "/readyz").await;
+            let page = http_get(target.metrics, "/readyz").await;
             page.is_some_and(|page| page.starts_with("HTTP/1.1 503"))
         } else {
             let status = target.client.with_timeout(PROBE_TIMEOUT).status().await;
@@ -186,9 +187,9 @@ async fn measure_files(target: &Target, shared: &Shared) {
 }
 
 /// The whole response to a request without TLS and without credentials.
-pub(super) async fn http_get(port: u16, path: &str) -> Option<String> {
+pub(super) async fn http_get(address: SocketAddr, path: &str) -> Option<String> {
     let get = async {
-        let mut socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.ok()?;
+        let mut socket = tokio::net::TcpStream::connect(address).await.ok()?;
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         socket.write_all(request.as_bytes()).await.ok()?;
@@ -201,7 +202,7 @@ pub(super) async fn http_get(port: u16, path: &str) -> Option<String> {
 
 /// The value of a time series that holds whole numbers.
 #[expect(clippy::cast_possible_truncation, reason = "large numbers are printed with an exponent")]
-pub(super) async fn metric(port: u16, series: &str) -> Option<i64> {
-    let page = http_get(port, "/metrics").await.unwrap_or_default();
+pub(super) async fn metric(address: SocketAddr, series: &str) -> Option<i64> {
+    let page = http_get(address, "/metrics").await.unwrap_or_default();
     http::find_metric(&page, series).map(|value| value as i64)
 }

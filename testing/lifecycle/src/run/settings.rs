@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use retcd_client::{Client, Tls};
-use retcd_testkit::{Authority, ServerFlags, clean_command};
+use retcd_testkit::{Authority, Pods, ServerFlags, clean_command};
 
 use super::backup_location::BackupLocation;
 use super::host::{Affiliation, Bootstrap, Host};
@@ -34,11 +34,14 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn new(setup: &Choices, dir: &Path) -> Self {
+    pub(super) fn new(setup: &Choices, dir: &Path, pods: Option<&Pods>) -> Self {
         let authority = setup.contains(&Choice::Mtls).then(Authority::new);
         if let Some(authority) = &authority {
+            let of_pods = pods.map(Pods::certificate_hosts).unwrap_or_default();
+            let hosts: Vec<_> =
+                of_pods.iter().map(String::as_str).chain(["127.0.0.1", "localhost"]).collect();
             for name in ["member", "root", "user"] {
-                authority.sign(name, &["127.0.0.1", "localhost"]);
+                authority.sign(name, &hosts);
             }
         }
         let backup = BackupLocation::new(setup, dir);
@@ -61,6 +64,10 @@ impl Settings {
 
     pub(super) fn scheme(&self) -> &'static str {
         if self.authority.is_some() { "https" } else { "http" }
+    }
+
+    pub(super) fn certificate_dir(&self) -> Option<PathBuf> {
+        self.authority.as_ref().map(|authority| authority.path(""))
     }
 
     /// An arbiter refuses `--wal-dir`.
@@ -99,18 +106,8 @@ impl Settings {
 
     /// The command that starts a host. `seeds` are the peer URLs for `--join`.
     pub(super) fn member_command(&self, host: &Host, seeds: &str) -> Command {
-        let addresses = &host.addresses;
-        let flags = ServerFlags {
-            name: host.name.clone(),
-            data_dir: host.data_dir(),
-            client_url: addresses.client_url(),
-            listen_peer_url: addresses.url(&addresses.peer),
-            advertised_peer_url: addresses.peer_url(),
-        };
-        let mut command = flags.command(&program_path(host.program, "etcd"));
-        command.args(self.wal_dir_flag(host));
-        command.arg(format!("--listen-metrics-urls={}", addresses.metrics.url()));
-        command.args(bootstrap_flags(host, seeds)).args(self.common_flags(host));
+        let mut command = self.plain_command(host, host.data_dir());
+        command.args(self.wal_dir_flag(host)).args(bootstrap_flags(host, seeds));
         command.args(host.extra_flag);
         if host.is_retcd() {
             command.args(self.retcd_flags(host)).args(self.backup_flags(host));
@@ -120,6 +117,22 @@ impl Settings {
             // Stories write too little to exceed the default. Older releases ignore the variable and keep the same amount.
             command.env("ETCD_ARBITER_LOG_BYTES", "56000000");
         }
+        command
+    }
+
+    /// The command for a host, without bootstrap flags and without the flags that only retcd has.
+    pub(super) fn plain_command(&self, host: &Host, data_dir: PathBuf) -> Command {
+        let addresses = &host.addresses;
+        let flags = ServerFlags {
+            name: host.name.clone(),
+            data_dir,
+            client_url: addresses.client_url(),
+            listen_peer_url: addresses.listen_peer_url(),
+            advertised_peer_url: addresses.peer_url(),
+        };
+        let mut command = flags.command(&program_path(host.program, "etcd"));
+        command.arg(format!("--listen-metrics-urls={}", addresses.metrics.url()));
+        command.args(self.common_flags(host));
         command
     }
 

@@ -49,6 +49,8 @@ words! {
         /// Observers are started without the raised quota of the voters.
         UnequalQuotas = "unequal-quotas",
         SmallDisk = "small-disk",
+        /// Hosts are containers that know each other by name, and get another address at each start.
+        Pods = "pods",
         /// Members are 50 ms apart.
         SlowLinks = "slow-links",
         /// `--replace-after` is an hour, longer than any run.
@@ -132,6 +134,11 @@ words! {
         FullDisk = "full-disk",
         ReadOnlyDisk = "read-only-disk",
         CorruptAlarm = "corrupt-alarm",
+        Reschedule = "reschedule",
+        StopStarting = "stop-starting",
+        StartEmpty = "start-empty",
+        TakeAddress = "take-address",
+        LoseVolumes = "lose-volumes",
 
         Requests = "requests",
         RandomValues = "random-values",
@@ -163,6 +170,8 @@ const EXCLUSIVE: &[&[Choice]] = &[
     ORIGINS,
     KEYS,
     &[Choice::Grown, Choice::Join],
+    // The mock of the object store listens on loopback.
+    &[Choice::Pods, Choice::Bucket],
     &[Choice::Grown, Choice::TwoAndArbiter],
     // etcd cannot join a cluster of a newer version.
     &[Choice::Grown, Choice::Mixed],

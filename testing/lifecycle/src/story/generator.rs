@@ -9,7 +9,7 @@ use super::choice::{KEYS, OF_MIGRATION, ORIGINS, SIZES};
 use super::{
     Admission, Choice, Choices, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick,
     Picks, Program, Route, Source, Step, Story, Target, Values, check_setup, operator, origin,
-    restores,
+    pods, restores,
 };
 
 /// The chance of each optional choice of the setup, in percent.
@@ -142,11 +142,11 @@ pub(crate) fn generate(seed: u64, focus: &Focus) -> Story {
         return operator::generate(seed, rng, setup);
     }
     if focus.has_only_restores || seed % restores::SEED_PERIOD == restores::SEED_PERIOD - 1 {
-        return restores::generate(seed, rng, setup, focus);
+        return pods::extend(restores::generate(seed, rng, setup, focus), focus);
     }
     let mut generator = Generator::new(rng, setup);
     generator.tell(&focus.without_steps);
-    Story { seed, setup: generator.setup, steps: generator.steps }
+    pods::extend(Story { seed, setup: generator.setup, steps: generator.steps }, focus)
 }
 
 /// A random element of a list that is not empty.

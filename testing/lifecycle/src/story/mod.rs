@@ -13,6 +13,7 @@
 mod choice;
 mod generator;
 mod operator;
+mod pods;
 mod restores;
 mod step;
 mod words;
@@ -26,6 +27,7 @@ use anyhow::Context;
 pub(crate) use choice::{Choice, Choices, KEYS, check_setup};
 pub(crate) use generator::{Focus, generate, pick};
 pub(crate) use operator::{Access, Endpoints, Trouble};
+pub(crate) use pods::Names;
 pub(crate) use restores::{BackupFile, Defect, Mishap, Point, Sibling, Spared};
 pub(crate) use step::{
     Admission, Comeback, Condition, File, Kind, Limit, Moment, Outage, Pick, Picks, Program, Route,

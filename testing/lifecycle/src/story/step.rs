@@ -9,6 +9,7 @@ use std::str::FromStr;
 use anyhow::{Context, bail};
 
 use super::operator::{Access, Endpoints, Trouble};
+use super::pods::Names;
 use super::restores::{BackupFile, Defect, Mishap, Point, Sibling, Spared};
 use super::words::words;
 
@@ -123,6 +124,17 @@ steps! {
     FillDisk = "fill-disk" { host: Pick },
     /// Raises the CORRUPT alarm, which stays until a step needs to write.
     RaiseAlarm = "raise-alarm" {},
+
+    /// Replaces the pods of some hosts, while the name server is in this state.
+    Reschedule = "reschedule" { hosts: Picks, names: Names },
+    /// Sends SIGTERM to a pod that waits for its cluster.
+    StopStarting = "stop-starting" {},
+    /// Starts a member with an empty volume and `--initial-cluster-state=existing`.
+    StartEmpty = "start-empty" { host: Pick },
+    /// Adds a learner that gets the address of a voter, whose name is stale.
+    TakeAddress = "take-address" { host: Pick },
+    /// Starts two of three voters with empty volumes, one at the stale address of the third.
+    LoseVolumes = "lose-volumes" {},
 }
 
 words! {

@@ -30,7 +30,7 @@ mod pump;
 mod rules;
 mod sockets;
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -78,11 +78,16 @@ impl Links {
         let port = Port::reserve();
         let listener =
             TcpListener::bind(("127.0.0.1", port.number())).expect("a claimed port is free");
-        listener.set_nonblocking(true).expect("a listener can be made non-blocking");
         self.rules.register_name(&port.url(), member);
-        let proxies = self.proxies.as_ref().expect("only dropping ends the thread");
-        proxies.send(Proxy { member, peer_port, listener }).expect("the thread of the links runs");
+        self.add_proxy(member, listener, ([127, 0, 0, 1], peer_port).into());
         port
+    }
+
+    /// Starts a proxy in front of `member`, which listens on `target`.
+    pub fn add_proxy(&self, member: usize, listener: TcpListener, target: SocketAddr) {
+        listener.set_nonblocking(true).expect("a listener can be made non-blocking");
+        let proxies = self.proxies.as_ref().expect("only dropping ends the thread");
+        proxies.send(Proxy { member, target, listener }).expect("the thread of the links runs");
     }
 
     /// Registers a name that a member uses in its requests: its id in hexadecimal, or an advertised URL. The URL of its
@@ -91,7 +96,7 @@ impl Links {
         self.rules.register_name(name, member);
     }
 
-    /// Registers the process of a member, in place of an earlier one. It must be a child of this process.
+    /// Registers the process of a member, in place of an earlier one. It must be a descendant of this process.
     pub fn register_process(&self, process_id: u32, member: usize) {
         self.rules.register_process(process_id, member);
     }

@@ -1,7 +1,7 @@
 //! The proxies: accept connections, find out which member has opened them, and forward their bytes.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
@@ -23,7 +23,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) struct Proxy {
     pub(super) member: usize,
-    pub(super) peer_port: u16,
+    pub(super) target: SocketAddr,
     pub(super) listener: TcpListener,
 }
 
@@ -57,9 +57,9 @@ async fn accept(proxy: Proxy, rules: Rules) {
         };
         let (rules, accepted) = (rules.clone(), std::time::Instant::now());
         // An error has closed the connection on both sides, as a network would; nothing else is to do.
-        tokio::spawn(async move {
-            serve(socket, accepted, proxy.member, proxy.peer_port, &rules).await
-        });
+        tokio::spawn(
+            async move { serve(socket, accepted, proxy.member, proxy.target, &rules).await },
+        );
     }
 }
 
@@ -67,7 +67,7 @@ async fn serve(
     mut client: TcpStream,
     accepted: std::time::Instant,
     to: usize,
-    peer_port: u16,
+    target: SocketAddr,
     rules: &Rules,
 ) -> io::Result<()> {
     let Some(head) = Head::read(&mut client).await? else { return Ok(()) };
@@ -82,7 +82,7 @@ async fn serve(
             biased;
             () = refused_forward.wait_until_refused() => Ok(()),
             () = refused_backward.wait_until_refused() => Ok(()),
-            result = forward_between_members(client, peer_port, head.into_bytes(), forward, backward) => result,
+            result = forward_between_members(client, target, head.into_bytes(), forward, backward) => result,
         }
     } else {
         let direction = rules.direction(ANYONE, to);
@@ -92,7 +92,7 @@ async fn serve(
         tokio::select! {
             biased;
             () = rules.wait_until_cut(to) => Ok(()),
-            result = forward_between_members(client, peer_port, first, direction.clone(), direction) => result,
+            result = forward_between_members(client, target, first, direction.clone(), direction) => result,
         }
     }
 }
@@ -100,7 +100,7 @@ async fn serve(
 /// Forwards a connection between two members, subject to the faults of both directions.
 async fn forward_between_members(
     mut client: TcpStream,
-    peer_port: u16,
+    target: SocketAddr,
     mut early: Vec<u8>,
     mut forward: Direction,
     mut backward: Direction,
@@ -113,7 +113,7 @@ async fn forward_between_members(
         // The client has given up, and the member never sees the connection.
         result = collect(&mut client, &mut early) => return result,
     }
-    let server = connect(peer_port).await?;
+    let server = connect(target).await?;
     client.set_nodelay(true)?;
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
@@ -149,8 +149,8 @@ async fn collect(client: &mut TcpStream, early: &mut Vec<u8>) -> io::Result<()> 
     std::future::pending().await
 }
 
-async fn connect(peer_port: u16) -> io::Result<TcpStream> {
-    let socket = TcpStream::connect(("127.0.0.1", peer_port)).await?;
+async fn connect(target: SocketAddr) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect(target).await?;
     socket.set_nodelay(true)?;
     Ok(socket)
 }

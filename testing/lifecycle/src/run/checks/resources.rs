@@ -96,7 +96,10 @@ impl Run {
             let client_port = (!self.settings.has(Choice::Mtls)).then_some(&host.addresses.client);
             for port in client_port.into_iter().chain([&host.addresses.metrics]) {
                 for page in PUBLIC_PAGES {
-                    texts.push((page, http_get(port.number(), page).await.unwrap_or_default()));
+                    texts.push((
+                        page,
+                        http_get(port.socket_address(), page).await.unwrap_or_default(),
+                    ));
                 }
             }
             let name = host.name.clone();

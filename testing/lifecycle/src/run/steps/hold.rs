@@ -90,7 +90,7 @@ impl Run {
         );
         for slot in self.working_voters() {
             let host = &self.hosts[slot];
-            let value = metric(host.addresses.metrics.number(), &series).await;
+            let value = metric(host.addresses.metrics.socket_address(), &series).await;
             let status = self
                 .etcdctl_at(&[slot], &["endpoint", "status", "-w", "fields"])
                 .await?

@@ -152,8 +152,9 @@ impl Run {
             self.until(PATIENCE, async |run| {
                 require(!run.has_host(|host| !host.is_working()), "a cluster without faults")?;
                 let host = &run.hosts[slot];
-                let page =
-                    http_get(host.addresses.metrics.number(), "/metrics").await.unwrap_or_default();
+                let page = http_get(host.addresses.metrics.socket_address(), "/metrics")
+                    .await
+                    .unwrap_or_default();
                 let keys: Vec<_> = page
                     .lines()
                     .filter(|line| line.starts_with("retcd_encryption_key") && line.ends_with(" 1"))

@@ -8,6 +8,7 @@ mod maintenance;
 mod membership;
 mod migration;
 mod operator;
+mod pods;
 mod recovery;
 mod restores;
 mod setup;
@@ -103,6 +104,11 @@ impl Run {
             Step::FlipBit { host, file, when } => self.flip_bit(host, file, when).await,
             Step::FillDisk { host } => self.fill_disk(host).await,
             Step::RaiseAlarm {} => self.raise_alarm().await,
+            Step::Reschedule { hosts, names } => self.reschedule(hosts, names).await,
+            Step::StopStarting {} => self.stop_starting().await,
+            Step::StartEmpty { host } => self.start_empty(host).await,
+            Step::TakeAddress { host } => self.take_address(host).await,
+            Step::LoseVolumes {} => self.lose_volumes().await,
         }
     }
 

@@ -221,7 +221,7 @@ impl Run {
     async fn check_backup_lag(&self) -> Outcome {
         require(self.must_serve(), "a quorum")?;
         for slot in self.slots(|host| host.is_working() && host.serves_keys()) {
-            let page = http_get(self.hosts[slot].addresses.metrics.number(), "/metrics")
+            let page = http_get(self.hosts[slot].addresses.metrics.socket_address(), "/metrics")
                 .await
                 .unwrap_or_default();
             let metric = |name| {

@@ -103,7 +103,7 @@ impl Run {
             if run.has_exited(slot) {
                 return Err(violated("a shadow exits without cause", run.hosts[slot].complaint()));
             }
-            let port = run.hosts[slot].addresses.metrics.number();
+            let port = run.hosts[slot].addresses.metrics.socket_address();
             let verified = metric(port, "retcd_shadow_verified_revision").await;
             let compared = metric(port, "retcd_shadow_compared_revisions_total").await;
             let detail = format!(

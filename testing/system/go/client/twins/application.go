@@ -181,9 +181,6 @@ func (a *application) check() {
 }
 
 func (a *application) storedKeys(c *connection) (*sync.Map, error) {
-	if c.isDown() {
-		return nil, errors.New("the member is down")
-	}
 	keys := &sync.Map{}
 	return keys, retry(recoveryTimeout, func(ctx context.Context) error {
 		response, err := c.Get(ctx, a.prefix, clientv3.WithPrefix())

@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
 )
 
@@ -38,6 +39,11 @@ func connect(user, endpoint string, options ...grpc.DialOption) *connection {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(must(os.ReadFile(path("ca.crt"))))
 	identity := must(tls.LoadX509KeyPair(path(user+".crt"), path(user+".key")))
+	// gRPC's default backoff would decide when a client notices that a member is back.
+	reconnect := grpc.WithConnectParams(grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: interval, Multiplier: 1, MaxDelay: interval},
+		MinConnectTimeout: setupTimeout,
+	})
 	c := &connection{Client: must(clientv3.New(clientv3.Config{
 		Endpoints: []string{endpoint},
 		TLS:       &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{identity}},
@@ -47,7 +53,7 @@ func connect(user, endpoint string, options ...grpc.DialOption) *connection {
 		DialKeepAliveTimeout: callTimeout,
 		// One attempt: a retry would go to the same member, and hide the error from the route.
 		MaxUnaryRetries: 1,
-		DialOptions:     options,
+		DialOptions:     append(options, reconnect),
 	}))}
 	channel := c.ActiveConnection()
 	err := retry(setupTimeout, func(context.Context) error {

@@ -45,9 +45,12 @@ fn expect_success(args: &[&str]) -> String {
 
 #[test]
 fn fixed_seeds_pass() {
-    for seed in SEEDS {
-        expect_success(&["run", "--stories=1", "--shrink-for=0s", &format!("--seed={seed}")]);
-    }
+    std::thread::scope(|scope| {
+        for seed in SEEDS {
+            let seed = format!("--seed={seed}");
+            scope.spawn(move || expect_success(&["run", "--stories=1", "--shrink-for=0s", &seed]));
+        }
+    });
 }
 
 #[test]
