@@ -5,18 +5,20 @@
 //! shows it as unstarted. The screening ends when the member has a leader, before it publishes
 //! itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use http::HeaderMap;
 use parking_lot::Mutex;
 use retcd_telemetry::reminder::Reminder;
 use tokio::time::sleep;
 
 use super::client::Client;
 use super::shared::{Peer, Shared};
+use super::wire::headers;
 use super::{Ids, MemberClient};
 
 /// How often local state is checked for a leader and for new peers.
@@ -28,6 +30,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Screening {
     is_on: AtomicBool,
     admitted: Mutex<BTreeSet<u64>>,
+    /// The URLs that peers advertise in their requests. `--initial-cluster` may be outdated.
+    advertised: Mutex<BTreeMap<u64, Vec<String>>>,
 }
 
 impl Screening {
@@ -37,6 +41,16 @@ impl Screening {
 
     pub(crate) fn admits(&self, sender: u64) -> bool {
         !self.is_on.load(Ordering::Acquire) || self.admitted.lock().contains(&sender)
+    }
+}
+
+/// Records the URLs of a request's sender, if that is a known peer.
+pub(crate) fn note_request(shared: &Shared, request: &HeaderMap) {
+    if shared.screening.is_on.load(Ordering::Acquire)
+        && let Some((id, urls)) = headers::sender(request)
+        && shared.member(id).is_some()
+    {
+        shared.screening.advertised.lock().insert(id, urls);
     }
 }
 
@@ -69,7 +83,11 @@ async fn lists_as_started(shared: &Shared, peer: &Peer) -> bool {
     let expected = Ids { cluster: shared.identity.cluster, member: peer.id }.into();
     let mut warning = Reminder::first_at(Instant::now() + settings.request_timeout());
     loop {
-        let client = MemberClient::new(&settings.dialer, &peer.urls.to_strings(), expected);
+        let mut urls =
+            shared.screening.advertised.lock().get(&peer.id).cloned().unwrap_or_default();
+        urls.extend(peer.urls.to_strings());
+        urls.dedup();
+        let client = MemberClient::new(&settings.dialer, &urls, expected);
         match client.ask(settings.dial_timeout, Client::members).await {
             Ok(list) => return list.members.iter().any(|it| it.id == own && it.is_published()),
             Err(error) if warning.is_due() => tracing::warn!(

@@ -37,7 +37,9 @@ use super::wire::headers::{
     self, CLUSTER_ID, Mismatch, OTHER_ADDRESSEE, RAFT_TO, SERVER_VERSION, with_cluster_id,
 };
 use super::wire::stream_kind::StreamKind;
-use super::{body, credentials, histories, own_requests, probe, requests, stream_writer, tasks};
+use super::{
+    body, credentials, histories, own_requests, probe, requests, screening, stream_writer, tasks,
+};
 
 /// Timeout for reading a request's headers, including the idle time since the previous request. Far longer than any round trip.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
@@ -270,6 +272,7 @@ fn check(
     let mismatch =
         mismatch.or_else(|| histories::is_foreign(shared, headers).then_some(Mismatch::History));
     let Some(mismatch) = mismatch else {
+        screening::note_request(shared, headers);
         if let Some(release) = headers::text(headers, &SERVER_VERSION).and_then(EtcdRelease::parse)
         {
             shared.callbacks().inbox.report_etcd_release(release);

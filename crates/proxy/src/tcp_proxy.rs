@@ -161,7 +161,7 @@ async fn listen(address: &str, endpoints: &[Endpoint]) -> Result<TcpListener, Er
     }
     // `own` lacks the zone of a link-local address.
     let listener = if host.contains('%') {
-        TcpListener::bind(address).await
+        TcpListener::bind((host, port)).await
     } else {
         listener::bind_tcp(&own.ip().to_string(), port, listener::Options::default())
             .and_then(TcpListener::from_std)

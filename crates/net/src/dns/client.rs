@@ -6,13 +6,14 @@
 
 use std::cmp::Reverse;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
+use resolv_conf::ScopedIp;
 use retcd_api::resolver::Failure;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{
@@ -29,7 +30,7 @@ const HEADER_BYTES: usize = 12;
 /// What passes nearly every network in one piece.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
 /// How long a query may be unanswered before the next name of the search list is queried too. Also
-/// how long the addresses of one IP version wait for those of the other.
+/// how long IPv4 addresses wait for those of IPv6.
 const NEXT_QUERY_DELAY: Duration = Duration::from_millis(250);
 /// How long a server may be silent before the next one is queried too.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
@@ -175,10 +176,7 @@ impl Resolver {
     fn of_configuration(text: &[u8]) -> Self {
         // Lines that are not understood are passed over, as by libc and Go.
         let (config, _) = resolv_conf::Config::parse_with_errors(text);
-        // These are numeric, so libc only translates the zone of a link-local address.
-        let ips = config.nameservers.iter().map(ToString::to_string);
-        let mut servers: Vec<SocketAddr> =
-            ips.filter_map(|ip| (ip, PORT).to_socket_addrs().ok()?.next()).collect();
+        let mut servers: Vec<_> = config.nameservers.iter().map(server_address).collect();
         if servers.is_empty() {
             servers = vec![(Ipv4Addr::LOCALHOST, PORT).into(), (Ipv6Addr::LOCALHOST, PORT).into()];
         }
@@ -215,10 +213,11 @@ impl Resolver {
         let v6 = pin!(self.look_up(name, TYPE::AAAA, address));
         let (Either::Left((first, other)) | Either::Right((first, other))) = select(v4, v6).await;
         match first {
-            // Some servers never answer for one IP version.
             Ok(mut found) => {
-                let others = timeout(NEXT_QUERY_DELAY, other).await;
-                found.extend(others.into_iter().flatten().flatten());
+                // Some servers never answer for IPv6, so usable IPv4 addresses do not wait long.
+                let suffice = found.iter().any(|ip| ip.is_ipv4() && has_route(*ip));
+                let others = timeout(if suffice { NEXT_QUERY_DELAY } else { self.timeout }, other);
+                found.extend(others.await.into_iter().flatten().flatten());
                 Ok(found)
             }
             Err(error) => {
@@ -373,7 +372,7 @@ impl Question {
     fn answer(&self, packet: &[u8]) -> Option<Answer> {
         // A truncated answer may end inside a record, so only its header is read.
         let header = packet.get(..HEADER_BYTES)?;
-        if header_buffer::has_flags(header, PacketFlag::TRUNCATION).ok()?
+        if header_buffer::has_flags(header, PacketFlag::RESPONSE | PacketFlag::TRUNCATION).ok()?
             && header_buffer::id(header).ok()? == self.id
         {
             return Some(Answer { is_truncated: true, code: RCODE::NoError, records: Vec::new() });
@@ -397,6 +396,23 @@ impl Question {
             records: packet.answers.into_iter().map(|record| record.rdata.into_owned()).collect(),
         })
     }
+}
+
+/// A link-local address has a zone, which is the number or the name of an interface.
+fn server_address(ip: &ScopedIp) -> SocketAddr {
+    let ScopedIp::V6(ip, Some(zone)) = ip else { return SocketAddr::new(ip.into(), PORT) };
+    let index = zone.parse().ok().or_else(|| {
+        let interfaces = std::fs::read_to_string("/proc/net/if_inet6").ok()?;
+        let line = interfaces.lines().find(|line| line.ends_with(&format!(" {zone}")))?;
+        u32::from_str_radix(line.split(' ').nth(1)?, 16).ok()
+    });
+    SocketAddrV6::new(*ip, PORT, 0, index.unwrap_or(0)).into()
+}
+
+/// Connecting a UDP socket sends nothing.
+pub(super) fn has_route(ip: IpAddr) -> bool {
+    let any = if ip.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
+    std::net::UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 9))).is_ok()
 }
 
 /// The name below which the names of an address stand.
@@ -649,7 +665,7 @@ mod tests {
 
     fn with_address(mut answer: Packet<'static>, last_byte: u8) -> Packet<'static> {
         let name = answer.questions[0].qname.clone();
-        let data = RData::A(Ipv4Addr::new(10, 0, 0, last_byte).into());
+        let data = RData::A(Ipv4Addr::new(127, 0, 0, last_byte).into());
         answer.answers.push(ResourceRecord::new(name, CLASS::IN, 60, data));
         answer
     }
@@ -667,7 +683,7 @@ mod tests {
         });
         let search = Search { domains: vec!["first".to_owned(), "second".to_owned()], dots: 1 };
         let resolver = Resolver { search, attempts: 1, ..resolver(&[server]) };
-        assert_eq!(resolver.addresses("a.b").await.unwrap(), [IpAddr::from([10, 0, 0, 1])]);
+        assert_eq!(resolver.addresses("a.b").await.unwrap(), [IpAddr::from([127, 0, 0, 1])]);
         assert!(resolver.addresses("other").await.unwrap_err().is_missing());
         assert!(!resolver.addresses("silent").await.unwrap_err().is_missing());
     }

@@ -2,13 +2,13 @@
 //! and is never joined.
 
 use std::cmp::Reverse;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
 use retcd_api::resolver::{self, Failure, Lookup, Lookups, Outcome};
 use tokio::runtime::{Builder, Handle};
 
-use super::client::Resolver;
+use super::client::{Resolver, has_route};
 use super::local_files::{HostsFile, Source, Sources};
 
 /// The names of IP addresses, from `/etc/hosts` or else from DNS.
@@ -90,12 +90,6 @@ async fn addresses_of(name: &str, sources: &[Source]) -> Outcome<IpAddr> {
     } else {
         Err(failure)
     }
-}
-
-/// Connecting a UDP socket sends nothing.
-fn has_route(ip: IpAddr) -> bool {
-    let any = if ip.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
-    UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 9))).is_ok()
 }
 
 /// From the default policy table of RFC 6724.

@@ -85,7 +85,11 @@ pub(super) fn generate(seed: u64, mut rng: Rng, mut setup: Choices, focus: &Focu
     if !focus.without.contains(&Choice::Backup) {
         setup.insert(Choice::Backup);
         let drawn = BACKUP_CHANCES.iter().filter(|(_, percent)| rng.chance(*percent));
-        setup.extend(drawn.map(|row| row.0).filter(|choice| !focus.without.contains(choice)));
+        let fits = |choice: &Choice| {
+            !focus.without.contains(choice) && !setup.iter().any(|it| it.excludes(*choice))
+        };
+        let drawn: Vec<_> = drawn.map(|row| row.0).filter(fits).collect();
+        setup.extend(drawn);
     }
     let mut steps = vec![Step::Write { values: pick(rng, Values::ALL), megabytes: 1 }];
     if origin(&setup) != Program::Current {

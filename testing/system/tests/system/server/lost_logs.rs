@@ -3,8 +3,10 @@
 use std::process::Command;
 
 use retcd_client::{Get, Put};
-use retcd_testkit::fixture::client_of;
-use retcd_testkit::{CLUSTER_TIMEOUT, Cluster, Plan, Process, Server, ServerFlags, server_binary};
+use retcd_testkit::fixture::{client, client_of};
+use retcd_testkit::{
+    CLUSTER_TIMEOUT, Cluster, Plan, Port, Process, Server, ServerFlags, server_binary,
+};
 
 const WAITS: &str = "waits until more voters confirm";
 
@@ -93,6 +95,28 @@ async fn a_first_member_may_start_late() {
     late.expect("serving peer traffic", CLUSTER_TIMEOUT);
     first[0].resume();
     late.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
+async fn a_first_member_may_start_after_another_one_has_moved() {
+    let (mut servers, moved) = (["m0", "m1", "m2"].map(Server::new), Port::reserve());
+    let members = servers.each_ref().map(|it| it.flags.cluster_entry()).join(",");
+    let start = |server: &Server| {
+        let mut command = server.flags.command(&server_binary());
+        Process::spawn(command.args(["--initial-cluster", &members]))
+    };
+    let ready = "ready to serve client requests";
+    let (mut first, second) = (start(&servers[0]), start(&servers[1]));
+    first.expect(ready, CLUSTER_TIMEOUT);
+    let client = client(&servers[0].client.address()).with_timeout(CLUSTER_TIMEOUT);
+    let id = client.status().await.unwrap().header.unwrap().member_id;
+    client.member_update(id, vec![moved.url()]).await.unwrap();
+    first.terminate();
+    first.wait(CLUSTER_TIMEOUT);
+    drop(second);
+    servers[0].flags.set_peer_url(&moved.url());
+    let _first = start(&servers[0]);
+    start(&servers[2]).expect("elected leader", CLUSTER_TIMEOUT);
 }
 
 #[tokio::test]
