@@ -298,7 +298,11 @@ async fn a_member_restored_from_another_snapshot_has_another_hash() {
         Report::until(&tool, "", |it| {
             it.has_exactly("hash-mismatch") && it.blames("hash-mismatch", cluster.id(1))
         });
-        assert!(!finds(&tool, "--no-hashes", "").passes("hashes"));
+        // By now the members' own comparison may have raised the alarm.
+        let report = Report::until(&tool, "--no-hashes", |it| {
+            it.has_exactly("") || it.has_exactly("alarm-corrupt")
+        });
+        assert!(!report.passes("hashes"));
     }
 }
 
