@@ -57,10 +57,12 @@ pub(super) async fn find_running_cluster(
     let _answers = context.serve_as(Some(&host), config).map_err(Error::Listen)?;
     let mut warning = Reminder::default();
     let mut has_waited = false;
+    // Members refuse this host's certificate until DNS has its new address.
+    let deadline = Instant::now() + 2 * config.peer_timeout();
     loop {
         match ask_members(config, context).await {
             Ok(Some(found)) => return Ok(found),
-            Err(Error::NoAnswer) if has_waited => {}
+            Err(Error::NoAnswer) if has_waited || Instant::now() < deadline => {}
             Err(error) => return Err(error),
             Ok(None) => has_waited = true,
         }
