@@ -66,9 +66,12 @@ pub(super) async fn find_running_cluster(
             Err(error) => return Err(error),
             Ok(None) => has_waited = true,
         }
-        ports.set_reason(WAITING, RpcError::NoLeader);
-        if warning.is_due() {
-            tracing::warn!("{WAITING}");
+        // Without any answer, nothing is known that would justify the advice.
+        if has_waited {
+            ports.set_reason(WAITING, RpcError::NoLeader);
+            if warning.is_due() {
+                tracing::warn!("{WAITING}");
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }
