@@ -35,6 +35,7 @@ use super::wire::headers::{
     self, CLUSTER_ID, Identity, KNOWS_KINDS, Mismatch, OTHER_ADDRESSEE, RAFT_TO, RESPONDER,
 };
 use super::wire::own;
+use super::wire::stream_kind::StreamKind;
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
@@ -86,7 +87,8 @@ impl From<Ids> for ExpectedIds {
 pub struct PeerMemberList {
     pub cluster_id: u64,
     pub members: Vec<Member>,
-    /// The member that has answered. etcd and releases before 0.2.4 do not tell.
+    /// The member that has answered. etcd and releases before 0.2.4 tell only
+    /// [`Client::identified_members`].
     pub responder: Option<u64>,
 }
 
@@ -131,6 +133,36 @@ impl<'a> Client<'a> {
         let cluster_id = cluster_id.ok_or_else(|| self.unreadable(&"no cluster id"))?;
         let responder = headers::text(answer.headers(), &RESPONDER).and_then(headers::parse_id);
         Ok(PeerMemberList { cluster_id, members: self.parse(&answer)?, responder })
+    }
+
+    /// Like [`members`](Self::members), and also identifies a responder that does not name itself.
+    ///
+    /// A stream request without an addressee is always refused, but the reason tells: of all
+    /// members in its list, the responder lacks a peer only for itself.
+    pub async fn identified_members(self) -> Result<PeerMemberList, Error> {
+        let mut list = self.members().await?;
+        if list.responder.is_some() {
+            return Ok(list);
+        }
+        let mut candidates: Vec<_> = list.members.iter().collect();
+        // Each request causes a warning in the responder's log, so the likely member goes first.
+        candidates.sort_by_key(|member| !member.peer_urls.contains(&self.url.to_string()));
+        let unaddressed = self.expecting(ExpectedIds::default());
+        for &Member { id, .. } in candidates {
+            let path = format!("{}/{id:x}", StreamKind::Message.path());
+            let headers = Identity::new(id, list.cluster_id, &[]).headers();
+            let headers = headers.into_iter().filter_map(|(name, value)| Some((name?, value)));
+            let headers: Vec<_> = headers.collect();
+            match unaddressed.call(Method::GET, &path, headers, Bytes::new()).await {
+                Ok(answer) if answer.status() == StatusCode::NOT_FOUND => {
+                    list.responder = Some(id);
+                    break;
+                }
+                Ok(_) | Err(Error::OtherMember) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(list)
     }
 
     /// `GET /version`.

@@ -58,11 +58,13 @@ pub(super) async fn find_running_cluster(
     let mut warning = Reminder::default();
     let mut has_waited = false;
     // Members refuse this host's certificate until DNS has its new address.
-    let deadline = Instant::now() + 2 * config.peer_timeout();
+    let mut first_failure = None;
+    let mut may_retry =
+        || first_failure.get_or_insert_with(Instant::now).elapsed() < 2 * config.peer_timeout();
     loop {
         match ask_members(config, context).await {
             Ok(Some(found)) => return Ok(found),
-            Err(Error::NoAnswer) if has_waited || Instant::now() < deadline => {}
+            Err(Error::NoAnswer) if has_waited || may_retry() => {}
             Err(error) => return Err(error),
             Ok(None) => has_waited = true,
         }
@@ -86,36 +88,46 @@ async fn ask_members(
     context: &StartContext<'_>,
 ) -> Result<Option<(Ids, Vec<Member>)>, Error> {
     let mut requests = request_members(config, context.dialer, true);
-    // Each list with the ID that it has for this member.
-    let mut answers: Vec<(PeerMemberList, Result<u64, Error>)> = Vec::new();
-    let mut waiting_hosts = 0;
-    loop {
-        let list = next_members(&mut requests).await;
-        let is_last = list.is_none();
-        if let Some(list) = list.filter(|new| !answers.iter().any(|it| it.0.has_responder_of(new)))
-        {
-            let own = find_own_member(config, context.profile.kind, &list.members).await;
-            answers.push((list, own));
+    let mut answers: Vec<Answer> = Vec::new();
+    while let Some(list) = next_members(&mut requests).await {
+        if answers.iter().any(|answer| answer.list.has_responder_of(&list)) {
+            continue;
         }
-        let lists: Vec<_> = answers.iter().map(|(list, _)| list).collect();
-        let found = answers.iter().filter_map(|(list, own)| Some((list, *own.as_ref().ok()?)));
-        let best = found.map(|(list, own)| (evidence(own, list, &lists, waiting_hosts), own, list));
-        match best.max_by_key(|(evidence, ..)| *evidence) {
-            Some((Evidence::Unstarted, member, list)) => {
-                return Ok(Some((Ids { cluster: list.cluster_id, member }, list.members.clone())));
-            }
-            _ if !is_last => {}
-            Some((Evidence::Insufficient, ..)) if waiting_hosts == 0 => {
-                waiting_hosts = count_waiting_hosts(config, context).await;
-                if waiting_hosts == 0 {
-                    return Ok(None);
-                }
-            }
-            Some((Evidence::Insufficient, ..)) => return Ok(None),
-            Some((Evidence::Started, member, _)) => return Err(Error::AlreadyBootstrapped(member)),
-            None => return Err(answers.pop().and_then(|it| it.1.err()).unwrap_or(Error::NoAnswer)),
+        let own = find_own_member(config, context.profile.kind, &list.members).await;
+        answers.push(Answer { list, own });
+        if let Some((Evidence::Unstarted, ..)) = best_evidence(&answers, 0) {
+            break;
         }
     }
+    let mut best = best_evidence(&answers, 0);
+    if let Some((Evidence::Insufficient, ..)) = best {
+        best = best_evidence(&answers, count_waiting_hosts(config, context).await);
+    }
+    match best {
+        Some((Evidence::Unstarted, member, list)) => {
+            Ok(Some((Ids { cluster: list.cluster_id, member }, list.members.clone())))
+        }
+        Some((Evidence::Insufficient, ..)) => Ok(None),
+        Some((Evidence::Started, member, _)) => Err(Error::AlreadyBootstrapped(member)),
+        None => Err(answers.pop().and_then(|it| it.own.err()).unwrap_or(Error::NoAnswer)),
+    }
+}
+
+struct Answer {
+    list: PeerMemberList,
+    /// The ID that the list has for this member.
+    own: Result<u64, Error>,
+}
+
+/// The most favorable evidence for any of this member's IDs, with that ID and its list.
+fn best_evidence(
+    answers: &[Answer],
+    waiting_hosts: usize,
+) -> Option<(Evidence, u64, &PeerMemberList)> {
+    let lists: Vec<_> = answers.iter().map(|answer| &answer.list).collect();
+    let found = answers.iter().filter_map(|it| Some((*it.own.as_ref().ok()?, &it.list)));
+    let judged = found.map(|(own, list)| (evidence(own, list, &lists, waiting_hosts), own, list));
+    judged.max_by_key(|(evidence, ..)| *evidence)
 }
 
 /// How many other hosts of `--initial-cluster` answer that they have no log either.

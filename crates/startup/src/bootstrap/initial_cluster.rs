@@ -79,11 +79,12 @@ impl FirstMembers {
 type MemberRequests = JoinSet<Result<PeerMemberList, retcd_peer::client::Error>>;
 
 /// Requests the member list from all other members of `--initial-cluster` concurrently. With
-/// `awaits_names`, the timeout of a request begins only after its name has been looked up.
+/// `needs_witnesses`, the responders are identified, and the timeout of a request begins only after
+/// its name has been looked up.
 pub(super) fn request_members(
     config: &Config,
     dialer: &Dialer,
-    awaits_names: bool,
+    needs_witnesses: bool,
 ) -> MemberRequests {
     let others = config.initial_cluster.members().filter(|(name, _)| *name != config.name);
     let mut requests = JoinSet::new();
@@ -91,10 +92,11 @@ pub(super) fn request_members(
         let member = MemberClient::new(dialer, &urls.to_strings(), ExpectedIds::default());
         let (dialer, limit) = (dialer.clone(), config.peer_timeout());
         requests.spawn(async move {
-            if awaits_names {
-                join_all(member.urls().iter().map(|url| dialer.look_up(url))).await;
+            if !needs_witnesses {
+                return member.ask(limit, Client::members).await;
             }
-            member.ask(limit, Client::members).await
+            join_all(member.urls().iter().map(|url| dialer.look_up(url))).await;
+            member.ask(limit, Client::identified_members).await
         });
     }
     requests

@@ -5,7 +5,8 @@ use std::process::Command;
 use retcd_client::{Get, Put};
 use retcd_testkit::fixture::{client, client_of};
 use retcd_testkit::{
-    CLUSTER_TIMEOUT, Cluster, Plan, Port, Process, Server, ServerFlags, server_binary,
+    CLUSTER_TIMEOUT, Cluster, Plan, Port, Process, Server, ServerFlags, clean_command,
+    last_release, older_etcd, real_etcd, server_binary,
 };
 
 const WAITS: &str = "waits until more voters confirm";
@@ -76,6 +77,36 @@ async fn an_added_voter_waits_for_members_that_would_know_of_an_earlier_start() 
     process.expect(WAITS, CLUSTER_TIMEOUT);
     cluster.start_again(1);
     process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
+async fn an_older_member_that_answers_at_two_urls_counts_once() {
+    let ready = "ready to serve client requests";
+    for programs in [real_etcd(), older_etcd(), last_release()].into_iter().flatten() {
+        let servers = ["m0", "m1", "m2"].map(Server::new);
+        let members = servers.each_ref().map(|it| it.flags.cluster_entry()).join(",");
+        let start = |slot: usize| {
+            let mut command = servers[slot].flags.command(&programs.join("etcd"));
+            Process::spawn(command.args(["--initial-cluster", &members]))
+        };
+        let (mut first, mut second) = (start(0), start(1));
+        first.expect(ready, CLUSTER_TIMEOUT);
+        second.expect(ready, CLUSTER_TIMEOUT);
+        drop(second);
+        // The second member's URL now leads to the first, like a stale name.
+        let mut command = clean_command(&server_binary());
+        command.args(["gateway", "start", "--listen-addr", &servers[1].peer.address()]);
+        let mut gateway = Process::spawn(command.args(["--endpoints", &servers[0].peer.address()]));
+        gateway.expect("ready to proxy", CLUSTER_TIMEOUT);
+
+        let mut command = servers[2].flags.command(&server_binary());
+        command.args(["--initial-cluster", &members, "--initial-cluster-state=existing"]);
+        let mut third = Process::spawn(&mut command);
+        third.expect(WAITS, CLUSTER_TIMEOUT);
+        drop(gateway);
+        let _second = start(1);
+        third.expect(ready, CLUSTER_TIMEOUT);
+    }
 }
 
 #[tokio::test]
