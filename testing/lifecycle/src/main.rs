@@ -14,10 +14,10 @@
 
 mod campaign;
 mod known_failures;
+mod mount;
 mod programs;
 mod report;
 mod run;
-mod sandbox;
 mod story;
 mod terminal;
 

@@ -59,6 +59,7 @@ mod ports;
 mod process;
 mod proxy;
 mod relay;
+pub mod sandbox;
 mod secrets;
 mod server;
 mod skip;

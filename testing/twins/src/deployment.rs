@@ -1,10 +1,10 @@
 //! Three members with mTLS, their clients, and the fault of one member.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use retcd_testkit::wait::until_blocking;
 use retcd_testkit::{
     CLUSTER_TIMEOUT, Fault as LinkFault, NameServer, Pods, Process, clean_command,
 };
@@ -44,24 +44,12 @@ pub(crate) struct Deployment {
     members: [Option<Process>; 3],
     volume: Option<Volume>,
     hosts: Hosts,
-    /// The restarts that the fault still has to do.
-    restarts: VecDeque<Restart>,
     /// The output of the members' earlier processes.
     earlier_logs: [Vec<u8>; 3],
     binary: PathBuf,
     wal_dir: Option<PathBuf>,
     fault: Fault,
     logs: Option<PathBuf>,
-    began: Instant,
-}
-
-/// One step of a restart. None of them blocks, so both twins proceed at their own pace.
-#[derive(Debug, Clone, Copy)]
-enum Restart {
-    Terminate(usize),
-    StartAfterExit(usize),
-    AwaitReadiness(usize),
-    PauseUntil(Instant),
 }
 
 impl Deployment {
@@ -111,13 +99,11 @@ impl Deployment {
             members: Default::default(),
             volume,
             hosts,
-            restarts: VecDeque::new(),
             earlier_logs: Default::default(),
             binary: binary.to_owned(),
             wal_dir,
             fault,
             logs,
-            began: Instant::now(),
         };
         for slot in 0..3 {
             deployment.start_member(slot, Duration::ZERO);
@@ -148,24 +134,19 @@ impl Deployment {
         self.hosts.pods.as_ref().map(Pods::names)
     }
 
-    /// Takes the next step of the fault's restarts, if it is due. Returns true when all are done.
-    pub(crate) fn advance(&mut self) -> anyhow::Result<bool> {
-        let Some(step) = self.restarts.pop_front() else { return Ok(true) };
-        ensure!(self.began.elapsed() < 2 * CLUSTER_TIMEOUT, "a restart hangs at {step:?}");
-        match step {
-            Restart::Terminate(slot) => self.member(slot).terminate(),
-            Restart::StartAfterExit(slot) if self.member(slot).ended().is_some() => {
-                self.start_member(slot, NAME_LAG);
-            }
-            Restart::AwaitReadiness(slot)
-                if self.member(slot).lines_after(0).iter().any(|line| line.contains(READY)) =>
-            {
-                self.restarts.push_front(Restart::PauseUntil(Instant::now() + ROLLOUT_PAUSE));
-            }
-            Restart::PauseUntil(time) if time <= Instant::now() => {}
-            _ => self.restarts.push_front(step),
+    /// Restarts these members together.
+    fn restart(&mut self, slots: &[usize]) {
+        for &slot in slots {
+            self.member(slot).terminate();
         }
-        Ok(false)
+        let mut stopping = slots.to_vec();
+        while !stopping.is_empty() {
+            let ended = until_blocking(CLUSTER_TIMEOUT, || {
+                let ended = stopping.iter().position(|slot| self.member(*slot).ended().is_some());
+                ended.ok_or("a member has not exited after SIGTERM")
+            });
+            self.start_member(stopping.remove(ended), NAME_LAG);
+        }
     }
 
     /// Waits until the workload has completed a phase.
@@ -177,7 +158,27 @@ impl Deployment {
         self.clients.send_line("start");
     }
 
-    pub(crate) fn inject(&mut self) -> anyhow::Result<()> {
+    /// Runs the fault from its beginning to its end, and returns what the clients have measured.
+    pub(crate) fn run_fault(&mut self) -> anyhow::Result<Report> {
+        self.inject()?;
+        match self.fault {
+            Fault::RollingRestart => {
+                for slot in 0..3 {
+                    self.restart(&[slot]);
+                    self.member(slot).expect(READY, CLUSTER_TIMEOUT);
+                    std::thread::sleep(ROLLOUT_PAUSE);
+                }
+            }
+            Fault::DnsOutage => self.restart(&[TARGET]),
+            Fault::SlowDns => self.restart(&[TARGET, OTHERS[1]]),
+            _ => {}
+        }
+        self.wait_for("elapsed");
+        self.heal()?;
+        self.report()
+    }
+
+    fn inject(&mut self) -> anyhow::Result<()> {
         let volume = self.volume.as_mut().context("the fault has no volume");
         let target = self.members[TARGET].as_ref().context("the target has no process")?;
         let Hosts { servers, links, pods, .. } = &self.hosts;
@@ -210,27 +211,16 @@ impl Deployment {
             Fault::Pause => target.pause(),
             Fault::NarrowDownload => links.among(&NARROW_LINK, DOWNLINK),
             Fault::NarrowUpload => links.among(&NARROW_LINK, UPLINK),
-            Fault::Burst | Fault::RoleChange => {}
-            Fault::RollingRestart => {
-                let steps = [Restart::Terminate, Restart::StartAfterExit, Restart::AwaitReadiness];
-                self.restarts.extend((0..3).flat_map(|slot| steps.map(|step| step(slot))));
-            }
-            Fault::DnsOutage => {
-                names?.set_silent(true);
-                self.restarts.extend([Restart::Terminate(TARGET), Restart::StartAfterExit(TARGET)]);
-            }
-            Fault::SlowDns => {
-                names?.set_delay(SLOW_ANSWER);
-                let steps = [Restart::Terminate, Restart::StartAfterExit];
-                self.restarts.extend(steps.iter().flat_map(|step| [TARGET, OTHERS[1]].map(step)));
-            }
+            Fault::Burst | Fault::RoleChange | Fault::RollingRestart => {}
+            Fault::DnsOutage => names?.set_silent(true),
+            Fault::SlowDns => names?.set_delay(SLOW_ANSWER),
         }
         self.clients.send_line("begin");
         Ok(())
     }
 
     /// Ends the fault. A member that has exited is restarted.
-    pub(crate) fn heal(&mut self) -> anyhow::Result<()> {
+    fn heal(&mut self) -> anyhow::Result<()> {
         self.volume.as_mut().map_or(Ok(()), Volume::heal)?;
         self.hosts.links.heal();
         if let Some(names) = self.names() {
@@ -245,7 +235,7 @@ impl Deployment {
         Ok(())
     }
 
-    pub(crate) fn report(&mut self) -> anyhow::Result<Report> {
+    fn report(&mut self) -> anyhow::Result<Report> {
         const PREFIX: &str = "phase report ";
         let line = self.clients.expect(PREFIX, CLUSTER_TIMEOUT);
         serde_json::from_str(line.trim_start_matches(PREFIX)).context(line)

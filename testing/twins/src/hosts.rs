@@ -9,10 +9,6 @@ use retcd_testkit::{Authority, Links, Pods, Port, Process, Server, clean_command
 
 use crate::verdict::ELECTION_TIMEOUT_MS;
 
-const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
-/// The peer port of a pod's member behind a proxy, which has taken the usual one.
-const PROXIED_PEER_PORT: u16 = 12380;
 /// The members' certificate, and those of the workload's users.
 const COMMON_NAMES: [&str; 6] = ["member", "root", "bulk", "app0", "app1", "app2"];
 
@@ -40,11 +36,12 @@ impl Hosts {
         for (slot, Server { flags, client, peer, .. }) in servers.iter_mut().enumerate() {
             if let Some(pods) = &pods {
                 let port = |number| Port::of_pod(pods.service_address(slot), number);
-                *client = port(CLIENT_PORT);
-                *peer = port(if has_link_faults { PROXIED_PEER_PORT } else { PEER_PORT });
+                *client = port(Pods::CLIENT_PORT);
+                *peer =
+                    port(if has_link_faults { Pods::PROXIED_PEER_PORT } else { Pods::PEER_PORT });
                 flags.listen_peer_url = format!("https://0.0.0.0:{}", peer.number());
                 flags.advertised_peer_url =
-                    format!("https://{}:{PEER_PORT}", Pods::host_name(&flags.name));
+                    format!("https://{}:{}", Pods::host_name(&flags.name), Pods::PEER_PORT);
             } else {
                 let proxy = links.add_member(slot, peer.number());
                 flags.listen_peer_url = peer.https_url();
@@ -96,7 +93,11 @@ impl Hosts {
                 let (name, address) = (&server.flags.name, pods.new_address());
                 let pod = pods.add(name, slot, address);
                 if self.has_proxies {
-                    self.links.add_proxy(slot, pod.listen(PEER_PORT), server.peer.socket_address());
+                    self.links.add_proxy(
+                        slot,
+                        pod.listen(Pods::PEER_PORT),
+                        server.peer.socket_address(),
+                    );
                 }
                 pods.names().publish(name, address, lag);
                 let certificates = self.ca.path("");

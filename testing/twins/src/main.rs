@@ -6,7 +6,6 @@
 //!   trial.rs        one scenario on two new clusters, side by side
 //!   deployment.rs   one cluster with its clients; injection of faults
 //!   hosts.rs        its members' addresses and processes, in pods if possible
-//!   sandbox.rs      the namespaces of the run
 //!   verdict.rs      the comparison, and its confirmation by repeats
 //!   table.rs        the results in Markdown
 //!   volume.rs  device.rs  page_cache.rs    disks that hang, freeze, fail and fill up
@@ -19,13 +18,13 @@ mod deployment;
 mod device;
 mod hosts;
 mod page_cache;
-mod sandbox;
 mod schedule;
 mod table;
 mod trial;
 mod verdict;
 mod volume;
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -33,7 +32,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::{Args, Parser};
 use retcd_checkers::Rng;
-use retcd_testkit::{Pods, go_program};
+use retcd_testkit::{Pods, go_program, sandbox};
 
 use schedule::{Fault, Role, Scenario};
 use table::Table;
@@ -118,7 +117,7 @@ fn select(options: &Options) -> anyhow::Result<Vec<Scenario>> {
     selected.retain(|it| options.fault.is_empty() || options.fault.contains(&it.fault));
     selected.retain(|it| options.target.is_none_or(|role| role == it.target));
     ensure!(!selected.is_empty(), "none of these faults is aimed at that role");
-    let sandbox = sandbox::enter();
+    let sandbox = enter_sandbox();
     if sandbox.is_err() || !Pods::are_available() {
         for scenario in selected.extract_if(.., |it| it.fault.needs_pods()) {
             println!("skipped: {scenario}: needs {}", Pods::NEEDS);
@@ -132,6 +131,15 @@ fn select(options: &Options) -> anyhow::Result<Vec<Scenario>> {
         }
     }
     Ok(selected)
+}
+
+/// Restarts the program in a sandbox, unless it is in one already.
+fn enter_sandbox() -> anyhow::Result<()> {
+    if sandbox::is_inside() {
+        return Ok(());
+    }
+    let mut command = sandbox::command(&std::env::current_exe()?).context(sandbox::NEEDS)?;
+    Err(command.args(std::env::args_os().skip(1)).exec().into())
 }
 
 fn run(setup: &Setup, scenarios: impl Iterator<Item = Scenario>) -> anyhow::Result<ExitCode> {

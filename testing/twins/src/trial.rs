@@ -1,13 +1,10 @@
 //! A trial: one scenario on two new clusters. They run side by side, under the same host load.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crate::deployment::Deployment;
 use crate::schedule::{Scenario, name};
 use crate::verdict::Twins;
-
-const RESTART_POLL: Duration = Duration::from_millis(10);
 
 /// The programs of a run, and the directory for their output.
 pub(crate) struct Setup {
@@ -29,14 +26,13 @@ pub(crate) fn run(setup: &Setup, scenario: &Scenario, number: usize) -> anyhow::
     both.iter_mut().for_each(Deployment::start_clients);
     wait_for(&mut both, "running");
     std::thread::sleep(scenario.delay);
-    both.iter_mut().try_for_each(Deployment::inject)?;
-    while !(both[0].advance()? & both[1].advance()?) {
-        std::thread::sleep(RESTART_POLL);
-    }
-    wait_for(&mut both, "elapsed");
-    both.iter_mut().try_for_each(Deployment::heal)?;
-    let [etcd, retcd] = &mut both;
-    Ok(Twins { etcd: etcd.report()?, retcd: retcd.report()? })
+    // Starting a container takes time, which must not count against the other twin. The threads
+    // last until the reports, because a container ends with the thread that has started it.
+    let [etcd, retcd] = std::thread::scope(|scope| {
+        let threads = both.each_mut().map(|twin| scope.spawn(|| twin.run_fault()));
+        threads.map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    Ok(Twins { etcd: etcd?, retcd: retcd? })
 }
 
 fn wait_for(both: &mut [Deployment], phase: &str) {

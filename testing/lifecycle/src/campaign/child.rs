@@ -4,15 +4,16 @@ use std::fs::File;
 use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use retcd_testkit::sandbox;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 
 use crate::report::{Report, Violation};
 use crate::story::Story;
-use crate::{sandbox, terminal};
+use crate::terminal;
 
 /// The names of files in the directory of a story.
 pub(crate) const STORY_FILE: &str = "story";
@@ -27,7 +28,8 @@ pub(super) fn execute(story: &Story, dir: &Path, is_verbose: bool) -> anyhow::Re
     // It is removed here, also if the child is killed.
     let scratch = TempDir::with_prefix("etcd-lifecycle-")?;
     let log = File::create(dir.join(LOG_FILE))?;
-    let mut command = sandbox::command(&std::env::current_exe()?);
+    let program = std::env::current_exe()?;
+    let mut command = sandbox::command(&program).unwrap_or_else(|| Command::new(program));
     command.arg("execute").arg(dir).env("TMPDIR", scratch.path()).process_group(0);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let followed = is_verbose.then(|| File::open(dir.join(LOG_FILE))).transpose()?;

@@ -9,7 +9,7 @@ use retcd_client::Client;
 use retcd_testkit::{Port, Process};
 
 use super::monitor::{Monitor, Observation};
-use crate::sandbox::Mount;
+use crate::mount::Mount;
 use crate::story::{Kind, Program};
 
 pub(super) const SHADOW_FLAG: &str = "--shadow";

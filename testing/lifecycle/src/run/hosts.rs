@@ -11,7 +11,7 @@ use super::monitor::{Monitor, Target};
 use super::settings::SMALL_DISK_MEGABYTES;
 use super::stop::{Outcome, Stop, require, violated};
 use super::{POLL_INTERVAL, Run};
-use crate::sandbox::Mount;
+use crate::mount::Mount;
 use crate::story::{Choice, Kind, Pick, Picks, Program};
 
 /// A member that has missed more than this may be beyond an arbiter's 56 MB of log.

@@ -23,13 +23,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use retcd_checkers::Rng;
-use retcd_testkit::{Links, Pods};
+use retcd_testkit::{Links, Pods, sandbox};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
+use crate::programs;
 use crate::report::{Report, Violation};
 use crate::story::{Choice, Comeback, Outage, Program, Step, Story};
-use crate::{programs, sandbox};
 use checks::Expected;
 use clients::{Background, Ledger, User};
 use host::Host;

@@ -9,14 +9,10 @@ use retcd_testkit::{Pods, Port, Process};
 
 use super::Run;
 use super::host::Addresses;
-use crate::sandbox::Mount;
+use crate::mount::Mount;
 use crate::story::pick;
 
-const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
 const METRICS_PORT: u16 = 2381;
-/// The peer port of a member behind a proxy, which has taken the usual one.
-const PROXIED_PEER_PORT: u16 = 12380;
 /// How long a name may stay stale or missing after a start.
 const LAGS_MS: &[u64] = &[0, 0, 500, 3000];
 
@@ -52,11 +48,11 @@ impl Scheduler {
         let port = |number| Port::of_pod(self.pods.service_address(slot), number);
         Addresses {
             scheme,
-            client: port(CLIENT_PORT),
-            peer: port(if has_links { PROXIED_PEER_PORT } else { PEER_PORT }),
+            client: port(Pods::CLIENT_PORT),
+            peer: port(if has_links { Pods::PROXIED_PEER_PORT } else { Pods::PEER_PORT }),
             proxy: None,
             metrics: port(METRICS_PORT),
-            pod_name: Some(format!("{}:{PEER_PORT}", Pods::host_name(name))),
+            pod_name: Some(format!("{}:{}", Pods::host_name(name), Pods::PEER_PORT)),
         }
     }
 }
@@ -68,7 +64,7 @@ impl Run {
             Some(pod) => {
                 if let Some(links) = &self.links {
                     let target = self.hosts[slot].addresses.peer.socket_address();
-                    links.add_proxy(slot, pod.listen(PEER_PORT), target);
+                    links.add_proxy(slot, pod.listen(Pods::PEER_PORT), target);
                 }
                 let certificates = self.settings.certificate_dir();
                 let volumes: Vec<_> =

@@ -43,6 +43,10 @@ pub struct Pods {
 impl Pods {
     /// What [`Pods::are_available`] checks.
     pub const NEEDS: &str = "root, runc and ip, for pods";
+    pub const CLIENT_PORT: u16 = 2379;
+    pub const PEER_PORT: u16 = 2380;
+    /// The peer port of a member behind a proxy, which has taken the usual one.
+    pub const PROXIED_PEER_PORT: u16 = 12380;
 
     pub fn are_available() -> bool {
         let namespace = |process: u32| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::faults::flip_bits;
 use super::teardown::identity_flags;
+use crate::mount::Mount;
 use crate::run::host::{Bootstrap, Damage, Host, State, remove_dir};
 use crate::run::monitor::http_get;
 use crate::run::stop::{Finding, Outcome, Stop, require, unmet};
 use crate::run::{PATIENCE, Run, require_sandbox};
-use crate::sandbox::Mount;
 use crate::story::{Admission, Choice, Condition, File, Kind, Picks, Program, Source, Target};
 
 /// Each round may uncover damage that was latent.
