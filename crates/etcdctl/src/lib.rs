@@ -12,7 +12,7 @@
 //!   survey/        asks all members, for the crate `health`    doctor/        hashes, certificates, the report
 //!   console/       the server of `etcdctl console`           overview/      release and load of an etcd or retcd member
 //!   security.rs    the TLS flags                             handshake.rs   TLS for HTTP requests
-//!   lease_session.rs  the session of `lock` and `elect`
+//!   lease_session.rs  the session of `lock` and `elect`      job.rs         the processes that `lock` runs
 //!   input.rs       lines of stdin, with a line editor        arguments.rs   splitting them into arguments
 //!   password.rs    prompts without echo                      terminal.rs    raw mode
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
@@ -41,6 +41,7 @@ mod handshake;
 mod http;
 mod input;
 mod interrupts;
+mod job;
 mod lease_session;
 mod log;
 #[cfg(test)]

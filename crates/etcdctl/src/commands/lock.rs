@@ -1,37 +1,33 @@
 //! `lock`: acquires a named lock, which one process at a time can hold.
 //!
-//! With a command the lock is held while the command runs, and its exit code is passed on; signals are left to the
-//! command. Without one it is held until an interrupt. When the lease is lost, so is the lock, and the command is ended.
+//! With a command, the lock is held until its [`Job`] has ended, and its exit code is passed on.
+//! SIGTERM or the loss of the lease terminates the job. Without a command, the lock is held until
+//! an interrupt.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::RangeResponse;
 use retcd_client::concurrency::{self, Locked, Mutex};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::Child;
 
 use crate::interrupts::Interrupts;
+use crate::job::Job;
 use crate::lease_session::{self, read_key, revision};
 use crate::print::Reply;
 use crate::session::Session;
+use retcd_command_line::termination::{self, Signal};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::quote;
-use retcd_net::descriptors;
-
-/// How long a command that has lost its lock may take to end by itself.
-const GRACE: Duration = Duration::from_secs(5);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
     long: "Acquires a named lock.\n\n\
-           It is held until an interrupt, or while the given command runs, whose exit code is passed on. If the lease is \
-           lost, another client may get the lock: then the command is terminated (SIGTERM, and SIGKILL after 5 seconds). \
-           Its child processes get no signal, so a script should pass it on.",
+           It is held until an interrupt, or while the given command runs, whose exit code is passed on. At SIGTERM, or if \
+           the lease is lost, the command is terminated (SIGTERM, and SIGKILL after 5 seconds). On Linux, so are all \
+           processes that it has started, and the lock is also held for its background processes, except daemons.",
     flags: &[Flag::int_of(
         "ttl",
         "10",
@@ -73,7 +69,7 @@ async fn lock(
         Ok((held, _locked)) if program.is_empty() => {
             hold(session, &held, &lease, &mut interrupts).await
         }
-        Ok((held, locked)) => execute(program, &locked, &held, &lease).await,
+        Ok((held, locked)) => execute(program, &locked, &held, &lease, &mut interrupts).await,
     };
     result.and(lease_session::close(&lease, &session.client()).await)
 }
@@ -97,53 +93,50 @@ async fn execute(
     locked: &Locked,
     held: &RangeResponse,
     keep_alive: &concurrency::Session,
+    interrupts: &mut Interrupts,
 ) -> Result<(), Failure> {
     use std::os::unix::ffi::OsStrExt;
     let to_os = |bytes: &Vec<u8>| std::ffi::OsStr::from_bytes(bytes).to_owned();
-    let mut command = tokio::process::Command::new(to_os(&program[0]));
+    let mut command = std::process::Command::new(to_os(&program[0]));
     command
         .args(program[1..].iter().map(to_os))
         .env("ETCD_LOCK_KEY", to_os(&locked.key().to_vec()))
         .env("ETCD_LOCK_REV", revision(held.header.as_ref()).to_string())
         .stdin(Stdio::null());
-    // As in etcd. An exit would free the lock while the command still runs.
-    retcd_command_line::termination::ignore();
-    let status = match descriptors::with_first_limit(|| command.spawn()) {
-        Ok(mut child) => tokio::select! {
-            status = child.wait() => status,
-            () = keep_alive.done() => {
-                end(&mut child).await;
-                return Err(Failure::new(Exit::Error, "session expired: the lock is lost, and the command was terminated"));
-            }
-        },
-        Err(error) => Err(error),
+    // An exit would free the lock while the job still runs.
+    termination::ignore();
+    let mut job = Job::spawn(&mut command).map_err(|error| {
+        let cause = match error.kind() {
+            std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
+            _ => error.to_string(),
+        };
+        Failure::new(Exit::Error, format!("exec: {}: {cause}", quote(&program[0])))
+    })?;
+    let status = tokio::select! {
+        status = supervise(&mut job, interrupts) => status,
+        () = keep_alive.done() => {
+            job.terminate().await;
+            return Err(Failure::new(Exit::Error, "session expired: the lock is lost, and the command was terminated"));
+        }
     };
-    match status {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(unsuccessful(status)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let name = quote(&program[0]);
-            Err(Failure::new(
-                Exit::Error,
-                format!("exec: {name}: executable file not found in $PATH"),
-            ))
-        }
-        Err(error) => {
-            Err(Failure::new(Exit::Error, format!("exec: {}: {error}", quote(&program[0]))))
-        }
-    }
+    if status.success() { Ok(()) } else { Err(unsuccessful(status)) }
 }
 
-/// Asks a command to end, and makes it end if it does not.
-async fn end(child: &mut Child) {
-    let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-    if let Some(pid) = pid {
-        // It may have ended just now.
-        let _ = kill_process(pid, Signal::TERM);
+/// Waits for the job, or terminates it at a signal.
+async fn supervise(job: &mut Job, interrupts: &mut Interrupts) -> ExitStatus {
+    let mut signal = tokio::select! {
+        status = job.wait() => return status,
+        signal = interrupts.next_signal() => signal,
+    };
+    // The terminal sends Ctrl-C to the command too, which may choose to continue. If it exits, its
+    // background processes are left, since a shell makes them ignore SIGINT.
+    while signal == Signal::Interrupt {
+        signal = tokio::select! {
+            _ = job.wait_for_command() => break,
+            signal = interrupts.next_signal() => signal,
+        };
     }
-    if tokio::time::timeout(GRACE, child.wait()).await.is_err() {
-        let _ = child.kill().await;
-    }
+    job.terminate().await
 }
 
 fn unsuccessful(status: ExitStatus) -> Failure {

@@ -131,6 +131,20 @@ fn a_command_under_the_lock_has_the_terminal() {
 }
 
 #[test]
+fn a_command_under_the_lock_decides_about_ctrl_c() {
+    let (_member, tool) = start();
+    let script = "sleep 100 & trap 'echo sure; read code </dev/tty; exit $code' INT; echo held; \
+                  while :; do sleep 0.1; done";
+    let mut terminal = at_terminal(&tool, &["lock", "door", "--", "sh", "-c", script]);
+    terminal.expect("held");
+    terminal.keys(INTERRUPT);
+    terminal.expect("sure");
+    terminal.keys("4\n");
+    assert_eq!(terminal.wait().code(), Some(4));
+    until_keys(&tool, "door/", 0);
+}
+
+#[test]
 fn a_leader_resigns_at_ctrl_c() {
     let (_member, tool) = start();
     let mut terminal = at_terminal(&tool, &["elect", "crown", "anna"]);

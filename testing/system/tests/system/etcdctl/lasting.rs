@@ -68,8 +68,7 @@ fn a_lock_is_held_and_a_watch_goes_on_after_a_restart() {
 #[test]
 fn a_command_ends_when_its_lock_is_lost() {
     let (_member, tool) = start();
-    let script =
-        "trap 'echo released; exit' TERM; echo $ETCD_LOCK_KEY; while :; do sleep 0.1; done";
+    let script = "trap 'echo released; exit' TERM; sleep 100 & echo $ETCD_LOCK_KEY; wait";
     let mut lock = tool.spawn(&["lock", "door", "--ttl", "3", "--", "sh", "-c", script]);
     let key = lock.expect("door/", TIMEOUT);
     tool.expect(&["lease", "revoke", key.trim().rsplit('/').next().unwrap()]);

@@ -10,6 +10,7 @@ mod golden;
 mod interactive;
 mod lasting;
 mod lock_and_elect;
+mod lock_jobs;
 mod maintenance;
 mod majority;
 mod new_member;

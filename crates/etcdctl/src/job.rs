@@ -1,0 +1,158 @@
+//! [`Job`]: the command of `lock`, with all processes that it starts.
+//!
+//! The command stays in etcdctl's process group, so terminals, job control and signals to the group
+//! work as they would without etcdctl. To keep track of the command's descendants, etcdctl becomes
+//! their subreaper: it adopts each orphan. While any descendant lives, etcdctl therefore has a
+//! child, which stays in `/proc` until etcdctl itself reaps it. So a scan cannot miss a whole job.
+//!
+//! Other systems than Linux have no subreapers. There the job is only the command.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use retcd_net::descriptors;
+use rustix::process::{Pid, RawPid, Signal, WaitOptions, getpid, kill_process, wait};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, timeout};
+
+/// The time between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(5);
+/// Only the exit of a child raises SIGCHLD. Other changes are found by scans.
+const SCAN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Reaps all children of the process, so there must be no other job.
+pub(crate) struct Job {
+    command: Pid,
+    /// Set when the command has been reaped.
+    status: Option<ExitStatus>,
+    /// Descendants from before the command, such as a shell's `>(tee log)`.
+    inherited: BTreeSet<RawPid>,
+    exits: unix::Signal,
+}
+
+impl Job {
+    pub(crate) fn spawn(command: &mut Command) -> io::Result<Self> {
+        // Some sandboxes and emulators refuse this. Orphans then leave the job.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::set_child_subreaper(Some(getpid()));
+        let exits = unix::signal(SignalKind::child())?;
+        let has_children = wait(WaitOptions::NOHANG).is_ok();
+        let inherited = has_children.then(|| descendants(&BTreeSet::new())).flatten();
+        let inherited = inherited.into_iter().flatten().map(|it| it.id).collect();
+        let child = descriptors::with_first_limit(|| command.spawn())?;
+        Ok(Job { command: Pid::from_child(&child), status: None, inherited, exits })
+    }
+
+    /// Waits for the command alone. Cancel safe.
+    pub(crate) async fn wait_for_command(&mut self) -> ExitStatus {
+        loop {
+            self.reap();
+            if let Some(status) = self.status {
+                return status;
+            }
+            self.pause().await;
+        }
+    }
+
+    /// Waits for the command and its descendants, except daemons. Cancel safe.
+    pub(crate) async fn wait(&mut self) -> ExitStatus {
+        let status = self.wait_for_command().await;
+        while self.processes().is_some_and(|all| all.iter().any(|it| !it.is_daemon)) {
+            self.pause().await;
+        }
+        status
+    }
+
+    /// Terminates the command and all its descendants. Returns only when none is left, also if
+    /// etcdctl may not signal them.
+    pub(crate) async fn terminate(&mut self) -> ExitStatus {
+        let deadline = Instant::now() + GRACE;
+        // SIGTERM is sent once, because later processes may be part of the cleanup.
+        let mut signal = Some(Signal::TERM);
+        loop {
+            let targets = match self.processes() {
+                Some(all) if all.is_empty() => return self.wait_for_command().await,
+                Some(all) => all.iter().filter_map(|it| Pid::from_raw(it.id)).collect(),
+                None => Vec::from_iter(self.status.is_none().then_some(self.command)),
+            };
+            if let Some(signal) = signal {
+                for target in targets {
+                    let _ = kill_process(target, signal);
+                }
+            }
+            self.pause().await;
+            signal = (Instant::now() >= deadline).then_some(Signal::KILL);
+        }
+    }
+
+    /// The job's processes, parents first. `None` if there are some, but `/proc` does not show them.
+    fn processes(&mut self) -> Option<Vec<Descendant>> {
+        if !self.reap() {
+            return Some(Vec::new());
+        }
+        let may_be_empty = self.status.is_some() && !self.inherited.is_empty();
+        descendants(&self.inherited).filter(|all| may_be_empty || !all.is_empty())
+    }
+
+    /// Returns true if a child is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((id, status))) if id == self.command && self.status.is_none() => {
+                    self.status = Some(ExitStatus::from_raw(status.as_raw()));
+                }
+                Ok(Some((id, _))) => drop(self.inherited.remove(&id.as_raw_nonzero().get())),
+                Ok(None) => return true,
+                Err(_) => return false,
+            }
+        }
+    }
+
+    async fn pause(&mut self) {
+        let _ = timeout(SCAN_INTERVAL, self.exits.recv()).await;
+    }
+}
+
+struct Descendant {
+    id: RawPid,
+    /// The process has left etcdctl's session.
+    is_daemon: bool,
+}
+
+/// The descendants of this process, zombies too, without the subtrees of `excluded`. `None` if
+/// `/proc` is missing, or has the IDs of another PID namespace.
+fn descendants(excluded: &BTreeSet<RawPid>) -> Option<Vec<Descendant>> {
+    let own = Stat::read("self").filter(|own| own.id == getpid().as_raw_nonzero().get())?;
+    let entries = std::fs::read_dir("/proc").ok()?.flatten();
+    let mut others: Vec<_> =
+        entries.filter_map(|it| Stat::read(it.file_name().to_str()?)).collect();
+    let (mut found, mut parents) = (Vec::new(), vec![own.id]);
+    while let Some(parent) = parents.pop() {
+        for child in others.extract_if(.., |it| it.parent == parent && !excluded.contains(&it.id)) {
+            parents.push(child.id);
+            found.push(Descendant { id: child.id, is_daemon: child.session != own.session });
+        }
+    }
+    Some(found)
+}
+
+/// Fields of `/proc/ID/stat`, which begins with `ID (NAME) STATE PARENT GROUP SESSION`.
+struct Stat {
+    id: RawPid,
+    parent: RawPid,
+    session: RawPid,
+}
+
+impl Stat {
+    fn read(process: &str) -> Option<Self> {
+        let bytes = std::fs::read(format!("/proc/{process}/stat")).ok()?;
+        let text = String::from_utf8_lossy(&bytes);
+        // The name may contain any byte.
+        let ((id, _), (_, rest)) = (text.split_once(' ')?, text.rsplit_once(") ")?);
+        let field = |position| rest.split(' ').nth(position)?.parse().ok();
+        Some(Stat { id: id.parse().ok()?, parent: field(1)?, session: field(3)? })
+    }
+}

@@ -1,0 +1,79 @@
+//! `lock` holds the lock for as long as any process of its command runs.
+#![cfg(target_os = "linux")]
+
+use std::path::Path;
+
+use retcd_testkit::fixture::etcdctl;
+use retcd_testkit::{Member, Process, TIMEOUT, binary, clean_command, server_binary};
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Runs `script` under a lock, after the shell commands of `prelude` in etcdctl's own process.
+fn lock(member: &Member, prelude: &str, script: &str) -> Process {
+    let mut command = clean_command(Path::new("sh"));
+    command.args(["-c", &format!("{prelude} exec \"$0\" \"$@\"")]).arg(binary("etcdctl"));
+    command.args(["--endpoints", &member.endpoint(), "lock", "door", "--ttl=5"]);
+    Process::spawn(command.args(["--", "sh", "-c", script]))
+}
+
+/// The ID in the next line `pid ID`.
+fn next_id(process: &mut Process) -> Pid {
+    let line = process.expect("pid ", TIMEOUT);
+    Pid::from_raw(line.trim().trim_start_matches("pid ").parse().unwrap()).unwrap()
+}
+
+fn is_running(id: Pid) -> bool {
+    std::fs::read_link(format!("/proc/{}/exe", id.as_raw_nonzero())).is_ok()
+}
+
+#[test]
+fn sigterm_ends_all_workers_before_the_next_holder_starts() {
+    let member = Member::start(&server_binary(), &[]);
+    // An orphan in its own session, which ignores SIGTERM.
+    let script = r#"(setsid sh -c 'trap "" TERM; echo pid $$; exec sleep 100' &); exec sleep 100"#;
+    let mut first = lock(&member, "", script);
+    let worker = next_id(&mut first);
+    let mut second = lock(&member, "", &format!("test ! -e /proc/{}", worker.as_raw_nonzero()));
+    first.terminate();
+    assert!(second.wait(TIMEOUT).success());
+    assert_eq!(first.wait(TIMEOUT).code(), Some(255));
+    assert_eq!(first.stderr(), b"Error: signal: terminated\n");
+}
+
+#[test]
+fn a_command_cleans_up_under_the_lock_after_sigterm() {
+    let member = Member::start(&server_binary(), &[]);
+    let get = format!("{} --endpoints {} get", binary("etcdctl").display(), member.endpoint());
+    let script = format!("trap '{get} $ETCD_LOCK_KEY; exit 3' TERM; sleep 100 & echo pid $!; wait");
+    let mut process = lock(&member, "", &script);
+    let worker = next_id(&mut process);
+    process.terminate();
+    process.expect("door/", TIMEOUT);
+    assert_eq!(process.wait(TIMEOUT).code(), Some(3));
+    assert!(!is_running(worker));
+    assert_eq!(etcdctl(&member.endpoint()).expect(&["get", "--prefix", "door/"]), "");
+}
+
+#[test]
+fn a_lost_lease_ends_the_workers_but_no_inherited_process() {
+    let member = Member::start(&server_binary(), &[]);
+    let background = "sleep 100 >&- 2>&- & echo pid $!;";
+    let mut process = lock(&member, background, &format!("{background} echo $ETCD_LOCK_KEY"));
+    let (inherited, worker) = (next_id(&mut process), next_id(&mut process));
+    let key = process.expect("door/", TIMEOUT);
+    // The command exits, and its worker keeps the lock.
+    let lease = key.trim().trim_start_matches("door/");
+    etcdctl(&member.endpoint()).expect(&["lease", "revoke", lease]);
+    assert_eq!(process.wait(TIMEOUT).code(), Some(1));
+    assert_eq!([inherited, worker].map(is_running), [true, false]);
+    kill_process(inherited, Signal::KILL).unwrap();
+}
+
+#[test]
+fn a_daemon_outlives_the_lock() {
+    let member = Member::start(&server_binary(), &[]);
+    let mut process = lock(&member, "", "setsid sleep 100 >&- 2>&- & echo pid $!");
+    let daemon = next_id(&mut process);
+    assert!(process.wait(TIMEOUT).success());
+    assert!(is_running(daemon));
+    kill_process(daemon, Signal::KILL).unwrap();
+}
