@@ -57,16 +57,20 @@ pub(super) async fn find_running_cluster(
     let _answers = context.serve_as(Some(&host), config).map_err(Error::Listen)?;
     let mut warning = Reminder::default();
     let mut has_waited = false;
-    // Members refuse this host's certificate until DNS has its new address.
-    let mut first_failure = None;
-    let mut may_retry =
-        || first_failure.get_or_insert_with(Instant::now).elapsed() < 2 * config.peer_timeout();
+    let is_recent = |time: Instant| time.elapsed() < 2 * config.peer_timeout();
+    let (mut unlisted_since, mut first_silence) = (Instant::now(), None);
     loop {
         match ask_members(config, context).await {
             Ok(Some(found)) => return Ok(found),
-            Err(Error::NoAnswer) if has_waited || may_retry() => {}
+            Ok(None) => (has_waited, unlisted_since) = (true, Instant::now()),
+            // Members refuse this host's certificate until DNS has its new address.
+            Err(Error::NoAnswer)
+                if has_waited || is_recent(*first_silence.get_or_insert_with(Instant::now)) => {}
+            // If the leader fails after `member add`, the others apply it only after an election.
+            Err(error @ Error::OtherCluster { .. }) if is_recent(unlisted_since) => {
+                tracing::info!(%error, "requesting the member list again");
+            }
             Err(error) => return Err(error),
-            Ok(None) => has_waited = true,
         }
         // Without any answer, nothing is known that would justify the advice.
         if has_waited {

@@ -284,7 +284,7 @@ impl Replacement<'_> {
         for other in self.others.clone() {
             let limit = self.config.peer_timeout();
             requests.spawn(async move {
-                other.ask(limit, Client::members).await.map_err(|error| {
+                other.ask(limit, Client::identified_members).await.map_err(|error| {
                     tracing::debug!(%error, "could not fetch the member list");
                     other.urls().to_vec()
                 })

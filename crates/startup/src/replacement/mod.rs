@@ -44,6 +44,10 @@ pub enum Error {
     #[error("cannot join the cluster: {0}")]
     Denied(#[from] retcd_peer::joining::Denial),
     #[error(
+        "cannot join the cluster: the member that made the token does not answer; try again, or get another one from `etcdctl member token`"
+    )]
+    SilentIssuer,
+    #[error(
         "cannot join the cluster: another host answers at {0}, which this one advertises as its own peer URL"
     )]
     UrlInUse(String),

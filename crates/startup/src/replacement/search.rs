@@ -123,7 +123,8 @@ impl<'a> Search<'a> {
                         }
                         Ok(None) => {}
                         // After a migration from etcd, the members need a moment to publish their feature levels again.
-                        Err(Error::Denied(Denial::OtherProgram(_)))
+                        // The name of the token's issuer may be late.
+                        Err(Error::Denied(Denial::OtherProgram(_)) | Error::SilentIssuer)
                             if denied.get_or_insert_with(Instant::now).elapsed()
                                 < self.config.request_timeout() => {}
                         Err(error) => return Err(error),
@@ -236,6 +237,7 @@ impl<'a> Search<'a> {
         let issuer = issuer.map(|member| client_of(self.context.dialer, found.cluster_id, member));
         let expected = ExpectedIds { cluster: Some(found.cluster_id), member: None };
         let contact = MemberClient::new(self.context.dialer, &[url.to_string()], expected);
+        let mut is_issuer_silent = false;
         for member in issuer.iter().chain([&contact]) {
             let application = &application;
             let admission = member.ask(self.config.peer_timeout(), |client| async move {
@@ -246,9 +248,14 @@ impl<'a> Search<'a> {
                     return Err(Denial::OtherProgram(url.to_string()).into());
                 }
                 Ok((url, None)) => return self.check_etcd(url, found).await.map(|()| Some(plan)),
+                // Only its issuer knows a token.
+                Ok((_, Some(Err(Denial::InvalidToken)))) if is_issuer_silent => {
+                    return Err(Error::SilentIssuer);
+                }
                 Ok((_, Some(answer))) => return Ok(answer.map(|()| Some(plan))?),
                 Err(error) => {
                     tracing::debug!(%error, "a member does not say whether this one may join");
+                    is_issuer_silent = true;
                 }
             }
         }

@@ -270,6 +270,26 @@ async fn a_cluster_with_authentication_and_no_certificates_asks_for_a_token() {
 }
 
 #[tokio::test]
+async fn a_token_is_not_called_expired_while_its_issuer_is_silent() {
+    let mut cluster = Cluster::start(Plan::new(3)).await;
+    let etcdctl = etcdctl_of(&cluster, 0);
+    etcdctl.expect(&["user", "add", "root:secret"]);
+    etcdctl.expect(&["auth", "enable"]);
+    let token = etcdctl.with_env("ETCDCTL_USER", "root:secret").expect(&["member", "token"]);
+    let plan = MemberPlan::new().with_args(&["--join-token", token.trim()]);
+    cluster.pause(0);
+    let slot = cluster.join(plan.clone());
+    cluster.process(slot).expect("the member that made the token does not answer", CLUSTER_TIMEOUT);
+    assert!(!cluster.process(slot).wait(TIMEOUT).success());
+    cluster.forget(slot);
+
+    let slot = cluster.join(plan);
+    cluster.process(slot).expect("waiting for the cluster to admit this host", CLUSTER_TIMEOUT);
+    cluster.resume(0);
+    cluster.process(slot).expect("this member has caught up", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
 async fn a_newcomer_takes_the_place_of_a_member_that_is_gone_and_of_no_other() {
     let member = MemberPlan::new().with_args(QUICK).with_args(&["--replace-after=3s"]);
     let mut cluster = Cluster::start(Plan::of(vec![member.clone(); 3])).await;

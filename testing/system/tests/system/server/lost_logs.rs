@@ -80,6 +80,19 @@ async fn an_added_voter_waits_for_members_that_would_know_of_an_earlier_start() 
 }
 
 #[tokio::test]
+async fn an_added_member_waits_for_a_list_that_has_it() {
+    let (cluster, server) = (Cluster::start(Plan::new(1)).await, Server::new("added"));
+    let members = [&cluster.flags(0), &server.flags].map(ServerFlags::cluster_entry).join(",");
+    let mut command = server.flags.command(&server_binary());
+    command.args(["--initial-cluster", &members, "--initial-cluster-state=existing"]);
+    let mut process = Process::spawn(&mut command);
+    process.expect("member count is unequal", CLUSTER_TIMEOUT);
+    let client = client_of(&cluster, 0);
+    client.add_member([server.peer.url()], retcd_client::Suffrage::Voter).await.unwrap();
+    process.expect("ready to serve client requests", CLUSTER_TIMEOUT);
+}
+
+#[tokio::test]
 async fn an_older_member_that_answers_at_two_urls_counts_once() {
     let ready = "ready to serve client requests";
     for programs in [real_etcd(), older_etcd(), last_release()].into_iter().flatten() {
