@@ -118,7 +118,7 @@ fn select(options: &Options) -> anyhow::Result<Vec<Scenario>> {
     selected.retain(|it| options.target.is_none_or(|role| role == it.target));
     ensure!(!selected.is_empty(), "none of these faults is aimed at that role");
     let sandbox = enter_sandbox();
-    if sandbox.is_err() || !Pods::are_available() {
+    if !Pods::are_available() {
         for scenario in selected.extract_if(.., |it| it.fault.needs_pods()) {
             println!("skipped: {scenario}: needs {}", Pods::NEEDS);
         }

@@ -243,6 +243,9 @@ impl Host {
     pub(super) fn wipe(&mut self) {
         self.running = None;
         self.planned_flags.clear();
+        if let Bootstrap::Join { token } = &mut self.bootstrap {
+            *token = None;
+        }
         for dir in [self.data_dir(), self.separate_wal_dir()] {
             remove_dir(&dir);
         }

@@ -96,8 +96,7 @@ impl Run {
         if let Some(links) = links.as_ref().filter(|_| is_slow) {
             links.set_round_trip(SLOW_ROUND_TRIP);
         }
-        let has_pods =
-            story.setup.contains(&Choice::Pods) && sandbox::is_inside() && Pods::are_available();
+        let has_pods = story.setup.contains(&Choice::Pods) && Pods::are_available();
         let scheduler = has_pods.then(Scheduler::new);
         Ok(Run {
             settings: Settings::new(

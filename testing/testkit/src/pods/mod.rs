@@ -24,7 +24,7 @@ use tempfile::TempDir;
 pub(crate) use container::Container;
 pub use name_server::NameServer;
 
-use crate::{Process, TIMEOUT};
+use crate::{Process, TIMEOUT, sandbox};
 
 const DOMAIN: &str = "etcd.test.svc.cluster.local";
 /// The number of Service addresses.
@@ -49,10 +49,7 @@ impl Pods {
     pub const PROXIED_PEER_PORT: u16 = 12380;
 
     pub fn are_available() -> bool {
-        let namespace = |process: u32| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
-        let of_parent = namespace(std::os::unix::process::parent_id());
-        let is_isolated = of_parent.is_some() && of_parent != namespace(std::process::id());
-        is_isolated && system_command("runc").arg("--version").output().is_ok()
+        sandbox::is_inside() && system_command("runc").arg("--version").output().is_ok()
     }
 
     /// # Panics

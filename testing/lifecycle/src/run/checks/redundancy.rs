@@ -1,12 +1,13 @@
 //! Redundancy: a cluster that reports that it is healthy survives the loss of a member.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use retcd_client::Put;
+use retcd_client::{Consistency, Put};
 
 use crate::run::host::{Host, State};
 use crate::run::stop::{Outcome, finding, unmet};
 use crate::run::{PATIENCE, Run};
+use crate::story::Program;
 
 /// Several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(8);
@@ -42,6 +43,12 @@ impl Run {
         {
             return Ok(());
         }
+        // A host that was refused is no member, so the cluster cannot miss it.
+        let url = self.hosts[missing].addresses.peer_url();
+        let list = self.hosts[*witness].client.members(Consistency::Linearizable).await;
+        if list.is_ok_and(|list| !list.members.iter().any(|it| it.peer_ur_ls.contains(&url))) {
+            return Ok(());
+        }
         self.kill(*victim).await?;
         let client = self.hosts[*witness].client.with_timeout(FAILOVER_TIME);
         if let Err(error) = client.put(Put::new("probe", "")).await {
@@ -58,9 +65,19 @@ impl Run {
 
     /// Waits until the cluster reports that it is healthy, as the manual's upgrade does.
     pub(in crate::run) async fn await_health(&mut self) -> Outcome {
+        let began = Instant::now();
         self.until(PATIENCE, async |run| {
             let is_whole = !run.has_host(|host| !host.is_working());
             if is_whole && !run.reports_health().await? {
+                // The manual's exception for members of 0.2.3, which cannot be fixed anymore.
+                if run.scheduler.is_some()
+                    && began.elapsed() > PATIENCE / 3
+                    && run.inactive_peer(Program::Current).await?.is_none()
+                    && let Some(detail) = run.inactive_peer(Program::LastRelease).await?
+                {
+                    run.log(format_args!("the last release has an inactive peer: {detail}"));
+                    return run.check_availability();
+                }
                 return Err(unmet("a working cluster is reported as unhealthy", "see the log"));
             }
             Ok(())

@@ -11,6 +11,9 @@ use crate::story::Choice;
 const MEGABYTE: u64 = 1_000_000;
 /// What the background clients and the granularity of files add to a database.
 const DATABASE_SLACK: u64 = 4 * MEGABYTE;
+/// Compression begins with the batch that takes a database over this size. So members that apply
+/// the same entries in other batches differ by up to this much.
+const UNCOMPRESSED_BYTES: u64 = 16 << 20;
 /// A file reserves up to 32 MB after its end.
 const FILE_SLACK: u64 = 36 * MEGABYTE;
 /// A process may read all data of the story so many times: from its clients, for each follower, for each copy.
@@ -46,7 +49,10 @@ impl Run {
             let detail = |size: u64| {
                 format!("{} MB at {name}, from {} MB", size / MEGABYTE, source / MEGABYTE)
             };
-            if size > source + source / 4 + DATABASE_SLACK {
+            let has_other_batches =
+                was_absent && copy == 0 && self.settings.has(Choice::Compression);
+            let uncompressed = if has_other_batches { UNCOMPRESSED_BYTES } else { 0 };
+            if size > source + source / 4 + DATABASE_SLACK + uncompressed {
                 self.record(finding("a database is much larger than its source", detail(size)));
             }
             if copy > source + source / 2 + FILE_SLACK && !has_etcd {

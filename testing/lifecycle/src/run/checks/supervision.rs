@@ -93,9 +93,17 @@ impl Run {
         );
         let is_refusal = host.refusal.is_some_and(|word| host.complaint().contains(word));
         let has_cause = is_refusal || host.damage != Damage::None;
+        // etcd and 0.2.3 exit if a name is late at their first start. A kubelet restarts them.
+        let needs_restart = self.scheduler.is_some()
+            && host.program != Program::Current
+            && host.complaint().contains("could not retrieve cluster information");
         host.running = None;
-        host.state = State::Failed;
+        let state = std::mem::replace(&mut host.state, State::Failed);
         self.log(format_args!("ended: {detail}"));
+        if needs_restart {
+            self.start(slot, state);
+            return Ok(());
+        }
         self.check_prediction(slot, false);
         match (has_cause, has_reason) {
             (true, true) => Ok(()),

@@ -152,7 +152,10 @@ impl Run {
             let is_damaged = |host: &Host| host.damage.is_acute() && host.has_vote();
             let has_source = !run.has_host(is_damaged) || !run.working_voters().is_empty();
             require(has_source, "a voter with intact files")?;
+            // A member that finds damage meanwhile is replaced only after a learner's promotion.
+            let has_learner = run.has_host(|it| it.kind == Kind::Learner && it.is_working());
             let hosts = slots.iter().map(|slot| &run.hosts[*slot]);
+            let hosts = hosts.filter(|host| !(has_learner && is_damaged(host)));
             let mut waiting = hosts
                 .filter(|it| it.running.is_some() && (it.is_pending() || !it.observation().serves));
             let Some(host) = waiting.next() else { return Ok(()) };

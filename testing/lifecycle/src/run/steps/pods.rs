@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use retcd_client::Consistency;
 use retcd_testkit::{NameServer, Process};
 
 use super::DWELL;
 use crate::run::host::{Host, State, remove_dir};
 use crate::run::monitor::metric;
-use crate::run::stop::{Outcome, Stop, require, unmet, violated};
+use crate::run::stop::{Answer, Outcome, Stop, require, unmet, violated};
 use crate::run::{PATIENCE, POLL_INTERVAL, Run};
 use crate::story::{Admission, Choice, Kind, Names, Pick, Picks, Program};
 
@@ -85,21 +86,37 @@ impl Run {
     }
 
     async fn check_active_peers(&mut self) -> Outcome {
-        let members = self.slots(|host| host.is_working() && host.id != 0);
-        for host in members.iter().map(|slot| &self.hosts[*slot]) {
-            let peers = members.iter().map(|slot| &self.hosts[*slot]).filter(|it| it.id != host.id);
-            for peer in peers.filter(|_| host.program == Program::Current) {
+        let inactive = self.inactive_peer(Program::Current).await?;
+        inactive.map_or(Ok(()), |it| Err(unmet("a member that serves counts as inactive", it)))
+    }
+
+    /// Describes a working member that a member with `program` counts as inactive.
+    pub(in crate::run) async fn inactive_peer(
+        &mut self,
+        program: Program,
+    ) -> Outcome<Option<String>> {
+        // The monitor does not learn the IDs of arbiters and learners.
+        let voter = self.any_voter()?;
+        let client = &self.hosts[voter].client;
+        let list = client.members(Consistency::Linearizable).await.or_unmet("member list")?;
+        let with_id = |slot: usize| {
+            let url = self.hosts[slot].addresses.peer_url();
+            let member = list.members.iter().find(|it| it.peer_ur_ls.contains(&url))?;
+            Some((&self.hosts[slot], member.id))
+        };
+        let members: Vec<_> =
+            self.slots(Host::is_working).into_iter().filter_map(with_id).collect();
+        for (host, local) in members.iter().filter(|(host, _)| host.program == program) {
+            for (peer, remote) in members.iter().filter(|(_, id)| id != local) {
                 let series = format!(
-                    "etcd_network_active_peers{{Local=\"{:x}\",Remote=\"{:x}\"}}",
-                    host.id, peer.id
+                    "etcd_network_active_peers{{Local=\"{local:x}\",Remote=\"{remote:x}\"}}"
                 );
                 if metric(host.addresses.metrics.socket_address(), &series).await != Some(1) {
-                    let detail = format!("{} says so of {}", host.name, peer.name);
-                    return Err(unmet("a member that serves counts as inactive", detail));
+                    return Ok(Some(format!("{} says so of {}", host.name, peer.name)));
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     pub(super) async fn stop_starting(&mut self) -> Outcome {
