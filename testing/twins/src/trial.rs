@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::deployment::Deployment;
-use crate::schedule::{Scenario, name};
+use crate::schedule::{Fault, Scenario, name};
 use crate::verdict::Twins;
 
 /// The programs of a run, and the directory for their output.
@@ -32,7 +32,11 @@ pub(crate) fn run(setup: &Setup, scenario: &Scenario, number: usize) -> anyhow::
         let threads = both.each_mut().map(|twin| scope.spawn(|| twin.run_fault()));
         threads.map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
-    Ok(Twins { etcd: etcd?, retcd: retcd? })
+    let mut twins = Twins { etcd: etcd?, retcd: retcd? };
+    if scenario.fault == Fault::DeletedDirectory {
+        twins.expect_refused_restart()?;
+    }
+    Ok(twins)
 }
 
 fn wait_for(both: &mut [Deployment], phase: &str) {

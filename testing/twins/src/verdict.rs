@@ -46,6 +46,15 @@ impl Report {
 }
 
 impl Twins {
+    /// For a target that has lost its log. etcd may let it vote again, which can lose writes, so
+    /// etcd is no oracle here.
+    pub(crate) fn expect_refused_restart(&mut self) -> anyhow::Result<()> {
+        let [_, of_retcd] = [&mut self.etcd, &mut self.retcd]
+            .map(|report| report.losses.remove("service after the fault at the target"));
+        anyhow::ensure!(of_retcd.is_some(), "a retcd member serves without its log");
+        Ok(())
+    }
+
     pub(crate) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (kind, of_etcd, of_retcd) in [
