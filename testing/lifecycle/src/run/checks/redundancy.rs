@@ -7,7 +7,6 @@ use retcd_client::{Consistency, Put};
 use crate::run::host::{Host, State};
 use crate::run::stop::{Outcome, finding, unmet};
 use crate::run::{PATIENCE, Run};
-use crate::story::Program;
 
 /// Several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(8);
@@ -69,13 +68,7 @@ impl Run {
         self.until(PATIENCE, async |run| {
             let is_whole = !run.has_host(|host| !host.is_working());
             if is_whole && !run.reports_health().await? {
-                // The manual's exception for members of 0.2.3, which cannot be fixed anymore.
-                if run.scheduler.is_some()
-                    && began.elapsed() > PATIENCE / 3
-                    && run.inactive_peer(Program::Current).await?.is_none()
-                    && let Some(detail) = run.inactive_peer(Program::LastRelease).await?
-                {
-                    run.log(format_args!("the last release has an inactive peer: {detail}"));
+                if run.is_blocked_by_last_release(began).await? {
                     return run.check_availability();
                 }
                 return Err(unmet("a working cluster is reported as unhealthy", "see the log"));

@@ -308,7 +308,10 @@ impl Run {
             }
             let has_last_keys =
                 args[1] == "remove" && run.slots(|host| host.kind == Kind::Voter).len() == 1;
-            let may_refuse = has_last_keys || run.has_host(|host| !host.is_working());
+            let may_refuse = has_last_keys
+                || run.has_host(|host| !host.is_working())
+                || output.error().contains("unhealthy cluster")
+                    && run.is_blocked_by_last_release(begun).await?;
             let is_refusal =
                 !output.error().contains("deadline") && !output.error().contains("timed out");
             if may_refuse && is_refusal && begun.elapsed() > CONNECTION_TIME {

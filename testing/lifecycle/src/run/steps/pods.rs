@@ -90,11 +90,25 @@ impl Run {
         inactive.map_or(Ok(()), |it| Err(unmet("a member that serves counts as inactive", it)))
     }
 
-    /// Describes a working member that a member with `program` counts as inactive.
-    pub(in crate::run) async fn inactive_peer(
+    /// Returns true if a refusal that has lasted since `begun` is the manual's exception for 0.2.3:
+    /// a member of that release counts a moved peer as inactive, and no current member does.
+    pub(in crate::run) async fn is_blocked_by_last_release(
         &mut self,
-        program: Program,
-    ) -> Outcome<Option<String>> {
+        begun: Instant,
+    ) -> Outcome<bool> {
+        if self.scheduler.is_some()
+            && begun.elapsed() > PATIENCE / 3
+            && self.inactive_peer(Program::Current).await?.is_none()
+            && let Some(detail) = self.inactive_peer(Program::LastRelease).await?
+        {
+            self.log(format_args!("the last release has an inactive peer: {detail}"));
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    /// Describes a working member that a member with `program` counts as inactive.
+    async fn inactive_peer(&mut self, program: Program) -> Outcome<Option<String>> {
         // The monitor does not learn the IDs of arbiters and learners.
         let voter = self.any_voter()?;
         let client = &self.hosts[voter].client;
