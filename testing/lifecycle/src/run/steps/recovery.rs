@@ -96,16 +96,19 @@ impl Run {
         self.readmit(&failed).await
     }
 
-    /// Adds hosts with empty disks one by one. An observer that its quota keeps out stays out.
+    /// Adds hosts with empty disks one by one. Those that must refuse the cluster stay out: an
+    /// observer whose quota is too small, and retcd while there are v2 keys.
     pub(super) async fn readmit(&mut self, slots: &[usize]) -> Outcome {
         for &slot in slots {
-            if self.hosts[slot].refusal == Some("quota") {
-                continue;
-            }
             if !self.can_join(self.hosts[slot].program, slot) {
                 self.hosts[slot].program = Program::Current;
             }
-            let is_learner = self.hosts[slot].kind == Kind::Learner;
+            let host = &self.hosts[slot];
+            let refuses_v2_keys = self.expected.has_v2_keys && host.is_retcd();
+            if refuses_v2_keys || host.refusal == Some("quota") {
+                continue;
+            }
+            let is_learner = host.kind == Kind::Learner;
             self.admit(
                 slot,
                 if is_learner { Admission::MemberAdd } else { self.usual_admission() },
