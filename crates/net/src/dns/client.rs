@@ -689,6 +689,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_ipv6_address_waits_for_a_late_ipv4_address() {
+        let only_v6 = server(|mut answer| {
+            let question = answer.questions[0].clone();
+            let data = RData::AAAA(Ipv6Addr::LOCALHOST.into());
+            answer.answers.push(ResourceRecord::new(question.qname, CLASS::IN, 60, data));
+            Vec::from_iter((question.qtype == QTYPE::TYPE(TYPE::AAAA)).then_some(answer))
+        });
+        let fallback = server(|answer| vec![with_address(answer, 1)]);
+        let resolver =
+            Resolver { timeout: retcd_testkit::TIMEOUT, ..resolver(&[only_v6, fallback]) };
+        let found = resolver.addresses("a.b").await.unwrap();
+        assert!(found.contains(&IpAddr::from([127, 0, 0, 1])), "{found:?}");
+    }
+
+    #[tokio::test]
     async fn a_fallback_server_cannot_deny_what_a_slow_server_knows() {
         let (denied, denials) = std::sync::mpsc::channel();
         let fallback = server(move |answer| {
