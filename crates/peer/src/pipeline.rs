@@ -53,7 +53,11 @@ pub(crate) async fn run_worker(shared: Arc<Shared>, peer: Arc<Peer>) {
             Err(error) => {
                 peer.note_send_failure("pipeline", "write", &error);
                 peer.metrics.send_failures.increment();
-                shared.note_loss(&peer);
+                // Each report makes Raft send all unacknowledged entries again, and the copies can
+                // overflow a stream that has opened since. On a stream, Raft finds the gap itself.
+                if !peer.has_stream_to() {
+                    shared.note_loss(&peer);
+                }
                 if matches!(error, Error::Removed(_)) {
                     shared.inbox().local_removed();
                 }

@@ -258,7 +258,7 @@ impl Shared {
 
 impl Peer {
     /// Whether the peer reads a stream of this member, so that messages to it need no POST.
-    fn has_stream_to(&self) -> bool {
+    pub(crate) fn has_stream_to(&self) -> bool {
         self.outbox.has_stream(StreamKind::Message)
     }
 
