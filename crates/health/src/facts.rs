@@ -296,7 +296,12 @@ impl MemberFacts {
     }
 
     pub(crate) fn reaches(&self, other: &MemberFacts) -> Option<bool> {
-        let by_peers = || Some(self.reached_peers.as_ref().ok()?.contains(&other.id()));
+        let lists = |from: &MemberFacts, to: &MemberFacts| {
+            Some(from.reached_peers.as_ref().ok()?.contains(&to.id()))
+        };
+        // etcd keeps a connected peer inactive if a request to its old address has failed late.
+        let is_confirmed = !self.is_retcd && lists(other, self) == Some(true);
+        let by_peers = || lists(self, other).map(|is_listed| is_listed || is_confirmed);
         (self.id() == other.id()).then_some(true).or_else(by_peers)
     }
 

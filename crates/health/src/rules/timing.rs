@@ -72,9 +72,8 @@ pub(super) fn links(facts: &Facts, check: &mut Check) {
     for (position, a) in voters.iter().enumerate() {
         for b in &voters[position + 1..] {
             let broken = [(a, b), (b, a)].into_iter().find(|(from, to)| {
-                check
-                    .require(from, &from.reached_peers)
-                    .is_some_and(|peers| !peers.contains(&to.id()))
+                check.require(from, &from.reached_peers);
+                from.reaches(to) == Some(false)
             });
             let Some((from, to)) = broken else {
                 if facts.request.scope != Scope::Service {

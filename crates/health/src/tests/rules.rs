@@ -246,6 +246,22 @@ fn disks_are_measured_against_the_timeouts() {
 }
 
 #[test]
+fn an_inactive_peer_of_an_etcd_member_needs_confirmation_by_the_other_end() {
+    let is_link_down = |letters: &str, inactive: &[(usize, u64)]| {
+        let mut facts = World::new(letters).facts(&[]);
+        for &(position, peer) in inactive {
+            facts.members[position].reached_peers.as_mut().unwrap().retain(|id| *id != peer);
+        }
+        found(&facts).contains("link-down")
+    };
+    for letters in ["rre", "ree"] {
+        assert!(!is_link_down(letters, &[(2, 2)]), "{letters}");
+        assert!(is_link_down(letters, &[(2, 2), (1, 3)]), "{letters}");
+    }
+    assert!(is_link_down("rre", &[(1, 3)]));
+}
+
+#[test]
 fn links_are_measured_against_a_known_election_timeout() {
     let (mut facts, name) = (cluster(3, 0), "etcd_network_peer_round_trip_time_seconds_bucket");
     facts.members[0].round_trips.insert(2, 0.9);
