@@ -174,9 +174,9 @@ async fn ask_for_reasons(target: &Target, shared: &Shared) {
 async fn measure_files(target: &Target, shared: &Shared) {
     loop {
         let files = target.snap_dir.read_dir().into_iter().flatten().flatten();
-        // The second one is the database of etcd, which a migration keeps.
-        let copies =
-            files.filter(|file| file.file_name() != "db" && file.file_name() != "db.bbolt");
+        // Each migration keeps the database of etcd, as `db.bbolt`, `db.bbolt.2` and so on.
+        let is_copy = |name: &str| name != "db" && !name.starts_with("db.bbolt");
+        let copies = files.filter(|file| is_copy(&file.file_name().to_string_lossy()));
         let sizes = copies.filter_map(|file| Some(file.metadata().ok()?.len()));
         if let Some(size) = sizes.max() {
             let mut observation = shared.lock();
