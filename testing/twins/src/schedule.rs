@@ -106,10 +106,16 @@ impl Fault {
         Duration::from_secs(self.profile().seconds)
     }
 
-    /// The TTL of the workload's short leases. A member without a leader ends its lease streams
-    /// after 4 to 6 s, depending on its timers. A lease of 6 s would survive that by chance.
+    /// The TTL of the workload's short leases. If a pause is about as long as the TTL, the time of
+    /// the last renewal decides whether a lease survives, in either cluster.
     pub(crate) fn short_ttl(self) -> Duration {
-        Duration::from_secs(if self == Fault::CannotReceive { 10 } else { 6 })
+        Duration::from_secs(match self {
+            // A member without a leader ends its lease streams after 4 to 6 s.
+            Fault::CannotReceive => 10,
+            // The cluster usually has no quorum for 6 to 9 s.
+            Fault::SlowDns => 14,
+            _ => 6,
+        })
     }
 
     fn profile(self) -> Profile {
