@@ -118,6 +118,18 @@ impl Run {
         .map(drop)
     }
 
+    /// If `alarm disarm` was lost with the end of the history, the story's alarm is active again.
+    pub(super) async fn accept_lost_disarm(&mut self, slot: usize) -> Outcome {
+        if self.report.choices.contains(&Choice::CorruptAlarm) {
+            let list =
+                async |run: &mut Run| run.hosts[slot].client.alarm_list().await.or_unmet("alarms");
+            let alarms = self.until(PATIENCE, list).await?.alarms;
+            self.expected.has_corrupt_alarm |=
+                alarms.iter().any(|it| (it.alarm(), it.member_id) == (AlarmType::Corrupt, 0));
+        }
+        Ok(())
+    }
+
     pub(super) async fn end_corrupt_alarm(&mut self) -> Outcome {
         if self.expected.has_corrupt_alarm {
             self.until(PATIENCE, Run::disarm).await?;

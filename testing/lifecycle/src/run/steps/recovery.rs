@@ -376,6 +376,9 @@ impl Run {
             self.start(slot, State::Up);
         }
         self.await_serving(&first).await?;
+        if rebuild.may_lose {
+            self.accept_lost_disarm(first[0]).await?;
+        }
         let said = format!(
             "the command has said: {}",
             said.lines().skip_while(|it| !it.contains("furthest")).collect::<Vec<_>>().join(" ")
