@@ -93,8 +93,8 @@ def static_pods(lab: Lab) -> None:
     enable_auth(lab)
     for steps, retcd_members in (["1.", "2."], 3), (["Roll back"], 0), (["2.", "3."], 3):
         with lab.writing():
-            lab.follow(STATIC_PODS.under(*steps), IMAGE="retcd")
-        assert count_retcd_members(lab) == retcd_members
+            output = lab.follow(STATIC_PODS.under(*steps), IMAGE="retcd")
+        assert count_retcd_members(lab) == retcd_members, output
         lab.check()
     wait_until("the feature level rises", lambda: "RulesLevel" in lab.ask("m1", "endpoint status -w fields"))
     expected = control_plane.manifest("m1").replace("image: etcd", "image: retcd").replace("/health", "/livez").replace(": 24", ": 180")

@@ -3,7 +3,7 @@
 //! The directory itself is locked by `flock`, so there is no lock file beside `member`. Log segments have locks of
 //! their own, as in Go etcd, so neither program starts on a log that the other is writing.
 
-use std::fs::{DirBuilder, File, Permissions};
+use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -103,7 +103,12 @@ impl DataDir {
     /// [`Error::Locked`]; I/O.
     pub fn open_existing(layout: Layout) -> Result<Self, Error> {
         let lock = lock(&layout.data_dir)?;
-        Ok(DataDir { layout, lock })
+        let data_dir = DataDir { layout, lock };
+        // A stopping member unlocks its directory before the last reader closes the database.
+        if is_open_for_writing(&data_dir.layout.backend_path()) {
+            return Err(Error::Locked { path: data_dir.layout.data_dir.clone() });
+        }
+        Ok(data_dir)
     }
 
     /// Creates missing directories (mode 0700), locks the data dir, and tests that it can be written.
@@ -264,6 +269,16 @@ fn lock(path: &Path) -> Result<File, Error> {
     } else {
         Err(Error::Locked { path: path.to_path_buf() })
     }
+}
+
+/// Whether a writer has locked this LMDB file. Other errors are reported when it is opened.
+fn is_open_for_writing(database: &Path) -> bool {
+    is_lmdb(database).unwrap_or(false)
+        && File::open(database).is_ok_and(|file| {
+            let attempt = file.try_lock_shared();
+            let _ = file.unlock();
+            matches!(attempt, Err(TryLockError::WouldBlock))
+        })
 }
 
 /// Warns about other modes than 0700. As in etcd they are allowed.
@@ -436,6 +451,23 @@ mod tests {
         assert!(text.contains("another process"), "{text}");
         drop(first);
         assert!(DataDir::open(layout).is_ok());
+    }
+
+    #[test]
+    fn a_data_dir_is_in_use_until_its_database_is_closed() {
+        use crate::backend::{LmdbBackend, Options};
+
+        let root = tempfile::tempdir().unwrap();
+        let layout = Layout::new(root.path(), None);
+        let first = DataDir::open(layout.clone()).unwrap();
+        let database = LmdbBackend::open(&layout.backend_path(), Options::default()).unwrap();
+        drop(first);
+        assert!(matches!(DataDir::open(layout.clone()), Err(Error::Locked { .. })));
+        drop(database);
+
+        let _reader =
+            LmdbBackend::open_read_only(&layout.backend_path(), Options::default()).unwrap();
+        DataDir::open(layout).unwrap();
     }
 
     #[test]
