@@ -49,7 +49,7 @@ pub(super) async fn call(
                 recording.is_answered = true;
                 return Ok::<_, BoxError>(outcome?);
             };
-            let is_unsent = !recording.is_polled && !connection.is_ready();
+            let is_unsent = !recording.is_polled && (!connection.is_ready() || is_canceled(error));
             if !(is_unsent || is_refused(error)) || !recording.rewind() {
                 return Ok(outcome?);
             }
@@ -75,14 +75,24 @@ fn no_endpoint() -> Status {
     Status::deadline_exceeded("no endpoint of the service was ready before the deadline")
 }
 
+/// Whether the connection closed while the request was still queued.
+fn is_canceled(error: &(dyn std::error::Error + 'static)) -> bool {
+    cause::<hyper::Error>(error).is_some_and(hyper::Error::is_canceled)
+}
+
 /// Whether the server has declared that it will not process the request (RFC 9113, section 8.7).
 fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut causes = std::iter::successors(Some(error), |error| error.source());
-    causes.find_map(|cause| cause.downcast_ref::<h2::Error>()).is_some_and(|error| {
+    cause::<h2::Error>(error).is_some_and(|error| {
         let reason =
             if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
         error.is_remote() && error.reason() == Some(reason)
     })
+}
+
+fn cause<'a, E: std::error::Error + 'static>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> Option<&'a E> {
+    std::iter::successors(Some(error), |error| error.source()).find_map(|it| it.downcast_ref())
 }
 
 fn parse_timeout(value: &HeaderValue) -> Option<Duration> {

@@ -1,9 +1,13 @@
 //! A connection to one endpoint of a service. It is ready from the server's SETTINGS frame until
 //! its GOAWAY frame. tonic reports neither, so the socket is wrapped to find them.
+//!
+//! If tonic encrypts the connection itself, the socket sees no frames. Such a connection is ready
+//! after the TLS handshake, and a GOAWAY shows only when tonic asks for a new socket.
 
 use std::future::{Ready, ready};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
@@ -36,9 +40,14 @@ impl Connection {
         let open = async {
             let io = dialer.dial().await.map_err(|error| innermost(&error))?;
             let (sender, mut phase) = watch::channel(Phase::Connecting);
-            let socket = Socket { io, frames: Frames::default(), phase: sender };
-            let channel = destination.connect_with_connector(Connector(Some(socket))).await;
+            let shared = Arc::new(Shared { phase: sender, is_encrypted: OnceLock::new() });
+            let socket = Socket { io, frames: Frames::default(), shared: shared.clone() };
+            let connector = Connector { socket: Some(socket), shared: shared.clone() };
+            let channel = destination.connect_with_connector(connector).await;
             let channel = channel.map_err(|error| innermost(&error))?;
+            if shared.is_encrypted() {
+                shared.enter(Phase::Ready);
+            }
             let _ = phase.wait_for(|phase| *phase != Phase::Connecting).await;
             if let Phase::Closed(reason) = &*phase.borrow() {
                 return Err(reason.clone());
@@ -60,8 +69,42 @@ impl Connection {
     }
 }
 
+/// The state that the socket and its connector update.
+struct Shared {
+    phase: watch::Sender<Phase>,
+    /// Whether tonic uses TLS on the socket. Set by the first write.
+    is_encrypted: OnceLock<bool>,
+}
+
+impl Shared {
+    fn is_encrypted(&self) -> bool {
+        self.is_encrypted.get() == Some(&true)
+    }
+
+    /// tonic's endpoint hides its TLS settings, so the first byte decides.
+    fn note_written(&self, bytes: &[u8]) {
+        const TLS_HANDSHAKE_RECORD: u8 = 22;
+        if let Some(first) = bytes.first() {
+            self.is_encrypted.get_or_init(|| *first == TLS_HANDSHAKE_RECORD);
+        }
+    }
+
+    fn enter(&self, next: Phase) {
+        self.phase.send_if_modified(|phase| {
+            let is_open = !matches!(phase, Phase::Closed(_));
+            if is_open {
+                *phase = next;
+            }
+            is_open
+        });
+    }
+}
+
 /// Gives tonic one socket. tonic would otherwise redial in the path of a call.
-struct Connector(Option<Socket>);
+struct Connector {
+    socket: Option<Socket>,
+    shared: Arc<Shared>,
+}
 
 impl Service<http::Uri> for Connector {
     type Response = TokioIo<Socket>;
@@ -73,7 +116,10 @@ impl Service<http::Uri> for Connector {
     }
 
     fn call(&mut self, _: http::Uri) -> Self::Future {
-        ready(self.0.take().map(TokioIo::new).ok_or_else(|| io::Error::other(CLOSED)))
+        ready(self.socket.take().map(TokioIo::new).ok_or_else(|| {
+            self.shared.enter(Phase::Closed(CLOSED.to_owned()));
+            io::Error::other(CLOSED)
+        }))
     }
 }
 
@@ -106,24 +152,14 @@ impl Frames {
 struct Socket {
     io: Io,
     frames: Frames,
-    phase: watch::Sender<Phase>,
+    shared: Arc<Shared>,
 }
 
 impl Socket {
-    fn enter(&self, next: Phase) {
-        self.phase.send_if_modified(|phase| {
-            let is_open = !matches!(phase, Phase::Closed(_));
-            if is_open {
-                *phase = next;
-            }
-            is_open
-        });
-    }
-
     /// Closes the connection for new calls before tonic sees an error.
     fn checked<T>(&self, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &poll {
-            self.enter(Phase::Closed(innermost(error)));
+            self.shared.enter(Phase::Closed(innermost(error)));
         }
         poll
     }
@@ -131,7 +167,7 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        self.enter(Phase::Closed(CLOSED.to_owned()));
+        self.shared.enter(Phase::Closed(CLOSED.to_owned()));
     }
 }
 
@@ -145,12 +181,17 @@ impl AsyncRead for Socket {
         let poll = Pin::new(&mut self.io).poll_read(context, buffer);
         let mut input = &buffer.filled()[start..];
         if matches!(poll, Poll::Ready(Ok(()))) && input.is_empty() && buffer.remaining() > 0 {
-            self.enter(Phase::Closed(CLOSED.to_owned()));
+            self.shared.enter(Phase::Closed(CLOSED.to_owned()));
+        }
+        if self.shared.is_encrypted() {
+            return self.checked(poll);
         }
         while let Some(kind) = self.frames.next(&mut input) {
             match kind {
-                kind::SETTINGS => self.enter(Phase::Ready),
-                kind::GOAWAY => self.enter(Phase::Closed("the server is closing".to_owned())),
+                kind::SETTINGS => self.shared.enter(Phase::Ready),
+                kind::GOAWAY => {
+                    self.shared.enter(Phase::Closed("the server is closing".to_owned()))
+                }
                 _ => {}
             }
         }
@@ -164,6 +205,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.shared.note_written(bytes);
         let poll = Pin::new(&mut self.io).poll_write(context, bytes);
         self.checked(poll)
     }
@@ -173,6 +215,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        slices.iter().for_each(|slice| self.shared.note_written(slice));
         let poll = Pin::new(&mut self.io).poll_write_vectored(context, slices);
         self.checked(poll)
     }

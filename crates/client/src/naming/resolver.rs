@@ -41,7 +41,7 @@ pub enum Policy {
 }
 
 /// Says where to connect for an endpoint; `None` leaves it out.
-type Connect = Box<dyn FnMut(&Endpoint) -> Option<Destination> + Send>;
+type Connect = Box<dyn FnMut(&Endpoint) -> Option<(Address, Destination)> + Send>;
 
 /// Finds a service by name; made by [`Resolver::new`].
 ///
@@ -116,12 +116,18 @@ pub async fn resolve(client: &Client, target: &str) -> Result<BalancedChannel, E
 
 /// Resolves like [`resolve`]. `connect` returns the destination of each endpoint, for instance another address or time
 /// limits, or `None` to ignore it, for instance because of its metadata.
+///
+/// A destination may have tonic's own `tls_config`, if the endpoint is registered without a
+/// scheme. Otherwise `https` selects this library's TLS.
 pub async fn resolve_with(
     client: &Client,
     target: &str,
-    connect: impl FnMut(&Endpoint) -> Option<Destination> + Send + 'static,
+    mut connect: impl FnMut(&Endpoint) -> Option<Destination> + Send + 'static,
 ) -> Result<BalancedChannel, Error> {
-    let connect = Box::new(connect);
+    let connect = Box::new(move |endpoint: &Endpoint| {
+        let destination = connect(endpoint)?;
+        Some((address_of(&endpoint.addr, destination.uri())?, destination))
+    });
     Resolver { connect, ..Resolver::new(client, target) }.resolve().await
 }
 
@@ -133,7 +139,7 @@ impl Resolver {
             service: service_name(target).to_owned(),
             policy: Policy::default(),
             tls: None,
-            connect: Box::new(|endpoint| destination(&endpoint.addr)),
+            connect: Box::new(|endpoint| default_destination(&endpoint.addr)),
         }
     }
 
@@ -274,18 +280,9 @@ impl Follower {
 
     /// How to reach an endpoint; `None` for one that `connect` leaves out, or whose address is invalid.
     fn target(&mut self, endpoint: &Endpoint, lease: i64) -> Option<Target> {
-        let destination = (self.connect)(endpoint)?;
-        // The address is the one that `connect` has returned, except for unix sockets, which a URI cannot name.
-        let uri = destination.uri();
-        let address = if endpoint.addr.starts_with("unix") {
-            Address::parse(&endpoint.addr)
-        } else if endpoint.addr.contains("://") {
-            Address::parse(&format!("{}://{}", uri.scheme_str()?, uri.authority()?))
-        } else {
-            Address::parse(uri.authority()?.as_str())
-        };
+        let (address, destination) = (self.connect)(endpoint)?;
         let timeout = destination.get_connect_timeout().unwrap_or(DIAL_TIMEOUT);
-        let dialer = Dialer::new(address.ok()?, self.tls.as_ref(), timeout).ok()?;
+        let dialer = Dialer::new(address, self.tls.as_ref(), timeout).ok()?;
         let destination = destination.origin(dialer.origin());
         Some(Target { dialer, destination, lease })
     }
@@ -297,19 +294,25 @@ fn service_name(target: &str) -> &str {
     prefixes.find_map(|prefix| target.strip_prefix(prefix)).unwrap_or(target)
 }
 
-/// `None` for an invalid address.
-fn destination(addr: &str) -> Option<Destination> {
-    let uri = if addr.starts_with("unix") {
-        "http://localhost".to_owned()
+/// The address in the `uri` that a caller has chosen for an endpoint. A URI cannot name a Unix
+/// socket, and its scheme counts only if the endpoint has one.
+fn address_of(addr: &str, uri: &http::Uri) -> Option<Address> {
+    let address = if addr.starts_with("unix") {
+        Address::parse(addr)
     } else if addr.contains("://") {
-        addr.to_owned()
+        Address::parse(&format!("{}://{}", uri.scheme_str()?, uri.authority()?))
     } else {
-        format!("http://{addr}")
+        Address::parse(uri.authority()?.as_str())
     };
-    if Address::parse(addr).is_err() {
-        tracing::warn!(addr, "ignoring an endpoint with an invalid address");
-    }
-    Destination::from_shared(uri).ok()
+    address.ok()
+}
+
+/// `None` for an invalid address.
+fn default_destination(addr: &str) -> Option<(Address, Destination)> {
+    let address = Address::parse(addr)
+        .inspect_err(|_| tracing::warn!(addr, "ignoring an endpoint with an invalid address"));
+    // This URI is never dialed. If a program enables tonic's TLS, `https` would require it too.
+    Some((address.ok()?, Destination::from_static("http://localhost")))
 }
 
 #[cfg(test)]
@@ -327,9 +330,9 @@ mod tests {
 
     #[test]
     fn addresses_need_no_scheme() {
-        assert_eq!(destination("1.2.3.4:80").unwrap().uri(), "http://1.2.3.4:80/");
-        assert_eq!(destination("https://host:443").unwrap().uri(), "https://host:443/");
-        assert!(destination("unix:/run/service.sock").is_some());
-        assert!(destination("not an address").is_none());
+        for addr in ["1.2.3.4:80", "https://host:443", "unix:/run/service.sock"] {
+            assert!(default_destination(addr).is_some(), "{addr}");
+        }
+        assert!(default_destination("not an address").is_none());
     }
 }

@@ -5,18 +5,21 @@ use std::path::Path;
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, StatusRequest};
-use retcd_client::Client;
+use retcd_api::etcdserverpb::{CompactionRequest, PutRequest, SnapshotRequest, StatusRequest};
 use retcd_client::naming::{
     Endpoint, Endpoints, Error, Policy, Resolver, ServiceChannel, Update, resolve, resolve_with,
 };
-use retcd_testkit::{Member, Port, Relay, RelayMode};
+use retcd_client::{Client, Tls};
+use retcd_testkit::{Authority, Member, Port, Relay, RelayMode, server_binary};
 use serde_json::json;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::transport::Channel;
+use tonic::transport::{Certificate, Channel, ClientTlsConfig};
 
-use crate::client::fixture::{TIMEOUT, client, client_of, member, test_each_server, until_count};
+use crate::client::fixture::{
+    TIMEOUT, client, client_of, in_time, member, test_each_server, until_count,
+};
 
 fn added(key: &str, addr: &str, lease: i64) -> Update {
     Update::Add { key: key.to_owned(), endpoint: Endpoint::new(addr), lease }
@@ -292,6 +295,70 @@ async fn endpoints_can_be_left_out(server: &Path) {
     for _ in 0..10 {
         until_answered(resolved.channel(), &ids.into()).await;
     }
+}
+
+/// A CA that has signed the certificate `service`.
+fn service_authority() -> Authority {
+    let authority = Authority::new();
+    authority.sign("service", &["127.0.0.1"]);
+    authority
+}
+
+#[tokio::test]
+async fn the_resolver_encrypts_addresses_with_and_without_a_scheme() {
+    let (registry, authority) = (member(&server_binary()), service_authority());
+    let acceptor = authority.acceptor("service", &["h2"], false);
+    let relay = Relay::start_with(&registry.endpoint(), Some(acceptor)).await;
+    let (client, ids) = (client(&registry), [cluster_id(&registry).await].into());
+    for scheme in ["", "https://"] {
+        let endpoint = Endpoint::new(format!("{scheme}{}", relay.endpoint()));
+        Endpoints::new(&client, "s").unwrap().add("s/a", endpoint, 0).await.unwrap();
+        let resolver = Resolver::new(&client, "s").tls(Tls::new().ca_pem(authority.pem("ca.crt")));
+        until_answered(resolver.resolve().await.unwrap().channel(), &ids).await;
+    }
+}
+
+#[tokio::test]
+async fn calls_with_the_tls_of_tonic_leave_a_server_that_drains() {
+    let (registry, authority) = (member(&server_binary()), service_authority());
+    let (client, listener) = (client(&registry), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let endpoint = Endpoint::new(listener.local_addr().unwrap().to_string());
+    Endpoints::new(&client, "s").unwrap().add("s/a", endpoint, 0).await.unwrap();
+
+    // Each connection starts to drain at its first call, which stays open and so keeps the socket.
+    let acceptor = authority.acceptor("service", &["h2"], false);
+    tokio::spawn(async move {
+        for number in 0.. {
+            let socket = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let mut connection = h2::server::handshake(socket).await.unwrap();
+            tokio::spawn(async move {
+                let mut open = Vec::new();
+                while let Some(Ok((request, mut respond))) = connection.accept().await {
+                    let response = http::Response::builder().header("connection-number", number);
+                    open.push((request, respond.send_response(response.body(()).unwrap(), false)));
+                    connection.graceful_shutdown();
+                }
+            });
+        }
+    });
+
+    let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority.pem("ca.crt")));
+    let resolved = resolve_with(&client, "s", move |endpoint| {
+        let destination = Channel::from_shared(format!("https://{}", endpoint.addr)).unwrap();
+        Some(destination.tls_config(tls.clone()).unwrap())
+    });
+    let mut stub = MaintenanceClient::new(resolved.await.unwrap().channel());
+    let calling = async {
+        let mut open = Vec::new();
+        loop {
+            let response = stub.snapshot(SnapshotRequest {}).await.expect("no call fails");
+            if response.metadata().get("connection-number").unwrap() == "3" {
+                return;
+            }
+            open.push(response);
+        }
+    };
+    in_time("calls move to new connections", Box::pin(calling)).await;
 }
 
 test_each_server!(a_registration_is_restored_and_leaves_its_successor_alone);
