@@ -166,6 +166,7 @@ impl Error {
             Error::ConnectionLost(_)
             | Error::DeadlineExceeded { .. }
             | Error::Rpc(RpcError::NoSpace) => true,
+            Error::Rpc(error) if is_oversized_response(error) => true,
             // A server may have proposed the request before it responds with `Unavailable` or a timeout.
             Error::Rpc(error) => matches!(
                 error.code(),
@@ -184,6 +185,18 @@ impl Error {
             | Error::NoEndpoints => false,
         }
     }
+}
+
+/// Whether this client, a member or a proxy may have dropped the response to an executed request
+/// for its size. A server that refuses an oversized request uses the first of these texts too.
+fn is_oversized_response(error: &RpcError) -> bool {
+    const TEXTS: [&str; 3] = [
+        "grpc: received message larger than max",
+        "grpc: trying to send message larger than max",
+        "etcdserver: the write is done",
+    ];
+    error.code() == Code::ResourceExhausted
+        && TEXTS.iter().any(|text| error.message().starts_with(text))
 }
 
 /// Whether etcd's client libraries know this error by its text.

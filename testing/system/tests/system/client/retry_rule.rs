@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use retcd_api::etcdserverpb::DeleteRangeRequest;
 use retcd_client::{Client, Delete, Error, Get, Put, Txn, key};
 use retcd_testkit::{Relay, RelayMode, skip};
 use tokio::io::AsyncWriteExt;
@@ -125,6 +126,20 @@ async fn a_write_that_was_not_sent_waits_for_a_connection(server: &Path) {
     }
     let last = value(&client, "a").await.parse::<i64>().unwrap();
     assert!(version(&client, "a").await <= last);
+}
+
+test_each_server!(a_write_with_an_oversized_response_may_have_happened);
+async fn a_write_with_an_oversized_response_may_have_happened(server: &Path) {
+    let member = member(server);
+    let client = Client::builder([member.endpoint()]).size_limits(2000, 1000).build().unwrap();
+    let unsent = client.put(Put::new("k", "x".repeat(3000))).await.unwrap_err();
+    assert!(!unsent.may_have_happened(), "{unsent}");
+
+    client.put(Put::new("k", "x".repeat(1500))).await.unwrap();
+    let delete = DeleteRangeRequest { key: "k".into(), prev_kv: true, ..<_>::default() };
+    let error = client.delete_range(delete).await.unwrap_err();
+    assert_eq!(version(&client, "k").await, 0);
+    assert!(error.may_have_happened(), "{error}");
 }
 
 test_each_server!(errors_say_whether_a_write_may_have_happened);
