@@ -36,6 +36,8 @@ pub struct DoubleBarrier {
 pub struct Entered {
     barrier: DoubleBarrier,
     key: QueuedKey,
+    /// The revision at which the barrier opened. Newer keys belong to the next round.
+    opened_at: i64,
 }
 
 impl DoubleBarrier {
@@ -55,30 +57,28 @@ impl DoubleBarrier {
         }
         let queue = LockQueue::unique(&self.session, &format!("{}/waiters", self.name));
         let key = queue.join(Bytes::new()).await?.key;
-        let entered = Entered { barrier: self.clone(), key };
-        let own = entered.key.create_revision();
+        let own = key.create_revision();
         let last =
             self.waiters().await?.kvs.get(self.count.wrapping_sub(1)).map(|kv| kv.create_revision);
-        match last {
+        let opened_at = match last {
             Some(last) if own > last => {
-                entered.key.release().await?;
-                Err(Error::TooManyClients)
+                key.release().await?;
+                return Err(Error::TooManyClients);
             }
             Some(last) if own == last => {
                 // The condition keeps a late duplicate from opening a later round.
-                let open =
-                    Txn::new().when(entered.key.exists()).put(Put::new(self.ready_key(), ""));
-                let is_open = self.session.requests().until_answered(open.into()).await?.succeeded;
-                if is_open { Ok(entered) } else { Err(Error::SessionExpired) }
-            }
-            Some(_) | None => {
-                tokio::select! {
-                    ready = self.until_ready(own) => ready?,
-                    () = self.session.done() => return Err(Error::SessionExpired),
+                let open = Txn::new().when(key.exists()).put(Put::new(self.ready_key(), ""));
+                if !self.session.requests().until_answered(open.into()).await?.succeeded {
+                    return Err(Error::SessionExpired);
                 }
-                Ok(entered)
+                own
             }
-        }
+            Some(_) | None => tokio::select! {
+                ready = self.until_ready(own) => ready?,
+                () = self.session.done() => return Err(Error::SessionExpired),
+            },
+        };
+        Ok(Entered { barrier: self.clone(), key, opened_at })
     }
 
     /// The keys of all who have entered, oldest first.
@@ -87,17 +87,22 @@ impl DoubleBarrier {
         Ok(self.session.client().range(waiters).await?)
     }
 
-    async fn until_ready(&self, since: i64) -> Result<(), Error> {
+    /// Returns the revision at which the barrier opened.
+    async fn until_ready(&self, since: i64) -> Result<i64, Error> {
         let client = self.session.client();
         let mut since = since;
         loop {
             let watch = Watch::key(self.ready_key()).from_revision(since).no_delete();
             match client.watch(watch).await.next().await {
-                Ok(_) => return Ok(()),
+                Ok(changes) => {
+                    if let Some(kv) = changes.events.iter().find_map(|event| event.kv.as_ref()) {
+                        return Ok(kv.mod_revision);
+                    }
+                }
                 Err(crate::Error::Rpc(retcd_api::error::RpcError::Compacted)) => {
                     let now = client.range(Get::key(self.ready_key())).await?;
-                    if now.kvs.iter().any(|kv| kv.mod_revision >= since) {
-                        return Ok(());
+                    if let Some(kv) = now.kvs.iter().find(|kv| kv.mod_revision >= since) {
+                        return Ok(kv.mod_revision);
                     }
                     since = now.header.map_or(0, |header| header.revision) + 1;
                 }
@@ -128,12 +133,13 @@ impl Entered {
     }
 
     async fn leave_in_turn(self) -> Result<(), Error> {
-        let Entered { barrier, key } = self;
+        let Entered { barrier, key, opened_at } = self;
         let client = barrier.session.client();
         let own_name = key.name().clone();
         let mut key = Some(key);
         loop {
-            let RangeResponse { kvs: waiters, header, .. } = barrier.waiters().await?;
+            let RangeResponse { kvs: mut waiters, header, .. } = barrier.waiters().await?;
+            waiters.retain(|waiter| waiter.create_revision <= opened_at);
             let (Some(first), Some(last)) = (waiters.first(), waiters.last()) else {
                 return Ok(());
             };

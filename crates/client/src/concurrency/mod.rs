@@ -45,7 +45,7 @@ pub use queue::{PriorityQueue, Queue};
 pub(crate) use requests::next_event;
 pub use rw_mutex::RwMutex;
 pub use session::{SESSION_TTL, Session};
-pub use stm::{Committed, Isolation, Stm, transact};
+pub use stm::{Committed, Isolation, Stm, transact, transact_cloned};
 
 /// Errors of the recipes. The texts are those of etcd's Go package.
 #[derive(Debug, Clone, PartialEq, Eq)]

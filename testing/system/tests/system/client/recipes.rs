@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_client::concurrency::{
-    DoubleBarrier, Election, Error, Mutex, PriorityQueue, Queue, RwMutex, Session,
+    DoubleBarrier, Election, Error, Isolation, Mutex, PriorityQueue, Queue, RwMutex, Session, Stm,
+    transact_cloned,
 };
 use retcd_client::naming::{Endpoint, Endpoints};
 use retcd_client::{
@@ -116,6 +117,60 @@ async fn a_barrier_opens_for_as_many_as_it_waits_for(server: &Path) {
         left.unwrap();
     }
     assert_eq!(client.range(Get::prefix("b/")).await.unwrap().count, 0, "and it can be used again");
+}
+
+test_each_server!(leaving_a_barrier_does_not_wait_for_the_next_round);
+async fn leaving_a_barrier_does_not_wait_for_the_next_round(server: &Path) {
+    let member = member(server);
+    let client = client(&member);
+    let (fast, slow) = (session(&client).await, session(&client).await);
+    let (fast, slow) = (DoubleBarrier::new(&fast, "b", 2), DoubleBarrier::new(&slow, "b", 2));
+    let two_rounds = tokio::spawn(async move {
+        fast.enter().await?.leave().await?;
+        fast.enter().await
+    });
+    until_count(&client, "b/waiters", 1).await;
+    let entered = in_time("the first round", slow.enter()).await.unwrap();
+
+    // The slow worker deletes its key, and then stalls until the other one is in the next round.
+    let mut leaving = Box::pin(entered.leave());
+    let opened_at = client.range(Get::key("b/ready")).await.unwrap().kvs[0].mod_revision;
+    let deletes = Watch::prefix("b/waiters").from_revision(opened_at).no_put();
+    let mut deletes = client.watch(deletes).await;
+    let left = tokio::select! {
+        biased;
+        _ = deletes.next() => None,
+        left = &mut leaving => Some(left),
+    };
+    let puts = Watch::prefix("b/waiters").from_revision(opened_at).no_delete();
+    in_time("the next round begins", client.watch(puts).await.next()).await.unwrap();
+
+    match left {
+        Some(left) => left.unwrap(),
+        None => in_time("the first round ends", leaving).await.unwrap(),
+    }
+    let _entered = in_time("the second round", slow.enter()).await.unwrap();
+    let _entered = two_rounds.await.unwrap().unwrap();
+}
+
+test_each_server!(a_spawned_transaction_borrows_and_is_repeated);
+async fn a_spawned_transaction_borrows_and_is_repeated(server: &Path) {
+    let member = member(server);
+    let client = client(&member);
+    let transaction = async move {
+        let (name, runs) = ("k".to_owned(), AtomicI64::new(0));
+        let body = async |stm: &mut Stm| {
+            let old = stm.get(name.as_str()).await?;
+            if runs.fetch_add(1, Ordering::Relaxed) == 0 {
+                client.put(Put::new(name.as_str(), "conflict")).await?;
+            }
+            stm.put(name.as_str(), "new");
+            Ok::<_, retcd_client::Error>(old)
+        };
+        let committed = transact_cloned(&client, Isolation::default(), body).await.unwrap();
+        assert_eq!((committed.value.unwrap(), runs.into_inner()), ("conflict".into(), 2));
+    };
+    in_time("the transaction", tokio::spawn(transaction)).await.unwrap();
 }
 
 test_each_server!(a_barrier_does_not_wait_for_a_session_that_has_expired);
