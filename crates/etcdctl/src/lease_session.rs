@@ -7,6 +7,7 @@ use retcd_command_line::{Exit, Failure};
 
 use crate::connector::Connector;
 use crate::interrupts::Interrupts;
+use crate::print::{Printer, Reply};
 use crate::{diagnosis, failure};
 
 /// Starts a session. This waits for a cluster without a time limit, so it reports the reason for a
@@ -46,6 +47,24 @@ pub(crate) async fn acquire<T>(
         Error::Client(error) => failure::request(&error),
         _ => Failure::new(Exit::Error, expired),
     })
+}
+
+/// Prints the key of a lock or a leadership, and holds it until an interrupt. `expired` is the
+/// message for a lost session.
+pub(crate) async fn hold(
+    session: &Session,
+    interrupts: &mut Interrupts,
+    expired: &str,
+    printer: Printer,
+    key: &RangeResponse,
+) -> Result<(), Failure> {
+    let reply = Reply::Range(key);
+    tokio::select! {
+        biased;
+        Err(failure) = printer.print_async(&reply) => Err(failure),
+        () = interrupts.next() => Ok(()),
+        () = session.done() => Err(Failure::new(Exit::Error, expired)),
+    }
 }
 
 /// Reads the key of a lock or a leadership, for the output.

@@ -103,19 +103,36 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
             .map_err(|error| bad_connection(&error))?;
         return session.print(&Reply::LeaseKeepAlive(&reply));
     }
-    session.block_on(async {
-        let mut renewals = session.stream_client().lease_keep_alive(id);
-        while let Some(reply) = renewals.next().await.map_err(|error| bad_connection(&error))? {
-            session.print(&Reply::LeaseKeepAlive(&reply))?;
-        }
-        Ok(())
-    })?;
+    session.block_on(renew_until_gone(&session, id))?;
     match session.printer.format {
         Format::Simple { .. } => {
             write_out(format!("lease {id:016x} expired or revoked.\n").as_bytes())
         }
         Format::Fields | Format::Json | Format::Protobuf | Format::Table => Ok(()),
     }
+}
+
+/// Renews a lease and prints the responses. As in etcdctl, responses are dropped while the output
+/// is not read.
+async fn renew_until_gone(session: &Session, id: i64) -> Result<(), Failure> {
+    const UNPRINTED_MAX: usize = 16;
+    let (sender, mut unprinted) = tokio::sync::mpsc::channel(UNPRINTED_MAX);
+    let renew = async move {
+        let mut renewals = session.stream_client().lease_keep_alive(id);
+        while let Some(reply) = renewals.next().await? {
+            let _ = sender.try_send(reply);
+        }
+        Ok(())
+    };
+    let print = async {
+        while let Some(reply) = unprinted.recv().await {
+            session.printer.print_async(&Reply::LeaseKeepAlive(&reply)).await?;
+        }
+        Ok::<_, Failure>(())
+    };
+    // An error of the renewals is reported after the responses before it.
+    let (renewed, ()) = tokio::try_join!(async { Ok(renew.await) }, print)?;
+    renewed.map_err(|error| bad_connection(&error))
 }
 
 /// The id that is the only argument.

@@ -14,7 +14,6 @@ use retcd_client::concurrency::{self, Locked, Mutex};
 use crate::interrupts::Interrupts;
 use crate::job::Job;
 use crate::lease_session::{self, read_key, revision};
-use crate::print::Reply;
 use crate::session::Session;
 use retcd_command_line::termination::{self, Signal};
 use retcd_command_line::{Action, Command, Flag, Invocation};
@@ -67,24 +66,12 @@ async fn lock(
     let result = match lease_session::acquire(&lease, &mut interrupts, expired, attempt).await {
         Err(failure) => Err(failure),
         Ok((held, _locked)) if program.is_empty() => {
-            hold(session, &held, &lease, &mut interrupts).await
+            lease_session::hold(&lease, &mut interrupts, "session expired", session.printer, &held)
+                .await
         }
         Ok((held, locked)) => execute(program, &locked, &held, &lease, &mut interrupts).await,
     };
     result.and(lease_session::close(&lease, &session.client()).await)
-}
-
-async fn hold(
-    session: &Session,
-    held: &RangeResponse,
-    keep_alive: &concurrency::Session,
-    interrupts: &mut Interrupts,
-) -> Result<(), Failure> {
-    session.print(&Reply::Range(held))?;
-    tokio::select! {
-        () = interrupts.next() => Ok(()),
-        () = keep_alive.done() => Err(Failure::new(Exit::Error, "session expired")),
-    }
 }
 
 /// Runs the command to its end, or until the lease is lost: then another client may hold the lock.

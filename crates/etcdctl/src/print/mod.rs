@@ -217,10 +217,18 @@ impl Printer {
 
     /// Writes a reply to stdout; `simple` writes about unhealthy endpoints to stderr.
     pub(crate) fn print(self, reply: &Reply<'_>) -> Result<(), Failure> {
-        let Output { out, err } = self.render(reply)?;
-        write_out(&out)?;
-        write_err(&err);
-        Ok(())
+        self.render(reply)?.write()
+    }
+
+    /// As [`print`](Self::print), but a full pipe does not block the runtime, which may have a
+    /// lease to renew.
+    pub(crate) async fn print_async(self, reply: &Reply<'_>) -> Result<(), Failure> {
+        let (output, (sender, written)) = (self.render(reply)?, tokio::sync::oneshot::channel());
+        // The runtime would wait for a blocking task at the exit.
+        std::thread::Builder::new()
+            .spawn(move || drop(sender.send(output.write())))
+            .map_err(|error| Failure::error(&error))?;
+        written.await.map_err(|error| Failure::error(&error))?
     }
 
     pub(crate) fn print_limits(self, reply: &LimitsResponse) -> Result<(), Failure> {
@@ -298,6 +306,12 @@ struct Output {
 }
 
 impl Output {
+    fn write(&self) -> Result<(), Failure> {
+        write_out(&self.out)?;
+        write_err(&self.err);
+        Ok(())
+    }
+
     /// Adds a line to stdout.
     fn line(&mut self, line: impl AsRef<[u8]>) {
         self.out.extend_from_slice(line.as_ref());

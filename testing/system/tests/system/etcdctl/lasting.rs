@@ -1,5 +1,10 @@
 //! Commands that last longer than a member, as a user with a password: their tokens end with the member.
 
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Child;
+
 use retcd_testkit::wait::{ensure, until_blocking};
 use retcd_testkit::{Member, TIMEOUT, Tool, binary, server_binary};
 
@@ -63,6 +68,36 @@ fn a_lock_is_held_and_a_watch_goes_on_after_a_restart() {
         assert!(process.ended().is_none(), "{}", process.last_lines(5));
     }
     assert_eq!(tool.expect(&["get", "--prefix", "door/", "--keys-only"]).trim(), key.trim());
+}
+
+#[test]
+fn leases_are_renewed_while_the_output_is_not_read() {
+    struct Killed(Child);
+
+    impl Drop for Killed {
+        fn drop(&mut self) {
+            let _ = self.0.kill().and_then(|()| self.0.wait());
+        }
+    }
+
+    let (_member, tool) = start();
+    let (mut full, _unread) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    while full.write(b"x").is_ok() {}
+    full.set_nonblocking(false).unwrap();
+    let spawn = |args: &[&str]| {
+        Killed(tool.command(args).stdout(OwnedFd::from(full.try_clone().unwrap())).spawn().unwrap())
+    };
+
+    let granted = tool.expect(&["lease", "grant", "6"]);
+    let granted = granted.split(' ').nth(1).unwrap();
+    let _renewer = spawn(&["lease", "keep-alive", granted]);
+    let _holder = spawn(&["lock", "door", "--ttl", "6"]);
+    let key = tool.spawn(&["watch", "--prefix", "door/", "--rev=1"]).expect("door/", TIMEOUT);
+    // The first renewal precedes the first output.
+    for lease in [granted, granted, key.trim().rsplit('/').next().unwrap()] {
+        until_renewed(&tool, lease);
+    }
 }
 
 #[test]
