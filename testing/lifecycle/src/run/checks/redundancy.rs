@@ -7,6 +7,7 @@ use retcd_client::{Consistency, Put};
 use crate::run::host::{Host, State};
 use crate::run::stop::{Outcome, finding, unmet};
 use crate::run::{PATIENCE, Run};
+use crate::story::Program;
 
 /// Several election timeouts.
 const FAILOVER_TIME: Duration = Duration::from_secs(8);
@@ -68,7 +69,7 @@ impl Run {
         self.until(PATIENCE, async |run| {
             let is_whole = !run.has_host(|host| !host.is_working());
             if is_whole && !run.reports_health().await? {
-                if run.is_blocked_by_last_release(began).await? {
+                if run.is_blocked_by_older_member(began, |it| it == Program::LastRelease).await? {
                     return run.check_availability();
                 }
                 return Err(unmet("a working cluster is reported as unhealthy", "see the log"));

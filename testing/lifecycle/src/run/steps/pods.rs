@@ -86,29 +86,30 @@ impl Run {
     }
 
     async fn check_active_peers(&mut self) -> Outcome {
-        let inactive = self.inactive_peer(Program::Current).await?;
+        let inactive = self.inactive_peer(|it| it == Program::Current).await?;
         inactive.map_or(Ok(()), |it| Err(unmet("a member that serves counts as inactive", it)))
     }
 
-    /// Returns true if a refusal that has lasted since `begun` is the manual's exception for 0.2.3:
-    /// a member of that release counts a moved peer as inactive, and no current member does.
-    pub(in crate::run) async fn is_blocked_by_last_release(
+    /// Returns true if a refusal that has lasted since `begun` is the manual's exception: a member
+    /// with an `excused` program counts a moved peer as inactive, and no current member does.
+    pub(in crate::run) async fn is_blocked_by_older_member(
         &mut self,
         begun: Instant,
+        excused: impl Fn(Program) -> bool,
     ) -> Outcome<bool> {
         if self.scheduler.is_some()
             && begun.elapsed() > PATIENCE / 3
-            && self.inactive_peer(Program::Current).await?.is_none()
-            && let Some(detail) = self.inactive_peer(Program::LastRelease).await?
+            && self.inactive_peer(|it| it == Program::Current).await?.is_none()
+            && let Some(detail) = self.inactive_peer(excused).await?
         {
-            self.log(format_args!("the last release has an inactive peer: {detail}"));
+            self.log(format_args!("an older member has an inactive peer: {detail}"));
             return Ok(true);
         }
         Ok(false)
     }
 
-    /// Describes a working member that a member with `program` counts as inactive.
-    async fn inactive_peer(&mut self, program: Program) -> Outcome<Option<String>> {
+    /// Describes a working member that a member with a `chosen` program counts as inactive.
+    async fn inactive_peer(&mut self, chosen: impl Fn(Program) -> bool) -> Outcome<Option<String>> {
         // The monitor does not learn the IDs of arbiters and learners.
         let voter = self.any_voter()?;
         let client = &self.hosts[voter].client;
@@ -120,7 +121,7 @@ impl Run {
         };
         let members: Vec<_> =
             self.slots(Host::is_working).into_iter().filter_map(with_id).collect();
-        for (host, local) in members.iter().filter(|(host, _)| host.program == program) {
+        for (host, local) in members.iter().filter(|(host, _)| chosen(host.program)) {
             for (peer, remote) in members.iter().filter(|(_, id)| id != local) {
                 let series = format!(
                     "etcd_network_active_peers{{Local=\"{local:x}\",Remote=\"{remote:x}\"}}"
