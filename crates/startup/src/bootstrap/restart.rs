@@ -11,7 +11,7 @@ use retcd_storage::snapshot::Snapshots;
 use retcd_storage::wal::{self, Wal};
 use retcd_storage_thread::applied_index;
 
-use super::checks::{check_pin, refuse_old_members};
+use super::checks::{check_pin, rule_out_old_members};
 use super::error::Error;
 use super::existing_cluster::{Joined, find_running_cluster};
 use super::forced_cluster::{Database, force_new_cluster};
@@ -31,7 +31,7 @@ pub(super) fn restart(
     let (fs, dir) = (context.log_fs(), &*layout.wal_dir());
     let old_members = retcd_conversion::check_data_dir(layout, context.keys)?;
     if !config.force_new_cluster {
-        context.block_on(refuse_old_members(&old_members, config, context.dialer))?;
+        context.block_on(rule_out_old_members(&old_members, config, context))?;
     }
     let applied = applied_index(layout, context.keys);
     if applied > 0 {

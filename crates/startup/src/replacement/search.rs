@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use super::leftovers::{leftover_file, note_cluster};
 use super::{Error, PAUSE, client_of, new_id};
 use crate::context::StartContext;
-use crate::etcd_members;
+use crate::etcd_members::{Survey, VERSION_TIMEOUT, survey};
 use crate::waiting_ports::WaitingPorts;
 
 /// The name of every host without `--name`.
@@ -266,8 +266,8 @@ impl<'a> Search<'a> {
     /// enabled. Only the client ports report whether it is; if none answers, the host is admitted.
     async fn check_etcd(&self, url: &Url, found: &PeerMemberList) -> Result<(), Error> {
         // The start would refuse such a member too, but only after the cluster has added a learner.
-        if let Some((url, version)) =
-            etcd_members::find_old(&found.members, self.config, self.context.dialer).await
+        if let Survey::Old { url, version } =
+            survey(&found.members, self.config, self.context.dialer, VERSION_TIMEOUT).await
         {
             return Err(Error::OldMember { url, version });
         }

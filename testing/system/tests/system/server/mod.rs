@@ -14,6 +14,7 @@ mod discovery;
 mod distance;
 mod elections;
 mod encryption;
+mod etcd_34;
 mod etcdctl_commands;
 mod exclusive_dir;
 mod flags;
