@@ -190,7 +190,7 @@ impl AsyncRead for Socket {
             match kind {
                 kind::SETTINGS => self.shared.enter(Phase::Ready),
                 kind::GOAWAY => {
-                    self.shared.enter(Phase::Closed("the server is closing".to_owned()))
+                    self.shared.enter(Phase::Closed("the server is closing".to_owned()));
                 }
                 _ => {}
             }
@@ -215,7 +215,9 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        slices.iter().for_each(|slice| self.shared.note_written(slice));
+        for slice in slices {
+            self.shared.note_written(slice);
+        }
         let poll = Pin::new(&mut self.io).poll_write_vectored(context, slices);
         self.checked(poll)
     }
