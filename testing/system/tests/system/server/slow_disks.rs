@@ -164,7 +164,9 @@ pub(crate) fn answers_while_its_disk_hangs(leader: usize, environment: &[(&str, 
 
             let hang = disk.hang();
             for number in 1..=10 {
-                client.put(put(number)).await.expect("a put needs only a majority");
+                if let Err(error) = client.put(put(number)).await {
+                    panic!("put {number} needs only a quorum: {error}\n{}", cluster.last_lines());
+                }
                 assert_eq!(value(&client).await, put(number).value);
             }
             drop(hang);
