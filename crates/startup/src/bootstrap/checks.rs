@@ -34,7 +34,7 @@ pub(super) async fn rule_out_old_members(
     context: &StartContext<'_>,
 ) -> Result<(), Error> {
     const PAUSE: Duration = Duration::from_millis(200);
-    const WAITING: &str = "this member waits until a quorum confirms that it does not run etcd \
+    const WAITING: &str = "this member waits until a quorum confirms a version newer than etcd \
                            3.4; start the other members, or use --force-new-cluster if they are lost";
     let ports = WaitingPorts::new(config, context.client_listeners);
     let (mut answers, mut warning, mut limit) = (None, Reminder::default(), VERSION_TIMEOUT);
