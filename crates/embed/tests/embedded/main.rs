@@ -6,6 +6,7 @@ mod cookbook;
 mod members;
 mod released;
 mod settings;
+mod spawn;
 
 use std::time::Duration;
 
