@@ -3,6 +3,8 @@
 # release may no longer compile, or if a new public type is not `#[non_exhaustive]`.
 # usage: packaging/check-api.sh [COMMIT]
 #
+# Compares only signatures. `cargo test-system last_release::programs` runs the release's programs.
+#
 # The first run compiles two tools into the cache. Both read rustdoc's JSON, whose format changes with the compiler: after
 # an update of Rust, they may need newer versions.
 set -euo pipefail

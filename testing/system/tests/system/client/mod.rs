@@ -3,7 +3,7 @@
 mod authentication;
 mod concurrency;
 mod conveniences;
-mod examples;
+pub(crate) mod examples;
 mod faults;
 mod fixture;
 mod go_naming;

@@ -9,6 +9,8 @@
 //! | `grpc.rs` | protobuf definitions, and the status of every method |
 //! | `scenario.rs` | piped output, exit codes, HTTP responses and metrics, by the scripts in `scenarios/` |
 //! | `coverage.rs` | that these scripts leave out no command and no route |
+//!
+//! `programs.rs` runs the last release's Rust programs with the current crates.
 
 mod coverage;
 mod difference;
@@ -16,6 +18,7 @@ mod flags;
 mod formats;
 mod grpc;
 mod intended;
+mod programs;
 mod release;
 mod scenario;
 mod stage;
