@@ -4,7 +4,7 @@
 //! in memory until it has reached all watchers whose next revision is inside it, so ten thousand
 //! watchers that reconnect at one revision read it once.
 
-use retcd_api::etcdserverpb::WatchResponse;
+use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use retcd_mutants::{Mutant, is_on};
 
 use super::encode::{EventResponse, Events, Header, Span};
@@ -28,7 +28,8 @@ struct Slice<'a> {
     records: &'a [Record],
     /// The first revision after it.
     end: i64,
-    header: &'a Header,
+    /// Each response replaces the revision.
+    header: ResponseHeader,
 }
 
 impl Hub {
@@ -36,7 +37,8 @@ impl Hub {
     /// Returns whether there is more to do right now. After [`HistoryError::NeedsDisk`] there is
     /// not: call this again once the history has those records.
     ///
-    /// Answers merge revisions; their header has the current revision of the store.
+    /// Responses merge revisions. Their header has the revision up to which the watcher has all
+    /// events, since some clients resume from it, or drop a response if it has not risen.
     pub fn catch_up(&mut self, history: &impl History, budget: usize) -> Result<bool, Failure> {
         let mut left = budget.max(1);
         while left > 0 && self.is_behind() {
@@ -96,8 +98,8 @@ impl Hub {
             records.truncate(records.partition_point(|record| record.revision.main < end));
             self.turns.revisions = from..end;
         }
-        let header = self.header(history.current_revision(), history);
-        let slice = Slice { records: &records, end: self.turns.revisions.end, header: &header };
+        let end = self.turns.revisions.end;
+        let slice = Slice { records: &records, end, header: self.header(end - 1, history) };
         let cost = records.len() + self.deliver_slice(&slice, history, budget)?;
         self.turns.records = Some(records);
         Ok(Some(cost))
@@ -171,11 +173,13 @@ impl Hub {
         while !wanted.is_empty() && !self.streams[stream].is_full(buffer_bytes) {
             let Scratch { events, spans, .. } = &mut self.scratch;
             slice.next_response(wanted, interest.options.prev_kv, history, events, spans)?;
-            let response = EventResponse { header: slice.header, events, spans };
+            wanted = &wanted[spans.len()..];
+            let revision = wanted.first().map_or(slice.end, |at| slice.revision(*at)) - 1;
+            let header = Header::new(&ResponseHeader { revision, ..slice.header });
+            let response = EventResponse { header: &header, events, spans };
             let subscriber = &mut interest.subscribers[position];
             subscriber.put(&mut self.streams[stream], response, self.config.fragment_bytes);
             sent += spans.len();
-            wanted = &wanted[spans.len()..];
         }
         let stopped_at = wanted.first().map(|at| slice.revision(*at));
         if sent > 0 {

@@ -78,7 +78,7 @@ impl Hub {
                 }
             });
         }
-        let header = self.header(revision, history);
+        let header = Header::new(&self.header(revision, history));
         while let Some(id) = self.scratch.interests.pop() {
             self.deliver_interest(id, &header, revision, records, history)?;
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 
 use super::History;
-use super::encode::{Events, Header, Span};
+use super::encode::{Events, Span};
 use super::interests::{Interests, Subscriber};
 use super::prompts::Prompts;
 use super::router::{Route, Router};
@@ -329,7 +329,7 @@ impl Hub {
         history: &impl History,
         response: WatchResponse,
     ) {
-        let header = Some(self.header_message(revision, history));
+        let header = Some(self.header(revision, history));
         let before = self.streams[stream].pending_bytes();
         self.streams[stream].put_control(&WatchResponse { header, ..response });
         self.pending_bytes += self.streams[stream].pending_bytes() - before;
@@ -344,12 +344,7 @@ impl Hub {
         }
     }
 
-    /// The header of responses with events.
-    pub(super) fn header(&self, revision: i64, history: &impl History) -> Header {
-        Header::new(&self.header_message(revision, history))
-    }
-
-    fn header_message(&self, revision: i64, history: &impl History) -> ResponseHeader {
+    pub(super) fn header(&self, revision: i64, history: &impl History) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.config.cluster_id,
             member_id: self.config.member_id,

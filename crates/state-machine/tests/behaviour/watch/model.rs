@@ -195,7 +195,9 @@ impl Watcher {
         }
         let next = self.next(&store.log).map(|record| record.revision.main);
         assert_ne!(next, Some(self.last_revision), "a revision is complete");
-        assert!(response.header.unwrap().revision >= self.last_revision);
+        let revision = response.header.unwrap().revision;
+        assert!(revision >= self.last_revision);
+        assert!(next.is_none_or(|next| next > revision), "the header is ahead of the events");
     }
 
     fn check(&self, event: &Event, record: &Record, store: &Store) {
