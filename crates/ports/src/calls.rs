@@ -165,16 +165,19 @@ impl<M: Deref<Target = Metrics>> Drop for Call<M> {
     }
 }
 
-/// The response stream of a call, which records each message and the status.
+/// The response stream of a call, which records each message and the status. An error that
+/// occurs inside a message is held back until that message is complete.
 pub struct CountedStream {
     lengths: MessageLengths,
     stream: Box<dyn MessageStream>,
     call: SharedCall,
+    /// Boxed, since most streams are idle and have none.
+    error: Option<Box<RpcError>>,
 }
 
 impl CountedStream {
     pub fn new(stream: Box<dyn MessageStream>, call: SharedCall) -> Self {
-        Self { stream, call, lengths: MessageLengths::default() }
+        Self { stream, call, lengths: MessageLengths::default(), error: None }
     }
 }
 
@@ -183,14 +186,34 @@ impl MessageStream for CountedStream {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
-        let output = ready!(self.stream.poll_messages(context));
-        let mut call = self.call.lock();
-        match &output {
-            Some(Ok(frames)) => self.lengths.read(frames, |bytes| call.sent(bytes)),
-            Some(Err(error)) => call.end(Some(error)),
-            None => call.end(None),
+        while self.error.is_none() || !self.lengths.is_between_messages() {
+            let output = ready!(self.stream.poll_messages(context));
+            let mut call = self.call.lock();
+            match output {
+                Some(Ok(mut frames)) => {
+                    if self.error.is_some() {
+                        frames.truncate(self.lengths.rest_of_message(&frames));
+                    }
+                    self.lengths.read(&frames, |bytes| call.sent(bytes));
+                    return Poll::Ready(Some(Ok(frames)));
+                }
+                // The rest of the message is lost.
+                Some(Err(_)) | None if self.error.is_some() => break,
+                Some(Err(error)) => {
+                    call.end(Some(&error));
+                    self.error = Some(Box::new(call.for_client(error)));
+                }
+                None => {
+                    call.end(None);
+                    break;
+                }
+            }
         }
-        Poll::Ready(output.map(|output| output.map_err(|error| call.for_client(error))))
+        Poll::Ready(self.error.as_deref().cloned().map(Err))
+    }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.error.is_some() { Poll::Ready(()) } else { self.stream.poll_ending(context) }
     }
 }
 
@@ -269,5 +292,42 @@ mod tests {
         }
         let handled = |code: Code| metrics.grpc.method(Rpc::Range).handled(code as usize);
         assert_eq!((handled(Code::Canceled), handled(Code::DeadlineExceeded)), (2, 1));
+    }
+
+    struct Scripted(std::vec::IntoIter<Result<Bytes, RpcError>>);
+
+    impl MessageStream for Scripted {
+        fn poll_messages(&mut self, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, RpcError>>> {
+            Poll::Ready(self.0.next())
+        }
+    }
+
+    /// The bytes that a client gets before the error.
+    fn until_error(outputs: Vec<Result<Bytes, RpcError>>) -> (Vec<u8>, RpcError) {
+        let metrics = Arc::new(Metrics::new(false, &FeatureGates::default()));
+        let call = Call::begin(metrics, Rpc::Watch, &Metadata::default(), None).shared();
+        let mut stream = CountedStream::new(Box::new(Scripted(outputs.into_iter())), call);
+        let mut received = Vec::new();
+        loop {
+            match stream.poll_messages(&mut Context::from_waker(std::task::Waker::noop())) {
+                Poll::Ready(Some(Ok(bytes))) => received.extend(bytes),
+                Poll::Ready(Some(Err(error))) => return (received, error),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_waits_for_the_end_of_the_current_message() {
+        const MESSAGE: &[u8] = b"\0\0\0\0\x03abc";
+        let all = Bytes::from(MESSAGE.repeat(3));
+        for cut in 0..=2 * MESSAGE.len() {
+            let (before, error) = (Ok(all.slice(..cut)), Err(RpcError::NoLeader));
+            let whole = all[..cut.next_multiple_of(MESSAGE.len())].to_vec();
+            let outputs = vec![before.clone(), error.clone(), Ok(all.slice(cut..))];
+            assert_eq!(until_error(outputs), (whole, RpcError::NoLeader));
+            let outputs = vec![before, error, Err(RpcError::Stopped)];
+            assert_eq!(until_error(outputs), (all[..cut].to_vec(), RpcError::NoLeader));
+        }
     }
 }

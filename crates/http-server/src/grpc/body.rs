@@ -21,8 +21,17 @@ pub(super) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-messag
 /// The response messages of a streaming call. Polled only when the client can receive more.
 pub trait MessageStream: Send {
     /// The next framed messages, cut anywhere. `None` ends the call with the status OK, an error with that of the error.
+    ///
+    /// After an error inside a message, the stream may be polled for the rest of that message. If
+    /// the message stays incomplete, the client gets a reset instead of the status.
     fn poll_messages(&mut self, context: &mut Context<'_>)
     -> Poll<Option<Result<Bytes, RpcError>>>;
+
+    /// Ready once an error is going to end the stream. Polled while earlier output waits for the
+    /// client, which then has a limited time to read it.
+    fn poll_ending(&mut self, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Pending
+    }
 }
 
 /// The body of a response.
@@ -73,11 +82,6 @@ impl Body {
         // Of the exact size: `Bytes` takes it over as it is.
         let first = [&frame_prefix(bytes)[..], head, &joined].concat();
         Body::Message { head: first.into(), rest }
-    }
-
-    /// Whether a status may follow what was taken out so far: no message is incomplete.
-    pub fn is_between_messages(&self) -> bool {
-        matches!(self, Body::TrailersLeft | Body::Stream(_) | Body::Failed(_))
     }
 
     /// The next messages of a streaming call, if it has any now. Its end stays in the body.

@@ -139,7 +139,7 @@ fn too_large(len: usize, max: usize) -> RpcError {
 }
 
 /// Finds the lengths of the messages in a stream that is cut anywhere, without keeping them.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct MessageLengths {
     prefix: [u8; FRAME_PREFIX_BYTES],
     prefix_len: usize,
@@ -160,6 +160,22 @@ impl MessageLengths {
             }
         }
         self.remaining -= bytes.len();
+    }
+
+    /// Whether the bytes so far end with a whole message.
+    pub fn is_between_messages(&self) -> bool {
+        self.prefix_len == 0 && self.remaining == 0
+    }
+
+    /// How many of the next `bytes` belong to the incomplete message.
+    pub fn rest_of_message(&self, bytes: &[u8]) -> usize {
+        let (mut lengths, mut end) = (self.clone(), 0);
+        while !lengths.is_between_messages() && end < bytes.len() {
+            let start = end;
+            end = bytes.len().min(start + lengths.remaining.max(1));
+            lengths.read(&bytes[start..end], drop);
+        }
+        end
     }
 }
 

@@ -272,6 +272,7 @@ impl<S: Service> Connection<S> {
             }
             Stage::Responding(_) => {
                 self.serve_requests(slot);
+                self.limit_ending(slot);
                 self.enqueue(slot);
             }
         }

@@ -27,6 +27,7 @@
 //! | sends fields that unpack to huge lists | a limit for the unpacked size |
 //! | sends pings or settings without end, and reads no answers | the end of the connection |
 //! | opens tiny windows, or reads slowly | responses and new calls that wait (`back_pressure`) |
+//! | does not read the output before a stream's error | a reset after a timeout |
 //! | stops within a frame or a request | the member's memory budget, and keepalive |
 
 #![allow(

@@ -16,11 +16,14 @@ use super::frame::{self, BODY_BYTES_MAX, ErrorCode, flag, kind};
 use super::service::{Response, Service};
 use super::streams::{Responding, Stage};
 use super::wakeups::Slot;
-use crate::grpc::Body;
+use crate::grpc::{Body, MessageLengths};
 
 /// How long a request may take to end after its response is complete. Some clients take it for a failure when they are asked
 /// at once to send no more. A whole response other than gRPC waits until then itself.
 const REQUEST_END_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client may take to read the output that precedes a stream's error. At 64 KiB/s that
+/// is about the largest event.
+pub(super) const ENDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<S: Service> Connection<S> {
     pub(super) fn respond(&mut self, slot: Slot, response: Response) {
@@ -125,6 +128,9 @@ impl<S: Service> Connection<S> {
                 Poll::Pending => return self.update_window(slot),
                 Poll::Ready(Some(Ok(frame))) => match frame.into_data() {
                     Ok(data) => responding.data = data,
+                    Err(_) if !responding.can_send_status() => {
+                        return self.reset(id, ErrorCode::Internal);
+                    }
                     Err(frame) => {
                         let trailers = frame.into_trailers().unwrap_or_default();
                         frame::push_block(self.output.tail(), id, flag::END_STREAM, |block| {
@@ -147,13 +153,32 @@ impl<S: Service> Connection<S> {
             stream.send_window -= len as i64;
             self.send_window -= len as i64;
             self.output.tail().put_slice(&frame::head(len, kind::DATA, 0, id));
+            if let Some(sent) = &mut responding.sent {
+                sent.read(&responding.data[..len], drop);
+            }
             self.output.push(responding.data.split_to(len));
         }
         // A stream without room in its window waits for an update.
         if responding.data.is_empty() || stream.send_window > 0 {
             self.enqueue(slot);
         }
+        self.limit_ending(slot);
         self.update_window(slot);
+    }
+
+    /// Sets a deadline for a stream whose error waits behind output that the client has not read.
+    pub(super) fn limit_ending(&mut self, slot: Slot) {
+        if let Some(stream) = self.streams.get(slot)
+            && matches!(&stream.stage, Stage::Responding(it) if !it.data.is_empty())
+            && stream.deadline.is_none_or(|deadline| deadline > self.now + ENDING_TIMEOUT)
+            && let Some((stream, waker)) = self.streams.with_waker(slot)
+            && let Stage::Responding(responding) = &mut stream.stage
+            && let Body::Stream(messages) = &mut responding.body
+            && messages.poll_ending(&mut Context::from_waker(waker)).is_ready()
+        {
+            responding.is_ending = true;
+            self.set_deadline(slot, ENDING_TIMEOUT);
+        }
     }
 
     /// Sends the response that has waited for the end of its request.
@@ -170,7 +195,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Ends a call whose client has stopped waiting.
+    /// Ends a call whose client has stopped waiting, or reading.
     pub(super) fn exceed_deadline(&mut self, slot: Slot) {
         let error = RpcError::ContextDeadlineExceeded;
         let Some(stream) = self.streams.get(slot) else { return };
@@ -180,9 +205,11 @@ impl<S: Service> Connection<S> {
                 stream.deadline = None;
                 self.respond_in_turn(slot, Response::Failed(error));
             }
-            Stage::Responding(Responding { data, body, is_grpc: true })
-                if data.is_empty() && body.is_between_messages() =>
-            {
+            // etcd's Go client resumes a watch after this code, but not after `Cancel`.
+            Stage::Responding(Responding { is_ending: true, .. }) => {
+                self.reset(id, ErrorCode::Internal);
+            }
+            Stage::Responding(responding) if responding.can_send_status() => {
                 frame::push_block(self.output.tail(), id, flag::END_STREAM, |block| {
                     self.encoder.error(block, &error);
                 });
@@ -203,5 +230,13 @@ impl<S: Service> Connection<S> {
 }
 
 fn responding(body: Body, is_grpc: bool) -> Stage {
-    Stage::Responding(Responding { body, data: Bytes::new(), is_grpc })
+    let sent = is_grpc.then(MessageLengths::default);
+    Stage::Responding(Responding { body, data: Bytes::new(), sent, is_ending: false })
+}
+
+impl Responding {
+    /// A gRPC status inside a message would be a protocol error.
+    fn can_send_status(&self) -> bool {
+        self.sent.as_ref().is_some_and(MessageLengths::is_between_messages)
+    }
 }

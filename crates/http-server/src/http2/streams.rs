@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::request_body::Incoming;
 use super::service::{Call, Response};
 use super::wakeups::{Slot, SlotWaker, Wakeups};
-use crate::grpc::Body;
+use crate::grpc::{Body, MessageLengths};
 use crate::received_message::OnlyMessage;
 
 /// A connection that has no streams any more keeps the memory of this many: busy ones often have none for a moment.
@@ -55,8 +55,10 @@ pub(super) struct Responding {
     pub(super) body: Body,
     /// Taken from the body, not sent yet.
     pub(super) data: Bytes,
-    /// The client expects a gRPC status at the end.
-    pub(super) is_grpc: bool,
+    /// The position in the gRPC messages that are sent. `None` for plain HTTP.
+    pub(super) sent: Option<MessageLengths>,
+    /// The stream's deadline is the one for reading the rest before an error, not the client's.
+    pub(super) is_ending: bool,
 }
 
 pub(super) struct Streams<H> {

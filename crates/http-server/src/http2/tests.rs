@@ -1,6 +1,7 @@
 //! Tests of whole connections: with the client of the crate `h2`, and with frames that no good client sends.
 
 mod back_pressure;
+mod stream_ends;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,7 +34,8 @@ fn grpc(start: &[u8], len: usize) -> Bytes {
 }
 
 /// Answers by the path: `/echo` the message, `/frames` the stream of messages, `/pieces` an endless message in pieces that
-/// fill the first window of a connection, `/never` nothing, all others by HTTP.
+/// fill the first window of a connection, `/never` nothing, all others by HTTP. `/ending` is like
+/// `/frames`, with an error about to end it.
 struct Echo {
     /// Calls that have begun and not ended.
     running: Arc<AtomicUsize>,
@@ -83,11 +85,12 @@ impl Service for Echo {
                     let head = grpc(&message.bytes[..0], message.bytes.len());
                     Response::Grpc(Body::Message { head, rest: message.bytes.clone() })
                 }
-                ("/frames", Input::Stream(body)) => {
-                    Response::Grpc(Body::Stream(Box::new(Frames { body, _running: running })))
+                ("/frames" | "/ending", Input::Stream(body)) => {
+                    let frames = Frames { body, is_ending: path == "/ending", _running: running };
+                    Response::Grpc(Body::Stream(Box::new(frames)))
                 }
                 ("/pieces", _) => {
-                    let piece = || Ok(Bytes::from_static(&[0; 65_535 / 5]));
+                    let piece = || Ok(Bytes::from_static(&[1; 65_535 / 5]));
                     Response::Grpc(Body::Large(Box::pin(futures_util::stream::repeat_with(piece))))
                 }
                 ("/early", _) => Response::Http(http::Response::new(Body::Empty)),
@@ -119,6 +122,7 @@ impl Drop for Running {
 
 struct Frames {
     body: RequestBody,
+    is_ending: bool,
     _running: Running,
 }
 
@@ -129,6 +133,10 @@ impl MessageStream for Frames {
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
         let data = self.body.poll_data(context);
         data.map(|data| data.map(|data| data.map_err(|_| RpcError::ContextCanceled)))
+    }
+
+    fn poll_ending(&mut self, _: &mut Context<'_>) -> Poll<()> {
+        if self.is_ending { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 

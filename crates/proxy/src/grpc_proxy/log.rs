@@ -99,4 +99,8 @@ impl MessageStream for LoggedAnswers {
         }
         Poll::Ready(next)
     }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.stream.poll_ending(context)
+    }
 }

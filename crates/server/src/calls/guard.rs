@@ -77,7 +77,8 @@ pub(crate) struct RequireLeader {
     stream: Box<dyn MessageStream>,
     /// Set while the stream waits for a leader at its start.
     leader: Option<NextLeader>,
-    end: BoxFuture<'static, RpcError>,
+    /// `None` once the error is returned. The rest of an incomplete message may follow it.
+    end: Option<BoxFuture<'static, RpcError>>,
 }
 
 type NextLeader = Pin<Box<dyn Future<Output = Result<(), RpcError>> + Send>>;
@@ -108,7 +109,7 @@ impl RequireLeader {
                     Box::pin(async move { status.next_leader().await })
                 });
                 let end = Box::pin(leader_error(status, rpc == Rpc::Watch));
-                Body::Stream(Box::new(RequireLeader { stream, leader, end }))
+                Body::Stream(Box::new(RequireLeader { stream, leader, end: Some(end) }))
             }
             body => body,
         }
@@ -126,11 +127,23 @@ impl MessageStream for RequireLeader {
             }
             self.leader = None;
         }
-        if let Poll::Ready(error) = self.end.as_mut().poll(context) {
-            self.end = Box::pin(std::future::ready(error.clone()));
+        if let Some(end) = &mut self.end
+            && let Poll::Ready(error) = end.as_mut().poll(context)
+        {
+            self.end = None;
             return Poll::Ready(Some(Err(error)));
         }
         self.stream.poll_messages(context)
+    }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(end) = &mut self.end {
+            let Poll::Ready(error) = end.as_mut().poll(context) else {
+                return self.stream.poll_ending(context);
+            };
+            *end = Box::pin(std::future::ready(error));
+        }
+        Poll::Ready(())
     }
 }
 

@@ -206,6 +206,10 @@ impl MessageStream for LoggedStream {
         }
         Poll::Ready(next)
     }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.stream.poll_ending(context)
+    }
 }
 
 impl Drop for LoggedStream {

@@ -412,7 +412,7 @@ pub(super) struct Stream {
     requests: Requests,
     /// The create request that is being authorized.
     authorization: Option<Authorization>,
-    /// The client sends no more requests, but still receives events.
+    /// No more requests are read, after the last or an invalid one. Events are still sent.
     is_half_closed: bool,
     throttle: WatchThrottle,
 }
@@ -524,6 +524,7 @@ impl MessageStream for Stream {
         LocalHub::with(|local| {
             loop {
                 if let Err(error) = self.read_requests(local, context) {
+                    self.is_half_closed = true;
                     return Poll::Ready(Some(Err(error)));
                 }
                 let id = self.in_hub.0;
@@ -547,6 +548,16 @@ impl MessageStream for Stream {
                     return Poll::Pending;
                 }
             }
+        })
+    }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        LocalHub::with(|local| {
+            if local.lacks_space {
+                return Poll::Ready(());
+            }
+            local.wakers.insert(self.in_hub.0, context.waker().clone());
+            Poll::Pending
         })
     }
 }

@@ -142,6 +142,16 @@ impl Outbox {
         Poll::Ready(Ok(taken.freeze()))
     }
 
+    /// Ready once an error is going to end the stream.
+    pub(super) fn poll_ending(&self, context: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if state.end.is_some() {
+            return Poll::Ready(());
+        }
+        state.reader = Some(context.waker().clone());
+        Poll::Pending
+    }
+
     /// Parks a watcher until the client has drained its full outbox.
     pub(super) fn park(&self, range: KeyRange, receiver: Receiver) {
         let mut state = self.state.lock();

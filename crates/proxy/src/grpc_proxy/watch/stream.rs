@@ -30,7 +30,7 @@ pub(crate) struct Stream {
     user: Arc<User>,
     needs_leader: bool,
     requests: Requests,
-    /// The client sends no more requests, but still receives events.
+    /// No more requests are read, after the last or a failed one. Events are still sent.
     is_half_closed: bool,
     /// The create request whose permission check is in flight. No further request is read meanwhile.
     checked: Option<PendingCreate>,
@@ -207,11 +207,16 @@ impl MessageStream for Stream {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, RpcError>>> {
         if let Err(error) = self.read_requests(context) {
+            self.is_half_closed = true;
             return Poll::Ready(Some(Err(error)));
         }
         self.resume();
         let output = ready!(self.outbox.poll_take(context));
         Poll::Ready(Some(output))
+    }
+
+    fn poll_ending(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.outbox.poll_ending(context)
     }
 }
 
