@@ -3,6 +3,7 @@
 //! It is the [`Supervisor`] of the server. Where the program `etcd` starts itself again after damage, this runs the server again.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -45,6 +46,7 @@ pub(crate) struct Life {
     pub(crate) disk: Disk,
     stop: CancellationToken,
     halt: CancellationToken,
+    is_halted_for_restart: AtomicBool,
     progress: watch::Sender<Progress>,
     /// While the server runs.
     control: Mutex<Option<Control>>,
@@ -60,6 +62,7 @@ impl Life {
             disk: setup.new_disk(),
             stop: CancellationToken::new(),
             halt: CancellationToken::new(),
+            is_halted_for_restart: AtomicBool::new(false),
             progress: watch::Sender::new(Progress { stage: Stage::Starting, error: None }),
             control: Mutex::default(),
             paused: Mutex::default(),
@@ -99,6 +102,18 @@ impl Life {
     pub(crate) fn halt(&self) {
         self.halt.cancel();
         self.release();
+    }
+
+    pub(crate) fn halt_for_restart(&self) {
+        if !self.is_ending() {
+            self.is_halted_for_restart.store(true, Ordering::Release);
+        }
+        self.halt();
+    }
+
+    /// False if a stop or a kill has come before the restart.
+    pub(crate) fn is_halted_for_restart(&self) -> bool {
+        self.is_halted_for_restart.load(Ordering::Acquire)
     }
 
     /// Blocks until the member has ended.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use retcd_client::{Builder, Client};
+use tokio::sync::watch;
 
 use crate::life::{Life, Stage};
 use crate::network::{self, Network};
@@ -42,6 +43,8 @@ pub struct Member {
     pub(crate) setup: Arc<Setup>,
     /// A restart replaces it.
     life: Mutex<Arc<Life>>,
+    /// Has a receiver for each restart that has not replaced `life` yet.
+    restarts: watch::Sender<()>,
 }
 
 impl Member {
@@ -60,7 +63,8 @@ impl Member {
 
     pub(crate) fn begin(setup: Setup) -> Result<Self, Error> {
         let setup = Arc::new(setup);
-        Ok(Member { life: Mutex::new(Life::begin(&setup)?), setup })
+        let life = Mutex::new(Life::begin(&setup)?);
+        Ok(Member { setup, life, restarts: watch::Sender::new(()) })
     }
 
     pub(crate) fn life(&self) -> Arc<Life> {
@@ -106,12 +110,26 @@ impl Member {
         &self.setup.config.data_dir
     }
 
-    /// Waits until the member has ended. Cancel-safe.
+    /// Waits until the member has ended. A [restart](Self::restart) does not end the wait.
+    /// Cancel-safe.
     ///
     /// # Errors
     /// [`Error::Failed`] or [`Error::Removed`], unless [`stop`](Self::stop) or [`kill`](Self::kill) has ended it.
+    /// [`Error::Start`] after a restart that has failed.
     pub async fn wait(&self) -> Result<(), Error> {
-        self.life().reached(Stage::Ended).await
+        self.restarts.closed().await;
+        loop {
+            let life = self.life();
+            life.reached(Stage::Ended).await?;
+            if !life.is_halted_for_restart() {
+                return Ok(());
+            }
+            self.restarts.closed().await;
+            if Arc::ptr_eq(&life, &self.life()) {
+                // The restart was given up.
+                return Ok(());
+            }
+        }
     }
 
     /// Stops the member in order, as SIGTERM stops the program: it hands over its leadership, and gives running calls two seconds.
@@ -139,7 +157,10 @@ impl Member {
     /// # Errors
     /// [`Error::Start`].
     pub async fn restart(&self) -> Result<(), Error> {
-        self.kill().await;
+        let restarting = self.restarts.subscribe();
+        let old = self.life();
+        old.halt_for_restart();
+        let _ = old.reached(Stage::Ended).await;
         let life = {
             let mut life = self.life.lock();
             // Otherwise another task has restarted it meanwhile.
@@ -149,6 +170,7 @@ impl Member {
             }
             life.clone()
         };
+        drop((old, restarting));
         life.reached(Stage::Started).await
     }
 

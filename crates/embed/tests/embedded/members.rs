@@ -132,6 +132,22 @@ async fn a_failed_disk_ends_the_member_and_not_the_process() {
 }
 
 #[tokio::test]
+async fn a_wait_lasts_over_restarts_until_the_member_ends() {
+    let member = start(Config::in_memory()).await;
+    let mut wait = std::pin::pin!(member.wait());
+    for _ in 0..2 {
+        tokio::select! {
+            biased;
+            ended = &mut wait => panic!("the wait has returned {ended:?}"),
+            restarted = in_time(member.restart()) => restarted.unwrap(),
+        }
+    }
+    member.kill().await;
+    in_time(member.restart()).await.unwrap();
+    assert_eq!(in_time(wait).await, Ok(()));
+}
+
+#[tokio::test]
 async fn a_damaged_log_is_an_error_of_the_start() {
     let member = start(Config::in_memory()).await;
     for number in 0..20 {
