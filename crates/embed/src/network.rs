@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
 use retcd_client::{Builder, Client};
-use retcd_net::in_process::{Backlog, Connecting, Pipe, Route};
+use retcd_net::in_process::{Backlog, Connecting, Pipe, Route, URL_PREFIX};
 use retcd_net::{Bound, Url};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
@@ -46,8 +46,7 @@ pub(crate) fn peer_url(member: usize) -> Url {
 
 /// Data directories have these texts, so they must not change.
 fn url(kind: &str, member: usize) -> Url {
-    Url::parse(&format!("unix://in-process-{kind}-{}", member + 1))
-        .expect("a socket may have any name")
+    Url::parse(&format!("{URL_PREFIX}{kind}-{}", member + 1)).expect("a socket may have any name")
 }
 
 impl Network {

@@ -16,6 +16,9 @@ use crate::url::Url;
 /// How many connections may wait to be accepted; more are refused.
 const WAITING_MAX: usize = 4096;
 
+/// The start of the URLs that only their own process can connect to.
+pub const URL_PREFIX: &str = "unix://in-process-";
+
 /// One end of a connection.
 pub trait Pipe: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin> Pipe for T {}

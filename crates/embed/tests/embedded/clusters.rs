@@ -200,3 +200,16 @@ async fn what_makes_no_cluster_is_refused() {
     let same_dir = in_time(Cluster::start_with(vec![Config::at(dir.path().join("data")); 3])).await;
     assert!(matches!(same_dir, Err(Error::Start(_))), "{same_dir:?}");
 }
+
+#[tokio::test]
+async fn only_clients_without_a_socket_learn_of_in_process_urls() {
+    let configs = [Config::in_memory().on_free_port(), Config::in_memory()];
+    let cluster = in_time(Cluster::start_with(configs)).await.unwrap();
+    let remote = retcd::client::Client::builder(cluster.endpoints()).build().unwrap();
+    in_time(remote.sync_endpoints()).await.unwrap();
+    assert_eq!(remote.endpoints(), cluster.endpoints());
+
+    let local = cluster.client();
+    in_time(local.sync_endpoints()).await.unwrap();
+    assert_eq!(local.endpoints().len(), 2);
+}

@@ -34,11 +34,13 @@ pub struct Origin {
     pub host: String,
     /// The common name of the verified client certificate; empty without one.
     pub certificate: String,
+    /// The client runs in this process, and is connected without a socket.
+    pub is_in_process: bool,
 }
 
 impl Origin {
     /// `remote`: `None` for a Unix socket.
-    pub fn new(remote: Option<SocketAddr>, common_name: Option<&str>) -> Self {
+    pub fn new(remote: Option<SocketAddr>, common_name: Option<&str>, is_in_process: bool) -> Self {
         let remote =
             remote.map(|remote| SocketAddr::new(remote.ip().to_canonical(), remote.port()));
         let unix = || "unix".to_owned();
@@ -46,6 +48,7 @@ impl Origin {
             address: remote.map_or_else(unix, |remote| remote.to_string()),
             host: remote.map_or_else(unix, |remote| remote.ip().to_string()),
             certificate: common_name.unwrap_or_default().to_owned(),
+            is_in_process,
         }
     }
 }

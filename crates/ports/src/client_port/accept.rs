@@ -109,12 +109,13 @@ impl<B: Backend> Connections<B> {
         let (plain, encrypted) = (self.plain.clone(), self.encrypted.clone());
         async move {
             let remote = socket.remote_addr();
+            let is_in_process = matches!(socket, Socket::InProcess(_));
             let accepted = tls_mode.accept(socket.into_stream().ok()?, remote, UrlKind::Client);
             let stream = stop.run_until_cancelled(accepted).await??;
             let settings = if matches!(stream, Stream::Tls(_)) { encrypted } else { plain };
             let names = if settings.uses_common_names { stream.peer_names() } else { None };
             let common_name: Option<Arc<str>> = names.map(|names| names.common_name.into());
-            let origin = Some(Arc::new(Origin::new(remote, common_name.as_deref())));
+            let origin = Some(Arc::new(Origin::new(remote, common_name.as_deref(), is_in_process)));
             let client = Client { remote, common_name, origin };
             connection::begin(stream, Context { backend, settings, client }, stop).await
         }

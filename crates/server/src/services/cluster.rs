@@ -41,7 +41,7 @@ pub(super) async fn member_list(
     if request.linearizable {
         services.node.reads.read_barrier().await?;
     }
-    let members = to_api_list(services.reader.members());
+    let members = to_api_list(services.reader.members(), metadata);
     Ok(answer(&pb::MemberListResponse { header: None, members }))
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn member_add(
 ) -> Result<Answer, RpcError> {
     let request: pb::MemberAddRequest = decode(message)?;
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
-    add(services, &request.peer_ur_ls, request.is_learner, MemberKind::Full).await
+    add(services, metadata, &request.peer_ur_ls, request.is_learner, MemberKind::Full).await
 }
 
 pub(super) async fn add_observer(
@@ -66,11 +66,12 @@ pub(super) async fn add_observer(
     admission::check_kinds_are_known(&services.reader).map_err(|denial| {
         RpcError::other(Code::FailedPrecondition, format!("etcdserver: {denial}"))
     })?;
-    add(services, &request.peer_ur_ls, true, MemberKind::Observer).await
+    add(services, metadata, &request.peer_ur_ls, true, MemberKind::Observer).await
 }
 
 async fn add(
     services: &Services,
+    metadata: &Metadata,
     peer_urls: &[String],
     is_learner: bool,
     kind: MemberKind,
@@ -88,7 +89,7 @@ async fn add(
     };
     let check = || if is_observer { Ok(()) } else { check_addition(services, is_learner) };
     change(services, kind, id, member.to_addition_context(false), check).await?;
-    let members = to_api_list(services.reader.members());
+    let members = to_api_list(services.reader.members(), metadata);
     Ok(answer(&pb::MemberAddResponse { header: None, member: Some(to_api(member)), members }))
 }
 
@@ -101,7 +102,7 @@ pub(super) async fn member_remove(
     guard::require_administrator_linearizable(&services.calls, metadata).await?;
     let check = || check_removal(services, request.id);
     change(services, ConfChangeType::ConfChangeRemoveNode, request.id, Vec::new(), check).await?;
-    let members = to_api_list(services.reader.members());
+    let members = to_api_list(services.reader.members(), metadata);
     Ok(answer(&pb::MemberRemoveResponse { header: None, members }))
 }
 
@@ -116,7 +117,7 @@ pub(super) async fn member_update(
     let member = Member { id, peer_urls, ..Member::default() };
     let context = member.to_json();
     change(services, ConfChangeType::ConfChangeUpdateNode, id, context, || Ok(())).await?;
-    let members = to_api_list(services.reader.members());
+    let members = to_api_list(services.reader.members(), metadata);
     Ok(answer(&pb::MemberUpdateResponse { header: None, members }))
 }
 
@@ -136,7 +137,7 @@ pub(super) async fn member_promote(
     } else {
         forward_promotion(services, metadata, request.id).await?
     };
-    Ok(answer(&pb::MemberPromoteResponse { header: None, members: to_api_list(members) }))
+    Ok(answer(&pb::MemberPromoteResponse { header: None, members: to_api_list(members, metadata) }))
 }
 
 /// Promotes a learner to a voter. Must run on the leader, which knows whether the learner has caught up.
