@@ -205,6 +205,7 @@ impl Life {
             stop: self.stop.clone(),
             halt: self.halt.child_token(),
             restarts,
+            shares_descriptors: true,
         };
         let config = config.clone();
         let thread =

@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "this is a test")]
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
-use retcd::client::{Put, Suffrage, Watch};
+use retcd::client::{Client, Put, Suffrage, Watch};
 use retcd::{Cluster, Config, Error, Member};
-use retcd_testkit::wait::{equal, until};
+use retcd_testkit::wait::{equal, in_time, until};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
@@ -54,6 +55,26 @@ fn inheritable_files() -> Vec<PathBuf> {
         std::fs::read_link(entry.path()).ok().filter(|_| flags & CLOSE_ON_EXEC == 0)
     });
     inheritable.collect()
+}
+
+async fn clients_leave_descriptors_for_the_program() {
+    let own = std::process::id().to_string();
+    let lowered = Command::new("prlimit").args(["--nofile=512:", "--pid", &own]).status();
+    assert!(lowered.unwrap().success());
+    let member = Member::start(Config::in_memory().on_free_port()).await.unwrap();
+    let address = member.endpoints()[0].trim_start_matches("http://").replace(':', "/");
+    let script = format!(
+        "for _ in {{1..450}}; do exec {{socket}}<>/dev/tcp/{address}; done; echo connected; read"
+    );
+    let mut idle_clients =
+        retcd_testkit::Process::spawn(Command::new("bash").args(["-c", &script]));
+    idle_clients.expect("connected", retcd_testkit::TIMEOUT);
+
+    let late = Client::builder(member.endpoints()).build().unwrap();
+    late.with_timeout(Duration::from_secs(1)).put(Put::new("a", "1")).await.unwrap_err();
+    let open = Process::now().descriptors;
+    assert!(open < 300, "{open} of 512 descriptors are open");
+    in_time(member.client().put(Put::new("a", "1"))).await.unwrap();
 }
 
 /// Panics when the storage thread logs, and when a commit loop logs a change of the members.
@@ -131,5 +152,6 @@ async fn nothing_stays_of_members_that_were_dropped() {
     drop((watches, clients));
     until(retcd_testkit::TIMEOUT, async || equal(&Process::now(), &before)).await;
 
+    clients_leave_descriptors_for_the_program().await;
     a_panic_ends_only_its_member().await;
 }

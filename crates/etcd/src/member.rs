@@ -47,7 +47,9 @@ pub(crate) fn run(config: Config) -> Result<(), Error> {
     let stop = request.token();
     let (supervisor, halt) = (Arc::new(process), CancellationToken::new());
     let (files, restarts) = (Files::default(), restart::consecutive());
-    server::run(&config, Host { listeners, files, supervisor, stop, halt, restarts })?;
+    let shares_descriptors = false;
+    let host = Host { listeners, files, supervisor, stop, halt, restarts, shares_descriptors };
+    server::run(&config, host)?;
     request.exit();
     Ok(())
 }

@@ -178,6 +178,11 @@ impl Bound {
         (Bound { url, socket: BoundSocket::InProcess(incoming) }, backlog)
     }
 
+    /// Whether its connections have no socket.
+    pub fn is_in_process(&self) -> bool {
+        matches!(self.socket, BoundSocket::InProcess(_))
+    }
+
     /// As it was given to [`bind`].
     pub fn url(&self) -> &Url {
         &self.url

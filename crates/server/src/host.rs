@@ -24,6 +24,8 @@ pub struct Host {
     pub halt: CancellationToken,
     /// The number of consecutive restarts after damage or a crash that preceded this start.
     pub restarts: u64,
+    /// The program needs file descriptors too, so clients get only half of the free ones.
+    pub shares_descriptors: bool,
 }
 
 /// Receives the lifecycle events of a member.

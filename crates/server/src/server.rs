@@ -55,7 +55,10 @@ use crate::services::{Services, required_auth};
 /// The member leaves thread-local state behind, so each run needs a new thread.
 pub fn run(config: &Arc<Config>, host: Host) -> Result<End, Error> {
     // Check the file descriptor limit before any file is changed.
-    let shares = Shares::new(1 + config.client_threads())?;
+    let mut shares = Shares::new(1 + config.client_threads())?;
+    if host.shares_descriptors {
+        shares.clients = shares.clients.div_ceil(2);
+    }
     let runtime = Arc::new(runtime::new().map_err(Error::Thread)?);
     let member = Arc::new(Member::start(config.clone(), &host, &runtime)?);
     let node = member.services.node.clone();
@@ -161,6 +164,9 @@ impl Member {
         let accept = |listeners: Vec<ClientListener>, limit: &ConnectionLimit| {
             for ClientListener { bound, scope, tls_mode } in listeners {
                 log_serving(bound.url(), scope, &tls_mode);
+                // Connections without a socket take no descriptor.
+                let unlimited = || ConnectionLimit::new("clients", usize::MAX);
+                let limit = if bound.is_in_process() { unlimited() } else { limit.clone() };
                 let listener = bound.into_listener().map_err(Error::Thread)?;
                 let connections = Connections::new(
                     self.services.clone(),
@@ -170,7 +176,7 @@ impl Member {
                     connections.clone(),
                     self.stop.clone(),
                 );
-                tasks.spawn(self.until_stop(connections.accept(listener, limit.clone())));
+                tasks.spawn(self.until_stop(connections.accept(listener, limit)));
             }
             Ok::<(), Error>(())
         };
