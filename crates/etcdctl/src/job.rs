@@ -1,9 +1,9 @@
 //! [`Job`]: the command of `lock`, with all processes that it starts.
 //!
 //! The command stays in etcdctl's process group, so terminals, job control and signals to the group
-//! work as they would without etcdctl. To keep track of the command's descendants, etcdctl becomes
-//! their subreaper: it adopts each orphan. While any descendant lives, etcdctl therefore has a
-//! child, which stays in `/proc` until etcdctl itself reaps it. So a scan cannot miss a whole job.
+//! work as they would without etcdctl. To keep track of the command's descendants, this process
+//! becomes their subreaper: it adopts each orphan. While any descendant lives, it therefore has a
+//! child, which stays in `/proc` until it is reaped here. So a scan cannot miss a whole job.
 //!
 //! Other systems than Linux have no subreapers. There the job is only the command.
 
@@ -13,6 +13,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
+use retcd_command_line::termination;
 use retcd_net::descriptors;
 use rustix::process::{Pid, RawPid, Signal, WaitOptions, getpid, kill_process, wait};
 use tokio::signal::unix::{self, SignalKind};
@@ -30,6 +31,8 @@ pub(crate) struct Job {
     status: Option<ExitStatus>,
     /// Descendants from before the command, such as a shell's `>(tee log)`.
     inherited: BTreeSet<RawPid>,
+    /// The session in which the command has started. Daemons leave it.
+    session: Option<RawPid>,
     exits: unix::Signal,
 }
 
@@ -43,7 +46,35 @@ impl Job {
         let inherited = has_children.then(|| descendants(&BTreeSet::new())).flatten();
         let inherited = inherited.into_iter().flatten().map(|it| it.id).collect();
         let child = descriptors::with_first_limit(|| command.spawn())?;
-        Ok(Job { command: Pid::from_child(&child), status: None, inherited, exits })
+        let session = Stat::read("self").map(|own| own.session);
+        Ok(Job { command: Pid::from_child(&child), status: None, inherited, session, exits })
+    }
+
+    /// Waits for the job, or terminates it at a signal.
+    pub(crate) async fn supervise(
+        &mut self,
+        mut next_signal: impl AsyncFnMut() -> termination::Signal,
+    ) -> ExitStatus {
+        let mut signal = tokio::select! {
+            status = self.wait() => return status,
+            signal = next_signal() => signal,
+        };
+        // The terminal sends Ctrl-C to the command too, which may choose to continue. If it exits,
+        // its background processes are left, since a shell makes them ignore SIGINT.
+        while signal == termination::Signal::Interrupt {
+            signal = tokio::select! {
+                _ = self.wait_for_command() => break,
+                signal = next_signal() => signal,
+            };
+        }
+        self.terminate(GRACE).await
+    }
+
+    /// Sends a signal to the command alone, unless it has been reaped.
+    pub(crate) fn signal_command(&self, signal: Signal) {
+        if self.status.is_none() {
+            let _ = kill_process(self.command, signal);
+        }
     }
 
     /// Waits for the command alone. Cancel safe.
@@ -58,20 +89,24 @@ impl Job {
     }
 
     /// Waits for the command and its descendants, except daemons. Cancel safe.
-    pub(crate) async fn wait(&mut self) -> ExitStatus {
-        let status = self.wait_for_command().await;
-        while self.processes().is_some_and(|all| all.iter().any(|it| !it.is_daemon)) {
+    async fn wait(&mut self) -> ExitStatus {
+        let (status, session) = (self.wait_for_command().await, self.session);
+        while self.processes().is_some_and(|all| all.iter().any(|it| Some(it.session) == session)) {
             self.pause().await;
         }
         status
     }
 
-    /// Terminates the command and all its descendants. Returns only when none is left, also if
-    /// etcdctl may not signal them.
-    pub(crate) async fn terminate(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + GRACE;
+    /// Kills the command and all its descendants at once.
+    pub(crate) async fn kill(&mut self) -> ExitStatus {
+        self.terminate(Duration::ZERO).await
+    }
+
+    /// Returns only when no process is left, also if etcdctl may not signal them.
+    async fn terminate(&mut self, grace: Duration) -> ExitStatus {
+        let deadline = Instant::now() + grace;
         // SIGTERM is sent once, because later processes may be part of the cleanup.
-        let mut signal = Some(Signal::TERM);
+        let mut signal = Some(if grace.is_zero() { Signal::KILL } else { Signal::TERM });
         loop {
             let targets = match self.processes() {
                 Some(all) if all.is_empty() => return self.wait_for_command().await,
@@ -89,7 +124,7 @@ impl Job {
     }
 
     /// The job's processes, parents first. `None` if there are some, but `/proc` does not show them.
-    fn processes(&mut self) -> Option<Vec<Descendant>> {
+    fn processes(&mut self) -> Option<Vec<Stat>> {
         if !self.reap() {
             return Some(Vec::new());
         }
@@ -116,15 +151,9 @@ impl Job {
     }
 }
 
-struct Descendant {
-    id: RawPid,
-    /// The process has left etcdctl's session.
-    is_daemon: bool,
-}
-
 /// The descendants of this process, zombies too, without the subtrees of `excluded`. `None` if
 /// `/proc` is missing, or has the IDs of another PID namespace.
-fn descendants(excluded: &BTreeSet<RawPid>) -> Option<Vec<Descendant>> {
+fn descendants(excluded: &BTreeSet<RawPid>) -> Option<Vec<Stat>> {
     let own = Stat::read("self").filter(|own| own.id == getpid().as_raw_nonzero().get())?;
     let entries = std::fs::read_dir("/proc").ok()?.flatten();
     let mut others: Vec<_> =
@@ -133,7 +162,7 @@ fn descendants(excluded: &BTreeSet<RawPid>) -> Option<Vec<Descendant>> {
     while let Some(parent) = parents.pop() {
         for child in others.extract_if(.., |it| it.parent == parent && !excluded.contains(&it.id)) {
             parents.push(child.id);
-            found.push(Descendant { id: child.id, is_daemon: child.session != own.session });
+            found.push(child);
         }
     }
     Some(found)

@@ -50,9 +50,9 @@ pub(crate) async fn acquire<T>(
 }
 
 /// Prints the key of a lock or a leadership, and holds it until an interrupt. `expired` is the
-/// message for a lost session.
+/// message if it is `lost` before.
 pub(crate) async fn hold(
-    session: &Session,
+    lost: impl Future<Output = ()>,
     interrupts: &mut Interrupts,
     expired: &str,
     printer: Printer,
@@ -63,7 +63,7 @@ pub(crate) async fn hold(
         biased;
         Err(failure) = printer.print_async(&reply) => Err(failure),
         () = interrupts.next() => Ok(()),
-        () = session.done() => Err(Failure::new(Exit::Error, expired)),
+        () = lost => Err(Failure::new(Exit::Error, expired)),
     }
 }
 

@@ -18,7 +18,7 @@
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
-//!   pages.rs       ranges in pages of bounded size
+//!   pages.rs       ranges in pages of bounded size           supervisor.rs  kills the job if etcdctl dies
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!
@@ -52,6 +52,7 @@ mod password;
 mod print;
 mod security;
 mod session;
+mod supervisor;
 mod survey;
 mod terminal;
 
@@ -63,10 +64,14 @@ use std::process::ExitCode;
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {
+    let args: Vec<_> = std::env::args_os().collect();
+    if args.len() > 1 && args[0] == supervisor::NAME {
+        return supervisor::main(&args[1..]);
+    }
     retcd_command_line::termination::install();
     retcd_net::dns::install();
     retcd_net::descriptors::raise_limit();
-    let args: Vec<Vec<u8>> = std::env::args_os().skip(1).map(OsStringExt::into_vec).collect();
+    let args: Vec<Vec<u8>> = args.into_iter().skip(1).map(OsStringExt::into_vec).collect();
     let result = retcd_command_line::run(&commands::ROOT, &args);
     terminal::restore();
     match result {

@@ -53,7 +53,7 @@ async fn campaign(session: &Session, name: &[u8], proposal: &[u8]) -> Result<(),
     let lead = async {
         let (own, _leadership) =
             lease_session::acquire(&lease, &mut interrupts, EXPIRED, attempt).await?;
-        lease_session::hold(&lease, &mut interrupts, EXPIRED, session.printer, &own).await
+        lease_session::hold(lease.done(), &mut interrupts, EXPIRED, session.printer, &own).await
     };
     lead.await.and(lease_session::close(&lease, &session.client()).await)
 }

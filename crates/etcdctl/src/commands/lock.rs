@@ -1,32 +1,40 @@
 //! `lock`: acquires a named lock, which one process at a time can hold.
 //!
-//! With a command, the lock is held until its [`Job`] has ended, and its exit code is passed on.
-//! SIGTERM or the loss of the lease terminates the job. Without a command, the lock is held until
-//! an interrupt.
+//! With a command, the lock is held until its [job](crate::job) has ended, and its exit code is
+//! passed on. SIGTERM or the loss of the lock terminates the job. Without a command, the lock is
+//! held until an interrupt.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
+use std::pin::pin;
+use std::process::ExitStatus;
+use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::RangeResponse;
+use retcd_client::Watch;
 use retcd_client::concurrency::{self, Locked, Mutex};
 
 use crate::interrupts::Interrupts;
-use crate::job::Job;
 use crate::lease_session::{self, read_key, revision};
 use crate::session::Session;
+use crate::supervisor;
 use retcd_command_line::termination::{self, Signal};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
 use retcd_go_format::quote::quote;
+
+const WATCH_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) const COMMAND: Command = Command {
     operands: "<lockname> [exec-command arg1 arg2 ...]",
     short: "Acquires a named lock",
     long: "Acquires a named lock.\n\n\
            It is held until an interrupt, or while the given command runs, whose exit code is passed on. At SIGTERM, or if \
-           the lease is lost, the command is terminated (SIGTERM, and SIGKILL after 5 seconds). On Linux, so are all \
-           processes that it has started, and the lock is also held for its background processes, except daemons.",
+           the lease is lost or the key deleted, the command is terminated (SIGTERM, and SIGKILL after 5 seconds). On Linux, so are all \
+           processes that it has started, and the lock is also held for its background processes, except daemons. \
+           They are killed if etcdctl dies.",
     flags: &[Flag::int_of(
         "ttl",
         "10",
@@ -65,65 +73,85 @@ async fn lock(
     let expired = RpcError::SessionExpired.message();
     let result = match lease_session::acquire(&lease, &mut interrupts, expired, attempt).await {
         Err(failure) => Err(failure),
-        Ok((held, _locked)) if program.is_empty() => {
-            lease_session::hold(&lease, &mut interrupts, "session expired", session.printer, &held)
+        Ok((held, locked)) => {
+            let lost = Box::pin(until_lost(&lease, &locked, &held));
+            if program.is_empty() {
+                lease_session::hold(
+                    lost,
+                    &mut interrupts,
+                    "session expired",
+                    session.printer,
+                    &held,
+                )
                 .await
+            } else {
+                execute(program, &locked, &held, lost, &mut interrupts).await
+            }
         }
-        Ok((held, locked)) => execute(program, &locked, &held, &lease, &mut interrupts).await,
     };
     result.and(lease_session::close(&lease, &session.client()).await)
 }
 
-/// Runs the command to its end, or until the lease is lost: then another client may hold the lock.
+/// Waits until the lease is lost or the key is deleted: then another client may hold the lock.
+async fn until_lost(lease: &concurrency::Session, locked: &Locked, held: &RangeResponse) {
+    let deleted = async {
+        let mut header = held.header.unwrap_or_default();
+        loop {
+            let deletions = Watch::key(locked.key()).no_put();
+            if lease.client().watch_after(deletions, &header).next().await.is_ok() {
+                return;
+            }
+            // The watch may have missed the deletion, for instance after a compaction.
+            match read_key(lease, locked.key(), locked.fencing_token()).await {
+                Ok(reply) => header = reply.header.unwrap_or_default(),
+                Err(concurrency::Error::SessionExpired) => return,
+                Err(_) => {}
+            }
+            tokio::time::sleep(WATCH_RETRY_PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = deleted => {}
+        () = lease.done() => {}
+    }
+}
+
+/// Runs the command to its end, or until the lock is `lost`.
 async fn execute(
     program: &[Vec<u8>],
     locked: &Locked,
     held: &RangeResponse,
-    keep_alive: &concurrency::Session,
+    lost: impl Future<Output = ()>,
     interrupts: &mut Interrupts,
 ) -> Result<(), Failure> {
-    use std::os::unix::ffi::OsStrExt;
-    let to_os = |bytes: &Vec<u8>| std::ffi::OsStr::from_bytes(bytes).to_owned();
-    let mut command = std::process::Command::new(to_os(&program[0]));
-    command
-        .args(program[1..].iter().map(to_os))
-        .env("ETCD_LOCK_KEY", to_os(&locked.key().to_vec()))
-        .env("ETCD_LOCK_REV", revision(held.header.as_ref()).to_string())
-        .stdin(Stdio::null());
+    let words: Vec<_> = program.iter().map(|word| OsStr::from_bytes(word)).collect();
+    let revision = revision(held.header.as_ref()).to_string();
+    let variables =
+        [("ETCD_LOCK_KEY", OsStr::from_bytes(locked.key())), ("ETCD_LOCK_REV", revision.as_ref())];
+    let (mut lost, mut is_lost) = (pin!(lost), false);
+    let next_signal = async || {
+        tokio::select! {
+            signal = interrupts.next_signal() => signal,
+            () = &mut lost, if !is_lost => {
+                is_lost = true;
+                Signal::Terminate
+            }
+        }
+    };
     // An exit would free the lock while the job still runs.
     termination::ignore();
-    let mut job = Job::spawn(&mut command).map_err(|error| {
+    let status = supervisor::run(&words, variables, next_signal).await.map_err(|error| {
         let cause = match error.kind() {
             std::io::ErrorKind::NotFound => "executable file not found in $PATH".to_owned(),
             _ => error.to_string(),
         };
         Failure::new(Exit::Error, format!("exec: {}: {cause}", quote(&program[0])))
     })?;
-    let status = tokio::select! {
-        status = supervise(&mut job, interrupts) => status,
-        () = keep_alive.done() => {
-            job.terminate().await;
-            return Err(Failure::new(Exit::Error, "session expired: the lock is lost, and the command was terminated"));
-        }
-    };
-    if status.success() { Ok(()) } else { Err(unsuccessful(status)) }
-}
-
-/// Waits for the job, or terminates it at a signal.
-async fn supervise(job: &mut Job, interrupts: &mut Interrupts) -> ExitStatus {
-    let mut signal = tokio::select! {
-        status = job.wait() => return status,
-        signal = interrupts.next_signal() => signal,
-    };
-    // The terminal sends Ctrl-C to the command too, which may choose to continue. If it exits, its
-    // background processes are left, since a shell makes them ignore SIGINT.
-    while signal == Signal::Interrupt {
-        signal = tokio::select! {
-            _ = job.wait_for_command() => break,
-            signal = interrupts.next_signal() => signal,
-        };
+    if is_lost {
+        let text = "session expired: the lock is lost, and the command was terminated";
+        return Err(Failure::new(Exit::Error, text));
     }
-    job.terminate().await
+    if status.success() { Ok(()) } else { Err(unsuccessful(status)) }
 }
 
 fn unsuccessful(status: ExitStatus) -> Failure {

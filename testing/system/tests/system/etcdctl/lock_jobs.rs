@@ -4,8 +4,9 @@
 use std::path::Path;
 
 use retcd_testkit::fixture::etcdctl;
+use retcd_testkit::wait::{equal, until_blocking};
 use retcd_testkit::{Member, Process, TIMEOUT, binary, clean_command, server_binary};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 
 /// Runs `script` under a lock, after the shell commands of `prelude` in etcdctl's own process.
 fn lock(member: &Member, prelude: &str, script: &str) -> Process {
@@ -76,4 +77,42 @@ fn a_daemon_outlives_the_lock() {
     assert!(process.wait(TIMEOUT).success());
     assert!(is_running(daemon));
     kill_process(daemon, Signal::KILL).unwrap();
+}
+
+#[test]
+fn a_deleted_key_ends_the_holder_and_its_job() {
+    let member = Member::start(&server_binary(), &[]);
+    let tool = etcdctl(&member.endpoint());
+    let mut with_job = lock(&member, "", "sleep 100 & echo pid $!; wait");
+    let worker = next_id(&mut with_job);
+    let mut plain = tool.spawn(&["lock", "gate"]);
+    plain.expect("gate/", TIMEOUT);
+    tool.expect(&["del", "--prefix", ""]);
+    assert_eq!([&mut with_job, &mut plain].map(|it| it.wait(TIMEOUT).code()), [Some(1); 2]);
+    assert!(!is_running(worker));
+}
+
+#[test]
+fn the_job_dies_with_etcdctl_its_process_group_or_its_supervisor() {
+    let member = Member::start(&server_binary(), &[]);
+    let script = "trap '' TERM; (setsid sh -c 'echo pid $$; exec sleep 100' &) | head -n 1; \
+                  echo pid $$; echo pid $PPID; exec sleep 100";
+    for victim in ["etcdctl", "group", "supervisor"] {
+        let mut command = clean_command(Path::new("setsid"));
+        command.arg(binary("etcdctl")).args(["--endpoints", &member.endpoint(), "lock", victim]);
+        let mut process = Process::spawn(command.args(["--", "sh", "-c", script]));
+        let [orphan, command, supervisor] = [(); 3].map(|()| next_id(&mut process));
+        let own = Pid::from_raw(process.id().cast_signed()).unwrap();
+        match victim {
+            "etcdctl" => kill_process(own, Signal::KILL).unwrap(),
+            "group" => {
+                // The supervisor leaves the group just after it has started the command.
+                until_blocking(TIMEOUT, || equal(&getpgid(Some(supervisor)), &Ok(supervisor)));
+                kill_process_group(own, Signal::KILL).unwrap();
+            }
+            _ => kill_process(supervisor, Signal::KILL).unwrap(),
+        }
+        let all = [orphan, command, supervisor, own];
+        until_blocking(TIMEOUT, || equal(&all.map(is_running), &[false; 4]));
+    }
 }
