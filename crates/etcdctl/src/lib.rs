@@ -18,7 +18,7 @@
 //!   columns.rs     text that fits into columns               interrupts.rs  SIGINT and SIGTERM
 //!   decode.rs      readable values and their differences, by the crate `values`
 //!   http.rs        GET of a member's metrics                 log.rs  failure.rs
-//!   pages.rs       ranges in pages of bounded size           supervisor.rs  kills the job if etcdctl dies
+//!   pages.rs       ranges in pages of bounded size           supervisor.rs  kills an orphaned job
 //!   manual.rs      docs/reference/etcdctl.md and the man pages
 //! ```
 //!

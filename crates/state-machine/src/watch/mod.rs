@@ -33,7 +33,8 @@
 //! Invariants
 //! - the hub's next revision never falls;
 //! - a watcher is *behind* or *parked* only at a revision below the hub's next one;
-//! - all events of a revision for one watcher are in one response (or its fragments), and no later response has more;
+//! - all events of a revision for one watcher are in one response (or its fragments), and no
+//!   later response has more;
 //! - after a response with events, the watcher has all events up to the revision of its header.
 
 mod catch_up;
