@@ -14,6 +14,10 @@
 
 #[cfg(feature = "certificates")]
 pub mod certificates;
+#[cfg(feature = "dns")]
+#[doc(hidden)]
+#[allow(missing_docs, reason = "not part of the public API")]
+pub mod dns;
 pub mod error;
 pub mod http2;
 #[cfg(feature = "json")]

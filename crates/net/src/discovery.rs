@@ -6,7 +6,9 @@
 
 use std::net::SocketAddr;
 
-use crate::dns::{Resolver, Service, WrongServer};
+pub use retcd_api::dns::ClientRecord;
+use retcd_api::dns::{NoClients, Resolver, Service, WrongServer, service_label};
+
 use crate::{Url, UrlList};
 
 /// Why the members were not found.
@@ -16,8 +18,8 @@ pub enum Error {
     Resolver(#[from] WrongServer),
     #[error("{}", joined(.0))]
     Lookup(Vec<Failure>),
-    #[error("dns lookup errors: {encrypted} and {plain}")]
-    Clients { encrypted: String, plain: String },
+    #[error(transparent)]
+    Clients(#[from] Box<NoClients>),
     #[error("{url}: {source}")]
     OwnAddress { url: String, source: std::io::Error },
     #[error("cannot find local etcd member {0:?} in SRV records")]
@@ -50,7 +52,7 @@ pub async fn find(
     let mut failures = Vec::new();
     let mut has_own = false;
     for (kind, scheme) in [("etcd-server-ssl", "https"), ("etcd-server", "http")] {
-        let service = service(kind, service_name);
+        let service = service_label(kind, service_name);
         match peer_records(&resolver, &service, domain, scheme, &own).await {
             Ok(found) => {
                 has_own |= found.iter().any(|member| member.is_own);
@@ -113,35 +115,9 @@ async fn peer_records(
     }
 }
 
-/// A record of a client port.
-pub struct ClientRecord {
-    pub service: Service,
-    pub is_encrypted: bool,
-}
-
-impl ClientRecord {
-    pub fn url(&self) -> String {
-        let scheme = if self.is_encrypted { "https" } else { "http" };
-        format!("{scheme}://{}:{}", self.service.host, self.service.port)
-    }
-}
-
-/// Finds the client ports of a domain's cluster, `_etcd-client-ssl._tcp.<domain>` and `_etcd-client._tcp.<domain>`.
+/// Finds the client ports of a domain's cluster.
 pub async fn find_clients(domain: &str, service_name: &str) -> Result<Vec<ClientRecord>, Error> {
-    let resolver = Resolver::of_system()?;
-    let find = async |kind: &str, is_encrypted| {
-        let found = services(&resolver, &service(kind, service_name), domain).await?;
-        Ok(found.into_iter().map(move |service| ClientRecord { service, is_encrypted }))
-    };
-    match (find("etcd-client-ssl", true).await, find("etcd-client", false).await) {
-        (Err(encrypted), Err(plain)) => Err(Error::Clients { encrypted, plain }),
-        (encrypted, plain) => Ok(encrypted.into_iter().chain(plain).flatten().collect()),
-    }
-}
-
-/// The label of a service, with the optional service name.
-fn service(kind: &str, service_name: &str) -> String {
-    if service_name.is_empty() { kind.to_owned() } else { format!("{kind}-{service_name}") }
+    Ok(Resolver::of_system()?.clients(domain, service_name).await?)
 }
 
 /// The peer URL of a record.

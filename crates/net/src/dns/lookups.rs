@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use parking_lot::Mutex;
+use retcd_api::dns::{Resolver, has_route};
 use retcd_api::resolver::{self, Failure, Lookup, Lookups, Outcome};
 use tokio::runtime::{Builder, Handle};
 
-use super::client::{Resolver, has_route};
 use super::local_files::{HostsFile, Source, Sources};
 
 /// The names of IP addresses, from `/etc/hosts` or else from DNS.

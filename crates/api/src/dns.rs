@@ -3,8 +3,11 @@
 //! It gets the same answers as Go's resolver: the names of the search list and the servers count in
 //! their order, TCP is used for an answer that does not fit a datagram, and "no such host" is an
 //! answer too. Unlike Go's, it does not wait out a timeout before it starts the next query.
+//!
+//! This module is shared by retcd's crates, and is not part of the public API.
 
 use std::cmp::Reverse;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::pin::pin;
@@ -14,7 +17,6 @@ use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesOrdered, FuturesUnordered};
 use resolv_conf::ScopedIp;
-use retcd_api::resolver::Failure;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, QCLASS, QTYPE, RCODE, SimpleDnsError, TYPE, header_buffer,
@@ -22,6 +24,8 @@ use simple_dns::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
+
+use crate::resolver::Failure;
 
 /// `address:port` of a name server to be used instead of the system's: for servers that only know a cluster's members.
 const SERVER_VARIABLE: &str = "RETCD_DNS_SERVER";
@@ -47,6 +51,33 @@ pub struct Service {
     /// Without a dot at its end.
     pub host: String,
     pub port: u16,
+}
+
+/// A record of a client port.
+#[derive(Debug)]
+pub struct ClientRecord {
+    pub service: Service,
+    pub is_encrypted: bool,
+}
+
+impl ClientRecord {
+    pub fn url(&self) -> String {
+        let scheme = if self.is_encrypted { "https" } else { "http" };
+        format!("{scheme}://{}:{}", self.service.host, self.service.port)
+    }
+}
+
+/// Why a domain has no records of client ports.
+#[derive(Debug, thiserror::Error)]
+#[error("dns lookup errors: {encrypted} and {plain}")]
+pub struct NoClients {
+    encrypted: Error,
+    plain: Error,
+}
+
+/// The label of a service, with the optional service name.
+pub fn service_label(kind: &str, service_name: &str) -> String {
+    if service_name.is_empty() { kind.to_owned() } else { format!("{kind}-{service_name}") }
 }
 
 /// Why a lookup failed, in Go's words.
@@ -161,7 +192,7 @@ impl Resolver {
         Ok(Self::of_resolv_conf())
     }
 
-    pub(super) fn of_resolv_conf() -> Self {
+    pub fn of_resolv_conf() -> Self {
         // A missing file counts as an empty one, as it does for libc and Go.
         let read = |path| std::fs::read(path).unwrap_or_default();
         let mut resolver = Self::of_configuration(&read("/etc/resolv.conf"));
@@ -191,6 +222,27 @@ impl Resolver {
         }
     }
 
+    /// The client ports of a domain's cluster: `_etcd-client-ssl._tcp.<domain>`, then
+    /// `_etcd-client._tcp.<domain>`.
+    ///
+    /// # Errors
+    /// Neither service has records.
+    pub async fn clients(
+        &self,
+        domain: &str,
+        service_name: &str,
+    ) -> Result<Vec<ClientRecord>, Box<NoClients>> {
+        let find = |kind, is_encrypted| async move {
+            let name = format!("_{}._tcp.{domain}", service_label(kind, service_name));
+            let found = self.services(&name).await?;
+            Ok(found.into_iter().map(move |service| ClientRecord { service, is_encrypted }))
+        };
+        match (find("etcd-client-ssl", true).await, find("etcd-client", false).await) {
+            (Err(encrypted), Err(plain)) => Err(Box::new(NoClients { encrypted, plain })),
+            (encrypted, plain) => Ok(encrypted.into_iter().chain(plain).flatten().collect()),
+        }
+    }
+
     /// The services behind a name such as `_etcd-client._tcp.example.com`, in the order in which to try them. The domain may
     /// be a short one, which the system's search list completes.
     ///
@@ -204,7 +256,7 @@ impl Resolver {
     }
 
     /// The addresses of a host, whose name the search list may complete.
-    pub(super) async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
+    pub async fn addresses(&self, name: &str) -> Result<Vec<IpAddr>, Error> {
         self.search(name, |name| async move { self.addresses_of_full_name(&name).await }).await
     }
 
@@ -352,9 +404,9 @@ impl Resolver {
 
 impl Question {
     fn new(name: &str, kind: TYPE) -> Result<Self, Reason> {
-        let mut id = [0; 2];
-        aws_lc_rs::rand::fill(&mut id).map_err(|_| io::Error::other("no random numbers"))?;
-        Ok(Question { id: u16::from_ne_bytes(id), name: name.to_owned(), kind })
+        // The system's random numbers are the key of this hash.
+        let [low, high, ..] = RandomState::new().hash_one(name).to_le_bytes();
+        Ok(Question { id: u16::from_le_bytes([low, high]), name: name.to_owned(), kind })
     }
 
     fn packet(&self) -> Result<Vec<u8>, SimpleDnsError> {
@@ -410,7 +462,7 @@ fn server_address(ip: &ScopedIp) -> SocketAddr {
 }
 
 /// Connecting a UDP socket sends nothing.
-pub(super) fn has_route(ip: IpAddr) -> bool {
+pub fn has_route(ip: IpAddr) -> bool {
     let any = if ip.is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
     std::net::UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 9))).is_ok()
 }
@@ -513,6 +565,7 @@ mod tests {
 
     use super::*;
 
+    const TIMEOUT: Duration = Duration::from_secs(30);
     const NAME: &str = "_etcd-client._tcp.example.com";
 
     /// Answers over UDP with what `change` makes of the right answer to each question. The thread ends with the tests.
@@ -697,8 +750,7 @@ mod tests {
             Vec::from_iter((question.qtype == QTYPE::TYPE(TYPE::AAAA)).then_some(answer))
         });
         let fallback = server(|answer| vec![with_address(answer, 1)]);
-        let resolver =
-            Resolver { timeout: retcd_testkit::TIMEOUT, ..resolver(&[only_v6, fallback]) };
+        let resolver = Resolver { timeout: TIMEOUT, ..resolver(&[only_v6, fallback]) };
         let found = resolver.addresses("a.b").await.unwrap();
         assert!(found.contains(&IpAddr::from([127, 0, 0, 1])), "{found:?}");
     }
@@ -714,7 +766,7 @@ mod tests {
         let slow = server(move |answer| {
             Vec::from_iter(denials.try_recv().ok().map(|()| with(answer, &[(1, 1, "a.", 1)])))
         });
-        let timeout = retcd_testkit::TIMEOUT;
+        let timeout = TIMEOUT;
         assert_eq!(hosts(&Resolver { timeout, ..resolver(&[slow, fallback]) }).await, ["a:1"]);
     }
 
