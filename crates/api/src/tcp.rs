@@ -39,11 +39,21 @@ pub async fn connect_with(
     local: Option<IpAddr>,
     patience: Patience,
 ) -> io::Result<TcpStream> {
+    connect_found(host, port, local, resolver::addresses(host, port, patience).await?).await
+}
+
+/// Like [`connect`], for a caller that has just looked up the host.
+#[doc(hidden)]
+pub async fn connect_found(
+    host: &str,
+    port: u16,
+    local: Option<IpAddr>,
+    mut found: Vec<SocketAddr>,
+) -> io::Result<TcpStream> {
     let usable = |mut found: Vec<SocketAddr>| {
         found.retain(|address| local.is_none_or(|local| local.is_ipv4() == address.is_ipv4()));
         in_turn(found)
     };
-    let mut found = resolver::addresses(host, port, patience).await?;
     // As in Go, `[::]` reaches this host also without IPv6.
     if found == [(Ipv6Addr::UNSPECIFIED, port).into()] {
         found.push((Ipv4Addr::UNSPECIFIED, port).into());

@@ -16,9 +16,9 @@ use crate::error::{Failure, internal};
 use crate::http2::{
     Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
 };
-use crate::identity::{Credentials, Identity, User, is_about_token};
+use crate::identity::{Credentials, is_about_token};
 use crate::responses::Responses;
-use crate::{Client, Error};
+use crate::{Client, Error, Outcome};
 
 /// Answers of `Unavailable` after which a call fails; as in etcd's client.
 const UNAVAILABLE_MAX: usize = 100;
@@ -29,10 +29,7 @@ const REPEATS_MAX: usize = 10;
 /// Logins of one call after which a refused token is an error.
 const LOGINS_MAX: usize = 3;
 
-const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
-/// The repeatable methods that go through Raft.
-const PROPOSALS: [&str; 3] =
-    [AUTHENTICATE, "/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseRevoke"];
+pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// When a call is retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +42,8 @@ pub(crate) enum Retry {
     Idempotent,
     /// Also while the call is still pending at an unhealthy member, which may run it much later.
     Repeatable,
+    /// As `Repeatable`, for a write that is harmless to run again at any later time.
+    Proposal,
     /// As `Repeatable`, for a stream whose reader reopens it whenever it breaks.
     Watch,
 }
@@ -54,6 +53,8 @@ pub(crate) struct Attempt {
     pub(crate) connection: Arc<Connection>,
     /// See [`Route::position`].
     pub(crate) position: usize,
+    /// Whether an earlier attempt of this write may have been applied.
+    pub(crate) is_repetition: bool,
     failover: Failover,
     needs_leader: bool,
 }
@@ -61,7 +62,8 @@ pub(crate) struct Attempt {
 impl Attempt {
     /// An attempt on this very connection.
     pub(crate) fn pinned(connection: Arc<Connection>) -> Self {
-        Attempt { connection, position: 0, failover: Failover::Never, needs_leader: false }
+        let (failover, needs_leader) = (Failover::Never, false);
+        Attempt { connection, position: 0, is_repetition: false, failover, needs_leader }
     }
 }
 
@@ -94,11 +96,7 @@ impl Client {
         path: &'static str,
         message: &dyn Payload,
     ) -> Result<Bytes, Failure> {
-        let metadata = &self.metadata(&attempt, self.timeout);
-        let failover = match attempt.failover {
-            Failover::UntilAnswered if PROPOSALS.contains(&path) => Failover::Proposal,
-            failover => failover,
-        };
+        let (metadata, failover) = (&self.metadata(&attempt, self.timeout), attempt.failover);
         let reading = Reading::Whole { size_max: self.response_bytes_max };
         let request = Request { path, metadata, message, is_complete: true, reading, failover };
         attempt.connection.open(request).await?.end().await
@@ -168,25 +166,19 @@ impl Client {
         let answered = {
             // Pinned here instead of moved: these futures have kilobytes.
             let work = pin!(async {
-                match self.identity.user() {
-                    // Users or roles have changed since the server checked the request, which was not carried out.
-                    // Without a login there is no newer token to get.
-                    None => {
-                        let mut repeats = 0;
-                        loop {
-                            match self.attempts(retry, &mut send, &mut progress).await {
-                                Err(Error::Rpc(RpcError::AuthOldRevision))
-                                    if repeats < REPEATS_MAX =>
-                                {
-                                    repeats += 1;
-                                }
-                                answered => break answered,
-                            }
-                        }
-                    }
+                if self.has_login() {
                     // Boxed, so that the futures of calls without a login stay small.
-                    Some(user) => {
-                        Box::pin(self.attempts_as(user, retry, &mut send, &mut progress)).await
+                    return Box::pin(self.attempts_as_user(retry, &mut send, &mut progress)).await;
+                }
+                // Users or roles have changed since the server checked the request, which was not carried out.
+                // Without a login there is no newer token to get.
+                let mut repeats = 0;
+                loop {
+                    match self.attempts(retry, &mut send, &mut progress).await {
+                        Err(Error::Rpc(RpcError::AuthOldRevision)) if repeats < REPEATS_MAX => {
+                            repeats += 1;
+                        }
+                        answered => break answered,
                     }
                 }
             });
@@ -194,14 +186,13 @@ impl Client {
         };
         match answered {
             None => Err(progress.deadline_exceeded()),
-            Some(result) => result,
+            Some(result) => result.map_err(|error| progress.after_lost_write(error)),
         }
     }
 
     /// Makes attempts as a user, with another token when the cluster wants one.
-    async fn attempts_as<Resp, Sending>(
+    async fn attempts_as_user<Resp, Sending>(
         &self,
-        user: &User,
         retry: Retry,
         send: &mut impl FnMut(Attempt) -> Sending,
         progress: &mut Progress,
@@ -209,46 +200,51 @@ impl Client {
     where
         Sending: Future<Output = Result<Resp, Failure>>,
     {
-        if user.logins() == 0 {
-            self.log_in(user, 0, progress).await?;
-        }
         let mut logins = 0;
         loop {
-            let seen = user.logins();
-            match self.attempts(retry, send, progress).await {
-                Err(error) if is_about_token(&error) && logins < LOGINS_MAX => {
-                    logins += 1;
-                    tracing::debug!(%error, "logging in again");
-                    self.log_in(user, seen, progress).await?;
+            let (seen, needs_login) = self.identity.login();
+            if !needs_login {
+                match self.attempts(retry, send, progress).await {
+                    Err(error) if is_about_token(&error) && logins < LOGINS_MAX => {
+                        logins += 1;
+                        tracing::debug!(%error, "logging in again");
+                    }
+                    answered => return answered,
                 }
-                answered => return answered,
             }
+            self.log_in(seen, progress).await?;
         }
     }
 
-    /// Gets another token, unless another call has done so since there were `seen` logins.
-    async fn log_in(&self, user: &User, seen: u64, progress: &mut Progress) -> Result<(), Error> {
-        let _guard = user.login_lock.lock().await;
-        if user.logins() != seen {
-            return Ok(());
+    /// Gets another token, unless there is one that is newer than version `seen`.
+    async fn log_in(&self, seen: u64, progress: &mut Progress) -> Result<(), Error> {
+        let _guard = self.identity.login_lock.lock().await;
+        let anonymous =
+            Client { identity: Arc::default(), needs_leader: false, ..self.without_timeout() };
+        // Repeats if the credentials are replaced during the login.
+        while let Some((Credentials { name, password }, version)) = self.identity.login_after(seen)
+        {
+            let message = &AuthenticateRequest { name, password };
+            self.check_size(message.encoded_len())?;
+            let mut send = |attempt| anonymous.send(attempt, AUTHENTICATE, message);
+            progress.is_logging_in = true;
+            let reply = self.attempts(Retry::Proposal, &mut send, progress).await;
+            progress.is_logging_in = false;
+            match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
+                Ok(reply) => self.identity.logged_in(version, Some(&reply.token))?,
+                Err(Error::Rpc(RpcError::AuthNotEnabled)) => {
+                    self.identity.logged_in(version, None)?
+                }
+                Err(error) if self.identity.login().0 == version => return Err(error),
+                Err(_) => {}
+            }
         }
-        let Credentials { name, password } = user.credentials.clone();
-        let message = &AuthenticateRequest { name, password };
-        self.check_size(message.encoded_len())?;
-        let identity = Arc::new(Identity::Anonymous);
-        let anonymous = Client { identity, needs_leader: false, ..self.without_timeout() };
-        let mut send = |attempt| anonymous.send(attempt, AUTHENTICATE, message);
-        let reply = self.attempts(Retry::Repeatable, &mut send, progress).await;
-        match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
-            Ok(reply) => user.logged_in(Some(&reply.token)),
-            Err(Error::Rpc(RpcError::AuthNotEnabled)) => user.logged_in(None),
-            Err(error) => Err(error),
-        }
+        Ok(())
     }
 
     /// Whether the client logs in, so that it can get a new token.
     pub(crate) fn has_login(&self) -> bool {
-        self.identity.user().is_some()
+        self.identity.has_credentials()
     }
 
     /// Logs in now, if the client has [credentials](Client::with_credentials), and not only when a call needs it. So wrong
@@ -257,11 +253,11 @@ impl Client {
     /// # Errors
     /// The cluster refuses the login, or cannot be reached in time.
     pub async fn log_in_now(&self) -> Result<(), Error> {
-        let Some(user) = self.identity.user() else {
+        if !self.has_login() {
             return Ok(());
-        };
+        }
         let mut progress = Progress::at(self.balancer.next_position());
-        let login = within(self.timeout, self.log_in(user, user.logins(), &mut progress)).await;
+        let login = within(self.timeout, self.log_in(self.identity.login().0, &mut progress)).await;
         login.unwrap_or_else(|| Err(progress.deadline_exceeded()))
     }
 
@@ -285,14 +281,21 @@ impl Client {
             let failover = match retry {
                 Retry::Watch => Failover::Watch,
                 Retry::Repeatable if lost < FAILOVERS_MAX => Failover::UntilAnswered,
-                Retry::Once | Retry::Write | Retry::Idempotent | Retry::Repeatable => {
-                    Failover::Never
-                }
+                Retry::Proposal if lost < FAILOVERS_MAX => Failover::Proposal,
+                Retry::Once
+                | Retry::Write
+                | Retry::Idempotent
+                | Retry::Repeatable
+                | Retry::Proposal => Failover::Never,
             };
             // A member without a leader would otherwise hold the write until its timeout.
             let needs_leader = retry == Retry::Write && route.has_fallback;
             let (connection, position) = (route.connection.clone(), route.position);
-            let answered = send(Attempt { connection, position, failover, needs_leader }).await;
+            let is_repetition = progress.lost_write.is_some();
+            progress.is_in_flight = true;
+            let answered =
+                send(Attempt { connection, position, is_repetition, failover, needs_leader }).await;
+            progress.is_in_flight = false;
             self.balancer.record_connection();
             let failure = match answered {
                 Ok(response) => return Ok(response),
@@ -311,7 +314,14 @@ impl Client {
                 }
                 _ if unavailable == UNAVAILABLE_MAX => return Err(failure.into()),
                 Failure::Answered(RpcError::NoLeader) if needs_leader => unavailable += 1,
-                _ if is_idempotent && is_unavailable(&failure) => unavailable += 1,
+                _ if is_idempotent && is_unavailable(&failure) => {
+                    unavailable += 1;
+                    if matches!(retry, Retry::Idempotent | Retry::Proposal)
+                        && !progress.is_logging_in
+                    {
+                        progress.lost_write = Some(failure.to_string());
+                    }
+                }
                 Failure::Lost(_) | Failure::Answered(_) => return Err(failure.into()),
             }
             tracing::debug!(endpoint = route.endpoint(), error = %failure, "retrying a call");
@@ -362,7 +372,7 @@ impl Client {
         within(self.timeout, work).await.unwrap_or_else(|| {
             let outage = self.balancer.outage(Instant::now());
             let last_attempt = outage.map(|outage| outage.failure.to_string());
-            Err(Error::DeadlineExceeded { last_attempt })
+            Err(Error::DeadlineExceeded { last_attempt }.maybe_sent())
         })
     }
 
@@ -399,21 +409,35 @@ pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Failure>
 }
 
 /// The state of a call across its attempts and logins.
+#[derive(Default)]
 struct Progress {
     /// The endpoint that the next attempt prefers.
     position: usize,
     retries: usize,
     /// Why the request could not be sent so far.
     last_attempt: Option<String>,
+    is_in_flight: bool,
+    is_logging_in: bool,
+    /// How an earlier attempt of a write has failed that may have been applied.
+    lost_write: Option<String>,
 }
 
 impl Progress {
     fn at(position: usize) -> Self {
-        Progress { position, retries: 0, last_attempt: None }
+        Progress { position, ..Progress::default() }
     }
 
     fn deadline_exceeded(&mut self) -> Error {
-        Error::DeadlineExceeded { last_attempt: self.last_attempt.take() }
+        let error = Error::DeadlineExceeded { last_attempt: self.last_attempt.take() };
+        if self.is_in_flight || self.lost_write.is_some() { error.maybe_sent() } else { error }
+    }
+
+    /// A refusal says nothing about an earlier attempt, which may even be its cause.
+    fn after_lost_write(&self, error: Error) -> Error {
+        match &self.lost_write {
+            Some(lost) if error.outcome() != Outcome::Unknown => error.after_lost(lost),
+            Some(_) | None => error,
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A task copies the keys and follows them. Readers take what is there; nobody waits for the cluster. When history that the
 //! task has missed is compacted, or the cluster is restored, it reads all keys again and reports
-//! the differences.
+//! the differences. If the task's runtime ends, the next use of the mirror starts it on another one.
 //!
 //! A stream of changes keeps the names of the keys that have changed since it was read, each once, and looks their values up
 //! when it is read: a slow reader sees fewer changes, never a wrong last one, and costs no more than those names.
@@ -21,17 +21,21 @@ use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::WatchResponse;
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
-use tokio::sync::{mpsc, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
-use crate::balancer::Balancer;
+use crate::history::Seen;
 use crate::hub::Slot;
-use crate::watch::progress::is_reliable;
+use crate::task::Task;
 use crate::{Client, Error, IntoBytes, Mirror, ResponseHeader, Watch};
 
 /// Pause after an error that no other endpoint could help with, such as a permission that was taken away.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Before the cluster is asked again how far it is.
 const QUESTION_PAUSE: Duration = Duration::from_millis(50);
+/// After this long without progress, a mirror that is waited for reads all keys instead.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All keys with a prefix, in memory and up to date. Clones share it.
 ///
@@ -60,12 +64,15 @@ pub struct CachedMirror {
 
 #[derive(Debug)]
 struct Shared {
+    client: Client,
+    prefix: Bytes,
     /// Never locked across a call.
     state: Mutex<State>,
     /// The revision that the keys show.
     revision: watch::Sender<i64>,
-    /// Makes the task ask how far the cluster is. The task ends when this is dropped.
-    questions: mpsc::Sender<()>,
+    /// Makes the task ask how far the cluster is.
+    questions: Arc<Notify>,
+    task: Mutex<Option<Task<Option<()>>>>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +84,9 @@ struct State {
     error: Option<Error>,
     /// The current watch.
     slot: Arc<Slot>,
-    balancer: Weak<Balancer>,
+    /// The header of the last read of all keys.
+    header: ResponseHeader,
+    has_follower: bool,
 }
 
 /// What a stream of changes has not read yet.
@@ -93,28 +102,14 @@ impl CachedMirror {
     pub async fn start(client: &Client, prefix: impl IntoBytes) -> Result<Self, Error> {
         let prefix = prefix.into_bytes();
         let (kvs, mirror) = read(client, &prefix).await?;
-        let state = Mutex::new(State {
-            kvs,
-            balancer: Arc::downgrade(&client.balancer),
-            ..State::default()
-        });
-        let (questions, asked) = mpsc::channel(1);
-        let revision = watch::Sender::new(mirror.revision());
-        let shared = Arc::new(Shared { state, revision, questions });
-        let follower = Follower {
-            client: client.clone(),
-            prefix,
-            shared: Arc::downgrade(&shared),
-            asked,
-            is_progress_reliable: None,
-        };
-        tokio::spawn(follower.run(mirror));
+        let shared = Shared::new(client, prefix, kvs, mirror.header);
+        drop(shared.followed());
         Ok(CachedMirror { shared })
     }
 
     /// A key as it is now.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<KeyValue> {
-        self.shared.lock().kvs.get(key.as_ref()).cloned()
+        self.shared.followed().kvs.get(key.as_ref()).cloned()
     }
 
     /// The value of a key, read as JSON.
@@ -132,7 +127,7 @@ impl CachedMirror {
     /// The keys that begin with `prefix` as they are now, in order.
     pub fn with_prefix(&self, prefix: impl AsRef<[u8]>) -> Vec<KeyValue> {
         let prefix = prefix.as_ref();
-        let state = self.shared.lock();
+        let state = self.shared.followed();
         let from = state.kvs.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         let found = from.take_while(|(key, _)| key.starts_with(prefix));
         found.map(|(_, kv)| kv.clone()).collect()
@@ -140,7 +135,7 @@ impl CachedMirror {
 
     /// The number of keys.
     pub fn len(&self) -> usize {
-        self.shared.lock().kvs.len()
+        self.shared.followed().kvs.len()
     }
 
     /// Whether there are no keys.
@@ -159,10 +154,12 @@ impl CachedMirror {
         // A revision that changes no key here is known only from the cluster's answer, and the member that gives it may lag.
         loop {
             // Until its watch has resumed, the mirror may show a history that a restore has undone.
-            let is_resuming = self.shared.lock().is_resuming();
+            let is_resuming = {
+                let state = self.shared.followed();
+                self.shared.is_connected(&state) && !state.slot.is_live()
+            };
             if *shown.borrow_and_update() < revision {
-                // One question at a time is enough.
-                let _ = self.shared.questions.try_send(());
+                self.shared.questions.notify_one();
             } else if !is_resuming {
                 return;
             }
@@ -173,14 +170,14 @@ impl CachedMirror {
     /// Whether the mirror has a watch at a member that is not known to be unhealthy. If not, its
     /// keys may be stale. This is also false for a moment after the start and during a failover.
     pub fn is_following(&self) -> bool {
-        let state = self.shared.lock();
-        state.is_connected() && state.slot.is_live()
+        let state = self.shared.followed();
+        self.shared.is_connected(&state) && state.slot.is_live()
     }
 
     /// Why the cluster refuses the mirror's watch, for instance a revoked permission, or `NoLeader`.
     /// An unreachable cluster is no error; see [`Self::is_following`]. The mirror keeps trying.
     pub fn error(&self) -> Option<Error> {
-        self.shared.lock().error.clone()
+        self.shared.followed().error.clone()
     }
 
     /// What changes from now on.
@@ -218,7 +215,7 @@ impl MirrorChanges {
     }
 
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<MirrorChange> {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.followed();
         let State { kvs, readers, .. } = &mut *state;
         let reader = readers.get_mut(&self.id).expect("it is removed when this is dropped");
         let Some(key) = reader.queue.pop_front() else {
@@ -246,6 +243,40 @@ impl Drop for MirrorChanges {
 }
 
 impl Shared {
+    fn new(
+        client: &Client,
+        prefix: Bytes,
+        kvs: BTreeMap<Bytes, KeyValue>,
+        header: ResponseHeader,
+    ) -> Arc<Self> {
+        let state = Mutex::new(State { kvs, header, ..State::default() });
+        let (revision, (questions, task)) =
+            (watch::Sender::new(header.revision), Default::default());
+        Arc::new(Shared { client: client.clone(), prefix, state, revision, questions, task })
+    }
+
+    /// As [`Self::lock`]. Starts the task first, if it does not run and this thread has a runtime.
+    fn followed(self: &Arc<Self>) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        if state.has_follower || Handle::try_current().is_err() {
+            return state;
+        }
+        state.has_follower = true;
+        // A runtime that is shutting down drops the task at once, which takes the lock.
+        drop(state);
+        let (client, prefix, questions) =
+            (self.client.clone(), self.prefix.clone(), self.questions.clone());
+        let follower = Follower { client, prefix, shared: Arc::downgrade(self), questions };
+        let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+        *task = Some(Task::spawn(follower.run()));
+        drop(task);
+        self.lock()
+    }
+
+    fn is_connected(&self, state: &State) -> bool {
+        state.error.is_none() && self.client.balancer.has_healthy_endpoint()
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -271,9 +302,9 @@ impl Shared {
     }
 
     /// Replaces all keys by the result of a new read.
-    fn replace(&self, mut kvs: BTreeMap<Bytes, KeyValue>, revision: i64) {
+    fn replace(&self, mut kvs: BTreeMap<Bytes, KeyValue>, header: ResponseHeader) {
         let mut state = self.lock();
-        state.error = None;
+        (state.error, state.header) = (None, header);
         let gone: Vec<Bytes> =
             state.kvs.keys().filter(|key| !kvs.contains_key(*key)).cloned().collect();
         for key in gone {
@@ -285,7 +316,7 @@ impl Shared {
         }
         drop(state);
         // After a restore this is lower than before.
-        self.revision.send_replace(revision);
+        self.revision.send_replace(header.revision);
     }
 
     fn show(&self, revision: i64) {
@@ -298,14 +329,6 @@ impl Shared {
 }
 
 impl State {
-    fn is_connected(&self) -> bool {
-        self.error.is_none() && self.balancer.upgrade().is_some_and(|it| it.has_healthy_endpoint())
-    }
-
-    fn is_resuming(&self) -> bool {
-        self.is_connected() && !self.slot.is_live()
-    }
-
     fn set(&mut self, key: Bytes, kv: Option<KeyValue>) {
         for reader in self.readers.values_mut() {
             if reader.queued.insert(key.clone()) {
@@ -346,29 +369,35 @@ struct Follower {
     client: Client,
     prefix: Bytes,
     shared: Weak<Shared>,
-    asked: mpsc::Receiver<()>,
-    /// See [`is_reliable`]; `None` until the first question.
-    is_progress_reliable: Option<bool>,
+    questions: Arc<Notify>,
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let Some(shared) = self.shared.upgrade() else { return };
+        let mut state = shared.lock();
+        (state.has_follower, state.slot) = (false, Arc::default());
+        state.readers.values_mut().filter_map(|reader| reader.waker.take()).for_each(Waker::wake);
+    }
 }
 
 impl Follower {
     /// Runs until nobody reads the keys any more.
-    async fn run(mut self, mut mirror: Mirror) -> Option<()> {
-        while let Some(error) = self.follow(&mirror).await {
+    async fn run(self) -> Option<()> {
+        loop {
+            let error = self.follow().await?;
             if error != Error::Rpc(RpcError::Compacted) {
                 self.report(error).await?;
                 continue;
             }
-            let (kvs, next) = loop {
+            let (kvs, mirror) = loop {
                 match read(&self.client, &self.prefix).await {
                     Ok(read) => break read,
                     Err(error) => self.report(error).await?,
                 }
             };
-            self.shared.upgrade()?.replace(kvs, next.revision());
-            mirror = next;
+            self.shared.upgrade()?.replace(kvs, mirror.header);
         }
-        None
     }
 
     /// Publishes an error and pauses. Returns `None` if the mirror was dropped.
@@ -381,44 +410,63 @@ impl Follower {
     }
 
     /// Applies changes until the watch ends, and returns why it did; `None` when nobody reads any more.
-    async fn follow(&mut self, mirror: &Mirror) -> Option<Error> {
-        let revision = *self.shared.upgrade()?.revision.borrow();
-        let (watch, header) =
-            (Watch::prefix(&self.prefix), ResponseHeader { revision, ..mirror.header });
-        let mut changes = self.client.needing_leader().watch_after(watch, &header);
+    async fn follow(&self) -> Option<Error> {
+        let header = self.shown()?;
+        let changes =
+            self.client.needing_leader().watch_after(Watch::prefix(&self.prefix), &header);
+        let mut changes = changes.with_certain_progress();
         let (slot, mut is_created) = (changes.slot.clone(), false);
         self.shared.upgrade()?.lock().slot = slot.clone();
+        // The time of the first question that has had no answer.
+        let mut asked = None;
         loop {
             tokio::select! {
+                answer = changes.next_or_progress() => match answer {
+                    Ok(reply) => {
+                        asked = None;
+                        self.shared.upgrade()?.apply(reply);
+                    }
+                    Err(error) => return Some(error),
+                },
                 Ok(_) = poll_fn(|context| slot.poll_created(context)), if !is_created => {
                     is_created = true;
                     self.shared.upgrade()?.lock().error = None;
                 }
-                answer = changes.next_or_progress() => match answer {
-                    // Others, who share the stream, may have asked.
-                    Ok(reply) if reply.events.is_empty() && self.is_progress_reliable != Some(true) => {}
-                    Ok(reply) => self.shared.upgrade()?.apply(reply),
-                    Err(error) => return Some(error),
-                },
-                question = self.asked.recv() => {
-                    question?;
-                    if self.asks_for_progress().await {
-                        changes.request_progress();
-                    } else if let Ok((kvs, read)) = read(&self.client, &self.prefix).await {
-                        self.shared.upgrade()?.replace(kvs, read.revision());
+                () = self.questions.notified() => {
+                    changes.request_progress();
+                    let is_late = asked.get_or_insert_with(Instant::now).elapsed() > PROGRESS_TIMEOUT;
+                    if is_late || slot.has_lowered_progress() {
+                        asked = None;
+                        self.catch_up().await?;
                     }
                 }
             }
         }
     }
 
-    /// Whether the watch can tell how far it is. If not, or if that is not known, all keys have to be read.
-    async fn asks_for_progress(&mut self) -> bool {
-        if self.is_progress_reliable.is_none() {
-            let status = self.client.status().await;
-            self.is_progress_reliable = is_reliable(status);
+    /// Reads all keys again if the cluster is ahead, for a watch that cannot tell how far it is.
+    async fn catch_up(&self) -> Option<()> {
+        let shown = self.shown()?;
+        // Events wait meanwhile, and so does the news that the member has no leader.
+        let client = self.client.with_timeout(2 * PROGRESS_TIMEOUT);
+        let Ok(current) = Mirror::new(&client, self.prefix.clone()).await else { return Some(()) };
+        if current.revision() > shown.revision {
+            // The watch notices a restore, and then reads the keys itself.
+            let read = read(&self.client, &self.prefix).await.ok();
+            if let Some((kvs, read)) =
+                read.filter(|(_, it)| !Seen::of(&shown).is_missing_from(&it.header))
+            {
+                self.shared.upgrade()?.replace(kvs, read.header);
+            }
         }
-        self.is_progress_reliable == Some(true)
+        Some(())
+    }
+
+    /// The point of the history that the keys show.
+    fn shown(&self) -> Option<ResponseHeader> {
+        let shared = self.shared.upgrade()?;
+        let (revision, header) = (*shared.revision.borrow(), shared.lock().header);
+        Some(ResponseHeader { revision, ..header })
     }
 }
 
@@ -433,9 +481,14 @@ mod tests {
 
     fn mirror(kvs: &[KeyValue]) -> CachedMirror {
         let kvs = kvs.iter().map(|kv| (kv.key.clone(), kv.clone())).collect();
-        let state = Mutex::new(State { kvs, ..State::default() });
-        let (revision, questions) = (watch::Sender::new(1), mpsc::channel(1).0);
-        CachedMirror { shared: Arc::new(Shared { state, revision, questions }) }
+        let client = Client::new(&crate::Config::default()).unwrap();
+        let shared = Shared::new(&client, Bytes::new(), kvs, at(1));
+        shared.lock().has_follower = true;
+        CachedMirror { shared }
+    }
+
+    fn at(revision: i64) -> ResponseHeader {
+        ResponseHeader { revision, ..ResponseHeader::default() }
     }
 
     #[tokio::test]
@@ -455,7 +508,7 @@ mod tests {
     #[test]
     fn events_that_are_shown_already_change_nothing() {
         let mirror = mirror(&[]);
-        mirror.shared.replace([("a".into(), kv("a", "new", 5))].into(), 5);
+        mirror.shared.replace([("a".into(), kv("a", "new", 5))].into(), at(5));
         let event = |value, revision| retcd_api::mvccpb::Event {
             kv: Some(kv("a", value, revision)),
             ..Default::default()
@@ -473,7 +526,7 @@ mod tests {
         let mut changes = mirror.changes();
         let read = [kv("a", "1", 1), kv("b", "2", 5), kv("d", "1", 6)];
         let read = read.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
-        mirror.shared.replace(read, 7);
+        mirror.shared.replace(read, at(7));
         let mut keys = Vec::new();
         for _ in 0..3 {
             keys.push(changes.next().await.key);

@@ -103,6 +103,8 @@ pub struct Client {
     pub(crate) hubs: Arc<Hubs>,
     /// The streams that renewals of leases share.
     pub(crate) renewals: Arc<Renewals>,
+    #[cfg(feature = "concurrency")]
+    pub(crate) holdings: Arc<crate::shutdown::Holdings>,
 }
 
 /// A client under construction.
@@ -267,20 +269,21 @@ impl Builder {
     /// header can carry.
     pub fn build(self) -> Result<Client, Error> {
         let tls = self.tls.map(Arc::new);
-        let identity = match (self.credentials, &self.config.token) {
+        let identity = Arc::new(match (self.credentials, &self.config.token) {
             (Some(credentials), _) => Identity::with_credentials(credentials),
             (None, Some(token)) => Identity::with_token(token)?,
-            (None, None) => Identity::Anonymous,
-        };
+            (None, None) => Identity::default(),
+        });
         Ok(Client {
             balancer: Arc::new(Balancer::new(
                 &self.config,
-                tls.as_ref(),
+                tls,
+                identity.clone(),
                 self.pings_without_calls,
                 self.dial,
                 self.fails_fast,
             )?),
-            identity: Arc::new(identity),
+            identity,
             timeout: self.timeout,
             reach_timeout: None,
             connect_timeout: self.connect_timeout,
@@ -293,6 +296,8 @@ impl Builder {
             order: None,
             hubs: Arc::default(),
             renewals: Arc::default(),
+            #[cfg(feature = "concurrency")]
+            holdings: Arc::default(),
         })
     }
 }
@@ -340,6 +345,39 @@ impl Client {
     #[must_use]
     pub fn with_login_of(&self, other: &Self) -> Self {
         Client { identity: other.identity.clone(), ..self.with_own_streams() }
+    }
+
+    /// Replaces the name and password, or the token, of this client and its clones. The next call
+    /// logs in. Sessions continue, and watches resume as this user when the next one is created.
+    ///
+    /// ```no_run
+    /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
+    /// client.set_credentials("me", "new secret");
+    /// client.log_in_now().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn set_credentials(&self, name: impl Into<String>, password: impl Into<String>) {
+        self.identity.set_credentials(Credentials { name: name.into(), password: password.into() });
+    }
+
+    /// As [`Self::set_credentials`], with a token that was obtained elsewhere.
+    ///
+    /// # Errors
+    /// `InvalidAuthToken` for a token that no header can carry; then nothing has changed.
+    pub fn set_token(&self, token: &str) -> Result<(), Error> {
+        self.identity.set_token(token)
+    }
+
+    /// Replaces the TLS settings of this client and of all that share its connections. New calls use
+    /// new connections; open calls and streams continue on theirs. Settings that name files need no
+    /// replacement, because files are read again for each connection.
+    ///
+    /// # Errors
+    /// [`Error::BadTls`]; then nothing has changed.
+    #[cfg(feature = "tls")]
+    pub fn set_tls(&self, tls: Tls) -> Result<(), Error> {
+        self.balancer.set_tls(Arc::new(tls))
     }
 
     fn with_identity(&self, identity: Identity) -> Self {

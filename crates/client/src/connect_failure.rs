@@ -3,7 +3,7 @@
 //! [`Error`] carries the reason as a text, since programs match all its variants. The table here reads that text.
 
 use crate::Error;
-use crate::error::DIALING;
+use crate::error::dial_reason;
 
 /// The reason when a server with TLS was dialled without.
 pub(crate) const SERVER_WANTS_TLS: &str = "the server wants TLS";
@@ -116,7 +116,7 @@ impl Error {
         else {
             return None;
         };
-        let text = text.strip_prefix(DIALING)?.strip_suffix('"')?;
+        let text = dial_reason(text);
         let text = text.strip_prefix("dial tcp ").or_else(|| text.strip_prefix("dial unix "))?;
         let (address, reason) = text.split_once(": ")?;
         let kind = ConnectFailureKind::of(reason);

@@ -9,6 +9,7 @@ use http::uri::Authority;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
+use crate::addresses::Claim;
 use crate::error::Failure;
 use crate::tls::Tls;
 use crate::{Error, proxy};
@@ -66,6 +67,8 @@ pub(crate) struct Dialer {
     timeout: Duration,
     /// Is asked first, with the endpoint as it was given.
     own: Option<(OwnDial, String)>,
+    /// Chooses among the host's addresses. Without it, the first one that accepts is used.
+    claim: Option<Claim>,
     /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
     pub(crate) fails_fast: bool,
 }
@@ -149,7 +152,7 @@ impl Dialer {
             None
         };
         let timeout = if timeout.is_zero() { TIMEOUT_DEFAULT } else { timeout };
-        Ok(Dialer { address, tls, timeout, own: None, fails_fast: false })
+        Ok(Dialer { address, tls, timeout, own: None, claim: None, fails_fast: false })
     }
 
     /// Reads the TLS files, and checks that a certificate can name the host.
@@ -159,6 +162,10 @@ impl Dialer {
 
     pub(crate) fn with_own(self, own: Option<&OwnDial>, endpoint: &str) -> Self {
         Dialer { own: own.map(|own| (own.clone(), endpoint.to_owned())), ..self }
+    }
+
+    pub(crate) fn with_claim(self, claim: Claim) -> Self {
+        Dialer { claim: Some(claim), ..self }
     }
 
     /// The same without TLS if this one has it, and the other way round.
@@ -227,9 +234,10 @@ impl Dialer {
                 let host = authority.host().trim_start_matches('[').trim_end_matches(']');
                 let standard = if self.tls.is_some() { 443 } else { 80 };
                 let port = authority.port_u16().unwrap_or(standard);
-                let stream = match proxy::of_environment(host, port)? {
-                    Some(proxy) => proxy.connect(host, port).await?,
-                    None => retcd_api::tcp::connect(host, port, None).await?,
+                let stream = match (proxy::of_environment(host, port)?, &self.claim) {
+                    (Some(proxy), _) => proxy.connect(host, port).await?,
+                    (None, Some(claim)) => claim.connect(host, port).await?,
+                    (None, None) => retcd_api::tcp::connect(host, port, None).await?,
                 };
                 stream.set_nodelay(true)?;
                 self.encrypt(stream).await

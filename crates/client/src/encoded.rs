@@ -6,10 +6,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
-use crate::attempts::Retry;
+use crate::attempts::{AUTHENTICATE, Retry};
 use crate::http2::{Call, Encoded, Reading};
+use crate::lease::{LEASE_GRANT, LEASE_REVOKE};
 use crate::lock::OBSERVE;
 use crate::{Client, Error};
+
+/// The repeatable methods that go through Raft.
+const PROPOSALS: [&str; 3] = [AUTHENTICATE, LEASE_GRANT, LEASE_REVOKE];
 
 impl Client {
     /// Calls a method with one request and one answer, both encoded. `path` is `/package.Service/Method`.
@@ -30,6 +34,7 @@ impl Client {
         is_repeatable: bool,
     ) -> Result<Bytes, Error> {
         let retry = match path.strip_prefix("/etcdserverpb.KV/") {
+            _ if is_repeatable && PROPOSALS.contains(&path) => Retry::Proposal,
             _ if is_repeatable => Retry::Repeatable,
             Some("Put" | "DeleteRange" | "Txn") => Retry::Write,
             Some(_) | None => Retry::Once,

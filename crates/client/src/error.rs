@@ -26,7 +26,7 @@ pub enum Error {
     /// A server answered with this error.
     Rpc(RpcError),
     /// The time of the call is over. `last_attempt` is the error of the last attempt before, if there was one. A write may
-    /// have been carried out.
+    /// have been carried out: see [`Self::outcome`].
     DeadlineExceeded {
         /// Why the last attempt before that had failed, for instance that the connection was refused.
         last_attempt: Option<String>,
@@ -46,6 +46,18 @@ pub enum Error {
     BadEndpoint(String),
     /// The client was given no endpoint.
     NoEndpoints,
+}
+
+/// How far the request of a failed write got; see [`Error::outcome`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// No member has got the request.
+    Unsent,
+    /// A member or this library has refused the request, and it was not applied.
+    Refused,
+    /// The request may have been applied, or may still be.
+    Unknown,
 }
 
 impl fmt::Display for Error {
@@ -107,8 +119,7 @@ impl Error {
     /// Why no endpoint could be reached in time.
     fn reason(&self) -> Option<&str> {
         let Error::DeadlineExceeded { last_attempt: Some(text) } = self else { return None };
-        let inner = text.strip_prefix(DIALING).and_then(|text| text.strip_suffix('"'));
-        Some(inner.unwrap_or(text))
+        Some(dial_reason(text))
     }
 
     /// The answer of the server, if there was one.
@@ -161,28 +172,60 @@ impl Error {
     /// assert!(!Error::NoEndpoints.may_have_happened());
     /// ```
     pub fn may_have_happened(&self) -> bool {
+        self.outcome() == Outcome::Unknown
+    }
+
+    /// How far the request of a write that ended with this error got, over all its attempts.
+    ///
+    /// ```
+    /// use retcd_client::{Error, Outcome, RpcError};
+    ///
+    /// assert_eq!(Error::Rpc(RpcError::PermissionDenied).outcome(), Outcome::Refused);
+    /// ```
+    pub fn outcome(&self) -> Outcome {
         match self {
+            Error::ConnectionLost(text) | Error::DeadlineExceeded { last_attempt: Some(text) }
+                if text.starts_with(DIALING) =>
+            {
+                Outcome::Unsent
+            }
             // etcd's servers answer `NoSpace` also to the write that has filled the database.
             Error::ConnectionLost(_)
             | Error::DeadlineExceeded { .. }
-            | Error::Rpc(RpcError::NoSpace) => true,
-            Error::Rpc(error) if is_oversized_response(error) => true,
+            | Error::Rpc(RpcError::NoSpace) => Outcome::Unknown,
+            Error::Rpc(error) if is_oversized_response(error) => Outcome::Unknown,
             // A server may have proposed the request before it responds with `Unavailable` or a timeout.
-            Error::Rpc(error) => matches!(
-                error.code(),
+            Error::Rpc(error) => match error.code() {
                 Code::Unavailable
-                    | Code::DeadlineExceeded
-                    | Code::Canceled
-                    | Code::Unknown
-                    | Code::Internal
-                    | Code::Aborted
-                    | Code::DataLoss
-            ),
-            Error::WatchRefused(_)
-            | Error::BadEndpoint(_)
-            | Error::BadTls(_)
-            | Error::NoGreaterRevision
-            | Error::NoEndpoints => false,
+                | Code::DeadlineExceeded
+                | Code::Canceled
+                | Code::Unknown
+                | Code::Internal
+                | Code::Aborted
+                | Code::DataLoss => Outcome::Unknown,
+                _ => Outcome::Refused,
+            },
+            Error::WatchRefused(_) | Error::NoGreaterRevision => Outcome::Refused,
+            Error::BadEndpoint(_) | Error::BadTls(_) | Error::NoEndpoints => Outcome::Unsent,
+        }
+    }
+
+    /// The same failure to connect, for a call that may have sent a request before it.
+    ///
+    /// The variants are released and cannot get a field, so the text records this: only that of an
+    /// unsent request is wrapped in [`DIALING`].
+    pub(crate) fn maybe_sent(self) -> Self {
+        match self.reason() {
+            Some(reason) => Error::DeadlineExceeded { last_attempt: Some(reason.to_owned()) },
+            None => self,
+        }
+    }
+
+    /// The error of a write whose earlier attempt has ended with `lost`, and may have been applied.
+    pub(crate) fn after_lost(self, lost: &str) -> Self {
+        match self {
+            Error::DeadlineExceeded { .. } => self.maybe_sent(),
+            _ => Error::ConnectionLost(format!("{lost}; the next attempt failed: {self}")),
         }
     }
 }
@@ -231,6 +274,11 @@ fn is_known_to_clients(error: &RpcError) -> bool {
 
 /// How gRPC's Go client begins the text of a connection that could not be made.
 pub(crate) const DIALING: &str = "connection error: desc = \"transport: Error while dialing: ";
+
+/// `text` without [`DIALING`] around it.
+pub(crate) fn dial_reason(text: &str) -> &str {
+    text.strip_prefix(DIALING).and_then(|text| text.strip_suffix('"')).unwrap_or(text)
+}
 
 /// How one attempt failed, as far as the retry rule needs to know.
 #[derive(Debug, Clone)]

@@ -11,13 +11,17 @@
 //! A slow reader does not hold up the others. When the queue of a slot is full, its watch is canceled at the server;
 //! once the reader has emptied the queue, the watch is created again from where it stopped. So a watch costs a bounded
 //! amount of memory.
+//!
+//! The task runs on the tokio runtime of the first watch. If that runtime ends, all watches are
+//! paused in the same way, and each reader resumes its watch on its own runtime.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use retcd_api::etcdserverpb::WatchResponse;
+use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -52,6 +56,8 @@ pub(crate) enum Command {
 /// What a watch and its reader share.
 #[derive(Debug, Default)]
 pub(crate) struct Slot {
+    /// Whether progress is lowered to what is [certain](Watcher::certain_progress).
+    pub(crate) needs_certain_progress: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -73,6 +79,10 @@ struct State {
     id: i64,
     /// The request that resumes the watch, if it was cancelled because the queue was full.
     resume: Option<Box<Start>>,
+    /// Whether the task has ended, so that `resume` needs another one.
+    is_orphaned: bool,
+    /// Whether the last progress was lowered, because its member is old.
+    has_lowered_progress: bool,
     /// The revision at which the server began to watch; 0 until it has confirmed the watch.
     created: i64,
     /// The reader, while it waits.
@@ -100,8 +110,8 @@ impl Hubs {
         *hub = Some(sender.downgrade());
         // The task handles keys without namespaces; each subscription has its own.
         let watcher = client.without_timeout().without_namespace().watcher();
-        let hub =
-            Hub { watcher, commands: receiver, slots: HashMap::new(), is_progress_due: false };
+        let (slots, is_progress_due, is_progress_held) = Default::default();
+        let hub = Hub { watcher, commands: receiver, slots, is_progress_due, is_progress_held };
         tokio::spawn(hub.run());
         sender
     }
@@ -113,6 +123,8 @@ struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
     slots: HashMap<i64, Arc<Slot>>,
     is_progress_due: bool,
+    /// Whether progress was withheld from a watch until the member's version is known.
+    is_progress_held: bool,
 }
 
 impl Hub {
@@ -136,7 +148,10 @@ impl Hub {
                 report = self.watcher.next_report() => match report {
                     Ok(Report::Created(reply)) => self.created(&reply),
                     Ok(Report::Answer(reply)) => self.deliver(reply),
-                    Ok(Report::State) => self.slots.values().for_each(|slot| self.update(slot)),
+                    Ok(Report::State) => {
+                        self.slots.values().for_each(|slot| self.update(slot));
+                        self.is_progress_due |= std::mem::take(&mut self.is_progress_held);
+                    }
                     // The watcher has given up and dropped all watches.
                     Err(error) => {
                         for (_, slot) in self.slots.drain() {
@@ -194,8 +209,19 @@ impl Hub {
         if reply.watch_id < 0 {
             // Progress of the whole stream holds for each watch that was on it when the server was asked.
             for (id, slot) in &self.slots {
-                if self.watcher.has_progress(*id) {
+                if !self.watcher.has_progress(*id) {
+                    continue;
+                }
+                if !slot.needs_certain_progress.load(Ordering::Relaxed) {
                     slot.push_progress(&reply);
+                } else if let Some(revision) = self.watcher.certain_progress(*id) {
+                    let header = reply.header.map(|header| ResponseHeader { revision, ..header });
+                    slot.lock().has_lowered_progress = !self.watcher.has_reliable_progress();
+                    if revision > 0 {
+                        slot.push_progress(&WatchResponse { header, ..reply.clone() });
+                    }
+                } else {
+                    self.is_progress_held = true;
                 }
             }
             return;
@@ -234,7 +260,42 @@ impl Hub {
     }
 }
 
+/// Runs when the last watch has ended, or when the runtime drops the task.
+impl Drop for Hub {
+    fn drop(&mut self) {
+        self.commands.close();
+        while let Ok(command) = self.commands.try_recv() {
+            match command {
+                Command::Create(start, slot) => slot.orphan(Some(start)),
+                Command::Resume(slot) => slot.orphan(None),
+                Command::Cancel(_) | Command::Progress => {}
+            }
+        }
+        for (id, slot) in std::mem::take(&mut self.slots) {
+            slot.orphan(self.watcher.end(id));
+        }
+    }
+}
+
 impl Slot {
+    /// Leaves it to the reader to resume the watch at `start`, or else where it was paused.
+    pub(crate) fn orphan(&self, start: Option<Start>) {
+        let mut state = self.lock();
+        state.resume = start.map(Box::new).or(state.resume.take());
+        (state.id, state.is_live, state.is_orphaned) = (0, false, true);
+        state.wake_reader();
+    }
+
+    /// Where an orphaned watch resumes, once its queue is empty.
+    pub(crate) fn adopt(&self) -> Option<Start> {
+        let mut state = self.lock();
+        if !state.is_orphaned || !state.answers.is_empty() {
+            return None;
+        }
+        state.is_orphaned = false;
+        state.resume.take().map(|start| *start)
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -258,7 +319,7 @@ impl Slot {
         state.wake_reader();
     }
 
-    fn end(&self, error: Error) {
+    pub(crate) fn end(&self, error: Error) {
         let mut state = self.lock();
         (state.end, state.is_live) = (Some(error), false);
         state.wake_reader();
@@ -284,6 +345,10 @@ impl Slot {
         self.lock().is_live
     }
 
+    pub(crate) fn has_lowered_progress(&self) -> bool {
+        self.lock().has_lowered_progress
+    }
+
     pub(crate) fn was_restored(&self) -> bool {
         self.lock().was_restored
     }
@@ -301,6 +366,10 @@ impl Slot {
 impl State {
     fn wait<T>(&mut self, context: &mut Context<'_>) -> Poll<T> {
         self.reader = Some(context.waker().clone());
+        if self.is_orphaned && self.answers.is_empty() {
+            // It was orphaned after the reader had checked.
+            self.wake_reader();
+        }
         Poll::Pending
     }
 
@@ -317,7 +386,7 @@ impl State {
             // Keeps the memory of idle watches small.
             self.answers.shrink_to(0);
         }
-        let is_waiting = self.answers.is_empty() && self.resume.is_some();
+        let is_waiting = self.answers.is_empty() && self.resume.is_some() && !self.is_orphaned;
         Some(if is_waiting { Taken::LastAnswer(answer) } else { Taken::Answer(answer) })
     }
 }
@@ -325,7 +394,6 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use retcd_api::etcdserverpb::ResponseHeader;
     use retcd_api::mvccpb::Event;
 
     fn events(count: usize) -> WatchResponse {

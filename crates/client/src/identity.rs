@@ -5,7 +5,7 @@
 //! invalid one. Calls that are refused for their token were certainly not carried out, so even writes are sent again
 //! with the next one.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use http::HeaderValue;
 use retcd_api::error::RpcError;
@@ -25,86 +25,107 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-#[derive(Debug)]
-pub(crate) enum Identity {
-    Anonymous,
-    Token(HeaderValue),
-    User(User),
-}
-
-/// A user and the token of the present login.
-#[derive(Debug)]
-pub(crate) struct User {
-    pub(crate) credentials: Credentials,
-    login: Mutex<Login>,
+/// The credentials and the token that a client shares with its clones. The default is anonymous.
+#[derive(Debug, Default)]
+pub(crate) struct Identity {
+    state: RwLock<State>,
     /// Held during a login, so that a thousand refused calls cause one login.
     pub(crate) login_lock: tokio::sync::Mutex<()>,
 }
 
-/// Guarded by `User::login`, never across a call.
 #[derive(Debug, Default)]
-struct Login {
+struct State {
+    credentials: Option<Credentials>,
     /// `None` before the first login, and when the cluster has no authentication.
     token: Option<HeaderValue>,
-    /// How many logins there have been.
-    count: u64,
+    /// Whether `token` is not from a login with `credentials`.
+    needs_login: bool,
+    /// Counts the changes of this state.
+    version: u64,
+    /// Counts how often the application has replaced the credentials or the token.
+    replacements: u64,
 }
 
 impl Identity {
-    /// Reads a token.
-    ///
-    /// # Errors
-    /// `InvalidAuthToken` for one that no header can carry.
     pub(crate) fn with_token(token: &str) -> Result<Self, Error> {
-        let mut token: HeaderValue =
-            token.parse().map_err(|_| Error::Rpc(RpcError::InvalidAuthToken))?;
-        token.set_sensitive(true);
-        Ok(Identity::Token(token))
+        let identity = Identity::default();
+        identity.set_token(token)?;
+        Ok(identity)
     }
 
     pub(crate) fn with_credentials(credentials: Credentials) -> Self {
-        let (login, login_lock) = (Mutex::default(), tokio::sync::Mutex::default());
-        Identity::User(User { credentials, login, login_lock })
+        let identity = Identity::default();
+        identity.set_credentials(credentials);
+        identity
+    }
+
+    /// # Errors
+    /// `InvalidAuthToken` for a token that no header can carry.
+    pub(crate) fn set_token(&self, token: &str) -> Result<(), Error> {
+        let (token, mut state) = (header(token)?, self.write());
+        (state.credentials, state.token, state.needs_login) = (None, Some(token), false);
+        (state.version, state.replacements) = (state.version + 1, state.replacements + 1);
+        Ok(())
+    }
+
+    /// The old token stays until the login, so that no call in between is sent without a user.
+    pub(crate) fn set_credentials(&self, credentials: Credentials) {
+        let mut state = self.write();
+        (state.credentials, state.needs_login) = (Some(credentials), true);
+        (state.version, state.replacements) = (state.version + 1, state.replacements + 1);
     }
 
     /// The token that requests carry now.
     pub(crate) fn token(&self) -> Option<HeaderValue> {
-        match self {
-            Identity::Anonymous => None,
-            Identity::Token(token) => Some(token.clone()),
-            Identity::User(user) => user.login().token.clone(),
+        self.read().token.clone()
+    }
+
+    pub(crate) fn has_credentials(&self) -> bool {
+        self.read().credentials.is_some()
+    }
+
+    pub(crate) fn replacements(&self) -> u64 {
+        self.read().replacements
+    }
+
+    /// The version of the token, and whether a call must log in first.
+    pub(crate) fn login(&self) -> (u64, bool) {
+        let state = self.read();
+        (state.version, state.needs_login)
+    }
+
+    /// The credentials to log in with and the current version, unless a usable token is newer than
+    /// version `seen`.
+    pub(crate) fn login_after(&self, seen: u64) -> Option<(Credentials, u64)> {
+        let state = self.read();
+        let is_needed = state.needs_login || state.version == seen;
+        Some((state.credentials.clone().filter(|_| is_needed)?, state.version))
+    }
+
+    /// Records a login that began at `version`, unless the credentials were replaced meanwhile. No
+    /// token means that the cluster has no authentication.
+    pub(crate) fn logged_in(&self, version: u64, token: Option<&str>) -> Result<(), Error> {
+        let (token, mut state) = (token.map(header).transpose()?, self.write());
+        if state.version == version {
+            (state.token, state.needs_login, state.version) = (token, false, version + 1);
         }
-    }
-
-    pub(crate) fn user(&self) -> Option<&User> {
-        match self {
-            Identity::User(user) => Some(user),
-            Identity::Anonymous | Identity::Token(_) => None,
-        }
-    }
-}
-
-impl User {
-    /// How many logins there have been.
-    pub(crate) fn logins(&self) -> u64 {
-        self.login().count
-    }
-
-    /// Records a login; no token means that the cluster has no authentication.
-    pub(crate) fn logged_in(&self, token: Option<&str>) -> Result<(), Error> {
-        let token = match token.map(Identity::with_token).transpose()? {
-            Some(Identity::Token(token)) => Some(token),
-            Some(Identity::Anonymous | Identity::User(_)) | None => None,
-        };
-        let mut login = self.login();
-        login.token = token;
-        login.count += 1;
         Ok(())
     }
 
-    fn login(&self) -> std::sync::MutexGuard<'_, Login> {
-        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn header(token: &str) -> Result<HeaderValue, Error> {
+    let mut token: HeaderValue =
+        token.parse().map_err(|_| Error::Rpc(RpcError::InvalidAuthToken))?;
+    token.set_sensitive(true);
+    Ok(token)
 }
 
 /// Whether another token could help against this error.
@@ -136,21 +157,27 @@ mod tests {
     fn secrets_are_not_shown() {
         let credentials = Credentials { name: "me".into(), password: "hush".into() };
         let identity = Identity::with_credentials(credentials);
-        identity.user().unwrap().logged_in(Some("token.7")).unwrap();
+        identity.logged_in(1, Some("token.7")).unwrap();
         let text = format!("{identity:?}");
         assert!(text.contains("me"), "{text}");
         assert!(!text.contains("hush") && !text.contains("token.7"), "{text}");
     }
 
     #[test]
-    fn each_login_counts() {
-        let identity =
-            Identity::with_credentials(Credentials { name: "me".into(), password: String::new() });
-        let user = identity.user().unwrap();
-        assert_eq!((user.logins(), identity.token()), (0, None));
-        user.logged_in(Some("one")).unwrap();
+    fn a_login_with_replaced_credentials_does_not_count() {
+        let credentials = |name: &str| Credentials { name: name.into(), password: String::new() };
+        let identity = Identity::with_credentials(credentials("old"));
+        let (_, version) = identity.login_after(0).unwrap();
+        identity.logged_in(version, Some("one")).unwrap();
+        assert!(identity.login_after(version).is_none(), "another call has logged in");
+
+        let (_, version) = identity.login_after(identity.login().0).unwrap();
+        identity.set_credentials(credentials("new"));
+        identity.logged_in(version, Some("two")).unwrap();
         assert_eq!(identity.token().unwrap(), "one");
-        user.logged_in(None).unwrap();
-        assert_eq!((user.logins(), identity.token()), (2, None));
+        let (credentials, version) = identity.login_after(version).unwrap();
+        assert_eq!(credentials.name, "new");
+        identity.logged_in(version, None).unwrap();
+        assert_eq!((identity.login().1, identity.token()), (false, None));
     }
 }

@@ -9,7 +9,6 @@ use crate::Client;
 use crate::attempts::Retry;
 use crate::backoff::{BACKOFF, jittered};
 use crate::error::Failure;
-use crate::identity::Identity;
 use crate::watch::WATCH;
 
 impl Client {
@@ -25,7 +24,7 @@ impl Client {
     /// ```
     pub async fn leader_lost(&self) {
         // A login would need a leader.
-        let identity = Arc::new(Identity::Anonymous);
+        let identity = Arc::default();
         let client = &Client { identity, ..self.needing_leader().without_timeout() };
         let wait = |attempt| async move {
             // The request has no end: the member would end the stream with it.

@@ -14,11 +14,15 @@ use retcd_api::etcdserverpb::{
 };
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::attempts::Retry;
+use crate::attempts::{Attempt, Retry, decode};
+use crate::error::Failure;
 use crate::identity::is_about_token;
 use crate::namespace::RemoveNamespace;
 use crate::renewals::Renewing;
 use crate::{Client, Error, LeaseId, Ttl};
+
+pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
 
 /// How long the first answer may take. Until it comes the lease's time to live is unknown.
 const FIRST_ANSWER: Duration = Duration::from_secs(5);
@@ -73,11 +77,14 @@ impl Client {
     pub(crate) async fn grant(&self, ttl: Ttl, id: LeaseId) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl: ttl.seconds, id: id.0 };
         // A late duplicate could recreate a lease with a chosen ID after its revocation.
-        let retry = if id.0 == 0 { Retry::Repeatable } else { Retry::Idempotent };
-        self.unary(retry, "/etcdserverpb.Lease/LeaseGrant", &request).await
+        let retry = if id.0 == 0 { Retry::Proposal } else { Retry::Idempotent };
+        self.unary(retry, LEASE_GRANT, &request).await
     }
 
     /// Ends a lease and deletes its keys.
+    ///
+    /// If a response is lost and the lease is gone at the next attempt, the call succeeds with an
+    /// empty header.
     ///
     /// ```no_run
     /// # async fn example(client: retcd_client::Client) -> Result<(), retcd_client::Error> {
@@ -88,7 +95,17 @@ impl Client {
     /// ```
     pub async fn lease_revoke(&self, id: impl Into<LeaseId>) -> Result<LeaseRevokeResponse, Error> {
         let request = LeaseRevokeRequest { id: id.into().0 };
-        self.unary(Retry::Repeatable, "/etcdserverpb.Lease/LeaseRevoke", &request).await
+        let request = &request;
+        let send = |attempt: Attempt| async move {
+            let is_repetition = attempt.is_repetition;
+            match self.send(attempt, LEASE_REVOKE, request).await {
+                Err(Failure::Answered(RpcError::LeaseNotFound)) if is_repetition => {
+                    Ok(LeaseRevokeResponse { header: Some(ResponseHeader::default()) })
+                }
+                answered => answered.and_then(decode),
+            }
+        };
+        self.attempt(Retry::Proposal, None, send).await
     }
 
     /// The remaining time to live of a lease in seconds, and the one that it was granted with; -1 means that there is no

@@ -242,6 +242,16 @@ impl Leasing {
         let Ok(session) = self.shared.session().await else {
             return self.shared.client.range(Get::key(name)).await;
         };
+        // A leasing key must not outlive its task, so the task runs where the session is renewed.
+        let (cache, get, runtime) =
+            (self.clone(), Get::key(name.clone()), session.runtime().clone());
+        match runtime.spawn(async move { cache.acquire_under(session, name).await }).await {
+            Ok(acquired) => acquired,
+            Err(_) => self.shared.client.range(get).await,
+        }
+    }
+
+    async fn acquire_under(&self, session: Session, name: Bytes) -> Result<RangeResponse, Error> {
         let leasing_key = self.shared.leasing_key(&name);
         let txn = Txn::new()
             .when(key(leasing_key.clone()).is_absent())
@@ -259,6 +269,9 @@ impl Leasing {
                 if error.may_have_happened() || error.rpc() == Some(&RpcError::LeaseNotFound) =>
             {
                 tokio::spawn(async move { session.close().await });
+                return self.shared.client.range(Get::key(name)).await;
+            }
+            Err(error) if error.outcome() == crate::Outcome::Unsent => {
                 return self.shared.client.range(Get::key(name)).await;
             }
             Err(error) => return Err(error),
@@ -478,10 +491,8 @@ impl Drop for Writing {
                 self.shared.forget(&self.name, self.created);
                 let (shared, name, created) =
                     (self.shared.clone(), self.name.clone(), self.created);
-                // Without a runtime there is no client either, and the lease ends by itself.
-                if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-                    runtime.spawn(async move { shared.rescind(&session, &name, created).await });
-                }
+                let runtime = session.runtime().clone();
+                runtime.spawn(async move { shared.rescind(&session, &name, created).await });
             }
         }
     }

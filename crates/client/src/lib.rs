@@ -49,6 +49,7 @@
 //! | `concurrency` | yes | [`concurrency`], and the cache [`Leasing`] |
 //! | `naming` | yes | [`naming`], for client stubs of tonic |
 //! | `json` | yes | values as JSON |
+//! | `srv` | yes | [`srv_endpoints`], the endpoints of a domain |
 //! | `serde` | | `Serialize` and `Deserialize` for requests and messages |
 //! | `blocking` | | calls that block their thread |
 //!
@@ -62,6 +63,7 @@
 #![warn(missing_docs)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod addresses;
 mod attempts;
 mod auth;
 mod backoff;
@@ -106,6 +108,10 @@ mod renewals;
 mod request;
 mod responses;
 mod running;
+#[cfg(feature = "concurrency")]
+mod shutdown;
+#[cfg(feature = "srv")]
+mod srv;
 mod subscription;
 mod task;
 #[cfg(feature = "tls")]
@@ -122,7 +128,7 @@ pub use cluster::{Consistency, Suffrage};
 pub use connect_failure::{ConnectFailure, ConnectFailureKind};
 pub use encoded::EncodedStream;
 pub use endpoints::EndpointSync;
-pub use error::Error;
+pub use error::{Error, Outcome};
 pub use inspection::Inspection;
 pub use into_bytes::IntoBytes;
 pub use kv::{RangeStream, from_key_range, prefix_end, prefix_range};
@@ -139,6 +145,8 @@ pub use pages::RangePages;
 #[doc(hidden)]
 pub use proxy::fuzz_addresses;
 pub use request::{Compact, Delete, Get, Put, Watch};
+#[cfg(feature = "srv")]
+pub use srv::srv_endpoints;
 pub use subscription::Subscription;
 #[cfg(feature = "tls")]
 pub use tls::Tls;

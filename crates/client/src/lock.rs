@@ -163,7 +163,7 @@ impl Client {
     /// Lets the next candidate lead. Having lost the leadership before is no error.
     pub async fn resign(&self, leader: LeaderKey) -> Result<ResignResponse, Error> {
         let request = ResignRequest { leader: Some(self.key_with_namespace(&leader)) };
-        self.unary(Retry::Repeatable, "/v3electionpb.Election/Resign", &request).await
+        self.unary(Retry::Proposal, "/v3electionpb.Election/Resign", &request).await
     }
 
     fn with_namespace(&self, name: &Bytes) -> Bytes {

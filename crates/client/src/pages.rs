@@ -11,7 +11,7 @@ use retcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use retcd_api::etcdserverpb::{RangeRequest, RangeResponse};
 
 use crate::running::Running;
-use crate::{Client, Error};
+use crate::{Client, Error, RpcError};
 
 /// Keys of a page whose request has no limit.
 const PAGE_KEYS: i64 = 1000;
@@ -48,6 +48,7 @@ impl Client {
             reading: Running::nothing(),
             revision,
             is_pinned: true,
+            has_page: false,
         }
     }
 }
@@ -62,6 +63,7 @@ pub struct RangePages {
     revision: i64,
     /// Whether all pages show one revision.
     is_pinned: bool,
+    has_page: bool,
 }
 
 impl RangePages {
@@ -87,10 +89,12 @@ impl RangePages {
         let Some(request) = &self.next else {
             return Poll::Ready(Ok(None));
         };
+        let is_first = !self.has_page;
         let page = ready!(self.reading.poll(context, || {
             let (client, request) = (self.client.clone(), request.clone());
-            async move { client.range(request).await }
+            async move { read_page(&client, request, is_first).await }
         }))?;
+        self.has_page = true;
         if request.revision == 0 {
             self.revision = page.header.map_or(0, |header| header.revision);
         }
@@ -107,6 +111,25 @@ impl RangePages {
     pub fn revision(&self) -> i64 {
         self.revision
     }
+}
+
+/// A serializable read may reach a member that does not have the revision of the first page yet.
+/// The other members are tried then, and at last a linearizable read, which waits for the revision.
+async fn read_page(
+    client: &Client,
+    mut request: RangeRequest,
+    is_first: bool,
+) -> Result<RangeResponse, Error> {
+    if request.serializable && !is_first {
+        for _ in 0..client.balancer.len() {
+            match client.range(request.clone()).await {
+                Err(Error::Rpc(RpcError::FutureRev)) => {}
+                answered => return answered,
+            }
+        }
+        request.serializable = false;
+    }
+    client.range(request).await
 }
 
 impl Stream for RangePages {

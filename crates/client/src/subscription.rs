@@ -7,12 +7,14 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use futures_core::Stream;
 use retcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendError;
 
 use crate::history::Seen;
 use crate::hub::{Command, Slot, Taken};
@@ -26,7 +28,7 @@ use crate::{Client, Error, namespace};
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,
     commands: mpsc::UnboundedSender<Command>,
-    namespace: Bytes,
+    client: Client,
     has_ended: bool,
 }
 
@@ -72,12 +74,10 @@ impl Client {
             request.start_revision = header.revision + 1;
         }
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
-        let commands = self.hubs.commands(self);
-        let slot = Arc::<Slot>::default();
-        // Fails only when the runtime of the task has ended.
-        let _ =
-            commands.send(Command::Create(Start { request, seen: Seen::of(header) }, slot.clone()));
-        Subscription { slot, commands, namespace: self.namespace.clone(), has_ended: false }
+        let (slot, commands) = (Arc::<Slot>::default(), self.hubs.commands(self));
+        let subscription = Subscription { slot, commands, client: self.clone(), has_ended: false };
+        subscription.create(Start { request, seen: Seen::of(header) });
+        subscription
     }
 }
 
@@ -114,10 +114,13 @@ impl Subscription {
     }
 
     fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<Result<WatchResponse, Error>> {
+        self.resume_if_orphaned();
         let mut reply = match ready!(self.slot.poll_take(context)) {
             Taken::Answer(reply) => reply,
             Taken::LastAnswer(reply) => {
-                let _ = self.commands.send(Command::Resume(self.slot.clone()));
+                if self.commands.send(Command::Resume(self.slot.clone())).is_err() {
+                    self.slot.orphan(None);
+                }
                 reply
             }
             Taken::End(error) => {
@@ -125,8 +128,37 @@ impl Subscription {
                 return Poll::Ready(Err(error));
             }
         };
-        namespace::strip_events(&self.namespace, &mut reply.events);
+        namespace::strip_events(&self.client.namespace, &mut reply.events);
         Poll::Ready(Ok(reply))
+    }
+
+    fn create(&self, start: Start) {
+        let sent = self.commands.send(Command::Create(start, self.slot.clone()));
+        if let Err(SendError(Command::Create(start, _))) = sent {
+            self.slot.orphan(Some(start));
+        }
+    }
+
+    /// Moves the watch to the reader's runtime if the runtime of the shared stream has ended.
+    fn resume_if_orphaned(&mut self) {
+        let Some(start) = self.slot.adopt() else { return };
+        if Handle::try_current().is_ok() {
+            self.commands = self.client.hubs.commands(&self.client);
+        }
+        if self.commands.is_closed() {
+            let reason = "the runtime of the watch has ended".to_owned();
+            return self.slot.end(Error::ConnectionLost(reason));
+        }
+        self.create(start);
+    }
+
+    /// Lowers the revision of progress that an old member may have reported ahead of events. For the
+    /// gRPC proxy; not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_certain_progress(self) -> Self {
+        self.slot.needs_certain_progress.store(true, Ordering::Relaxed);
+        self
     }
 
     /// Whether the error that ends the watch was returned.
@@ -141,7 +173,11 @@ impl Subscription {
     /// # Errors
     /// Why the server refuses to watch.
     pub async fn created(&mut self) -> Result<i64, Error> {
-        poll_fn(|context| self.slot.poll_created(context)).await
+        poll_fn(|context| {
+            self.resume_if_orphaned();
+            self.slot.poll_created(context)
+        })
+        .await
     }
 
     /// After the error `Compacted`: the revision of the compaction. A watch from there on would succeed. 0 before.

@@ -167,6 +167,8 @@ fn plain_arguments() {
         Client::authenticate(&any(), any());
         Client::call_encoded(&any(), any(), &any::<Vec<u8>>(), any());
         Client::defragment(&any());
+        Client::shutdown(&any());
+        retcd_client::srv_endpoints(&any::<String>(), &any::<String>());
         Client::downgrade(&any(), any(), &any::<String>());
         Client::hash_kv(&any(), any());
         Client::join_token(&any(), any());

@@ -1,8 +1,9 @@
 //! The balancer: chooses the connection for each attempt of a call.
 //!
-//! Calls go round robin to the healthy endpoints, and never wait for a dial while there is one.
-//! Without a healthy endpoint they use any ready connection: a cluster that has no quorum still
-//! serves some calls.
+//! An endpoint is a *source* of connections, not a member. It has a *slot* for each of its
+//! addresses, and a slot has at most one connection. Calls go round robin to the healthy
+//! connections, and never wait for a dial while there is one. Without a healthy connection they use
+//! any ready one: a cluster that has no quorum still serves some calls.
 //!
 //! ```text
 //!   Idle ──a pick, after the backoff──► Dialing ──SETTINGS──► Ready: healthy ◄──► unhealthy
@@ -10,25 +11,31 @@
 //!    └───────────────failure───────────────┴──GOAWAY or close───┘
 //! ```
 //!
-//! `endpoint.rs` has these states, `handshake.rs` connects, and `monitor.rs` probes.
+//! `slot.rs` has these states, `source.rs` and `handshake.rs` connect, `monitor.rs` probes, and
+//! `replacement.rs` looks for a healthy member behind the same address.
 
-mod endpoint;
 mod handshake;
 mod monitor;
+mod probe;
+mod replacement;
+mod slot;
+mod source;
 #[cfg(test)]
 mod tests;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::endpoint::{Endpoint, Health, Link, Redial};
+use self::slot::{Health, Link, Redial, Slot};
+use self::source::Source;
 use crate::dial::{Address, Dialer, OwnDial};
 use crate::error::Failure;
 use crate::http2::{Connection, Pings};
+use crate::identity::Identity;
 use crate::tls::Tls;
 use crate::{Config, ConnectFailureKind, Error};
 
@@ -46,13 +53,16 @@ const ELECTION_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct Balancer {
     /// For connections to further endpoints.
     config: Config,
-    tls: Option<Arc<Tls>>,
+    /// Locked while the endpoints are replaced.
+    tls: Mutex<Option<Arc<Tls>>>,
+    /// For the balancer's own calls.
+    identity: Arc<Identity>,
     pings_without_calls: bool,
     dial: Option<OwnDial>,
     /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
     pub(crate) fails_fast: bool,
-    /// At least one. Replaced as a whole.
-    endpoints: RwLock<Arc<[Arc<Endpoint>]>>,
+    /// At least one. The slots of an endpoint are adjacent. Replaced as a whole.
+    slots: RwLock<Arc<[Arc<Slot>]>>,
     /// Where the next call starts to look for an endpoint.
     next: AtomicUsize,
     /// Whether a call has ever reached a server.
@@ -64,12 +74,13 @@ pub(crate) struct Balancer {
 /// The connection for one attempt.
 #[derive(Debug)]
 pub(crate) struct Route {
-    endpoint: Arc<Endpoint>,
+    slot: Arc<Slot>,
     pub(crate) connection: Arc<Connection>,
-    /// The endpoint's index in the list.
+    /// The slot's index in the list.
     pub(crate) position: usize,
-    /// Whether the endpoint counts as healthy, and there is another one to fail over to.
+    /// Whether the connection counts as healthy, and there is another slot to fail over to.
     pub(crate) has_fallback: bool,
+    is_healthy: bool,
 }
 
 /// The result of [`Balancer::pick`].
@@ -92,18 +103,20 @@ impl Balancer {
     /// Checks the settings. Nothing is dialed yet.
     pub(crate) fn new(
         config: &Config,
-        tls: Option<&Arc<Tls>>,
+        tls: Option<Arc<Tls>>,
+        identity: Arc<Identity>,
         pings_without_calls: bool,
         dial: Option<OwnDial>,
         fails_fast: bool,
     ) -> Result<Self, Error> {
         let balancer = Balancer {
             config: config.clone(),
-            tls: tls.cloned(),
+            tls: Mutex::new(tls),
+            identity,
             pings_without_calls,
             dial,
             fails_fast,
-            endpoints: RwLock::new(Arc::new([])),
+            slots: RwLock::new(Arc::new([])),
             next: AtomicUsize::new(0),
             has_connected: AtomicBool::new(false),
             changes: watch::Sender::new(()),
@@ -117,20 +130,74 @@ impl Balancer {
         if names.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        let old = self.list();
-        let endpoint = |name: &String| match old.iter().find(|old| old.name == *name) {
-            Some(old) => Ok(old.clone()),
-            None => self.endpoint(name).map(Arc::new),
-        };
-        let new = names.iter().map(endpoint).collect::<Result<_, _>>()?;
-        *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = new;
-        self.changes.send_replace(());
+        let (tls, old) = (self.tls.lock().unwrap_or_else(PoisonError::into_inner), self.sources());
+        let mut sources = Vec::new();
+        for name in names {
+            // An endpoint that is given twice has two connections.
+            let is_free = |old: &&Arc<Source>| !sources.iter().any(|it| Arc::ptr_eq(it, old));
+            sources.push(match old.iter().filter(is_free).find(|old| old.name == *name) {
+                Some(old) => old.clone(),
+                None => self.source(name, tls.as_ref())?,
+            });
+        }
+        self.set_sources(&sources);
         Ok(())
     }
 
-    fn endpoint(&self, name: &str) -> Result<Endpoint, Error> {
+    /// Replaces all connections by new ones with these settings. Open calls continue.
+    #[cfg(feature = "tls")]
+    pub(crate) fn set_tls(&self, new: Arc<Tls>) -> Result<(), Error> {
+        let mut tls = self.tls.lock().unwrap_or_else(PoisonError::into_inner);
+        let sources = self.endpoints().into_iter().map(|name| self.source(&name, Some(&new)));
+        self.set_sources(&sources.collect::<Result<Vec<_>, _>>()?);
+        *tls = Some(new);
+        Ok(())
+    }
+
+    fn set_sources(&self, sources: &[Arc<Source>]) {
+        self.edit(|list| {
+            let old = std::mem::take(list);
+            for source in sources {
+                let len = list.len();
+                list.extend(old.iter().filter(|it| Arc::ptr_eq(&it.source, source)).cloned());
+                if list.len() == len {
+                    list.push(Slot::new(source));
+                }
+            }
+        });
+    }
+
+    /// Gives a source one slot for each of its addresses. A slot with a connection stays.
+    fn resize(&self, source: &Arc<Source>) {
+        let is_own = |slot: &Arc<Slot>| Arc::ptr_eq(&slot.source, source);
+        let wanted = (*source.addresses.wanted().borrow()).max(1);
+        if self.list().iter().filter(|slot| is_own(slot)).count() == wanted {
+            return;
+        }
+        self.edit(|list| {
+            let Some(first) = list.iter().position(is_own) else { return };
+            let end = first + list.iter().filter(|slot| is_own(slot)).count();
+            list.splice(end..end, (end - first..wanted).map(|_| Slot::new(source)));
+            let unused =
+                (first..end).rev().filter(|at| !matches!(list[*at].link(), Link::Ready(..)));
+            for at in unused.take((end - first).saturating_sub(wanted)).collect::<Vec<_>>() {
+                list.remove(at);
+            }
+        });
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut Vec<Arc<Slot>>)) {
+        let mut slots = self.slots.write().unwrap_or_else(PoisonError::into_inner);
+        let mut list = slots.to_vec();
+        change(&mut list);
+        *slots = list.into();
+        drop(slots);
+        self.changes.send_replace(());
+    }
+
+    fn source(&self, name: &str, tls: Option<&Arc<Tls>>) -> Result<Arc<Source>, Error> {
         let config = &self.config;
-        let dialer = Dialer::new(Address::parse(name)?, self.tls.as_ref(), config.dial_timeout)?;
+        let dialer = Dialer::new(Address::parse(name)?, tls, config.dial_timeout)?;
         dialer.check_tls()?;
         let mut dialer = dialer.with_own(self.dial.as_ref(), name);
         dialer.fails_fast = self.fails_fast;
@@ -139,11 +206,17 @@ impl Balancer {
             timeout: config.keepalive_timeout,
             without_calls: self.pings_without_calls,
         };
-        Ok(Endpoint::new(name, dialer, pings))
+        Ok(Arc::new(Source::new(name, dialer, pings)))
+    }
+
+    fn sources(&self) -> Vec<Arc<Source>> {
+        let mut sources: Vec<_> = self.list().iter().map(|slot| slot.source.clone()).collect();
+        sources.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        sources
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.list().iter().map(|endpoint| endpoint.name.clone()).collect()
+        self.sources().iter().map(|source| source.name.clone()).collect()
     }
 
     pub(crate) fn has_connected(&self) -> bool {
@@ -157,15 +230,15 @@ impl Balancer {
     }
 
     pub(crate) fn has_healthy_endpoint(&self) -> bool {
-        self.list().iter().any(|endpoint| endpoint.healthy_connection().is_some())
+        self.list().iter().any(|slot| slot.healthy_connection().is_some())
     }
 
     pub(crate) fn len(&self) -> usize {
         self.list().len()
     }
 
-    fn list(&self) -> Arc<[Arc<Endpoint>]> {
-        self.endpoints.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn list(&self) -> Arc<[Arc<Slot>]> {
+        self.slots.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
@@ -177,24 +250,24 @@ impl Balancer {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The first healthy endpoint from position `first` on. Redials those that it skips.
+    /// The first healthy slot from position `first` on. Redials those that it skips.
     pub(crate) fn pick_healthy(self: &Arc<Self>, first: usize) -> Option<Route> {
-        let list = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
+        let list = self.slots.read().unwrap_or_else(PoisonError::into_inner);
         let (skipped, position, connection) = rotation(first, list.len())
             .enumerate()
             .find_map(|(skipped, at)| Some((skipped, at, list[at].healthy_connection()?)))?;
-        let (endpoint, has_fallback) = (list[position].clone(), list.len() > 1);
+        let (slot, has_fallback) = (list[position].clone(), list.len() > 1);
         if skipped > 0 {
-            // Otherwise this endpoint would also get the shares of the skipped ones.
+            // Otherwise this slot would also get the shares of the skipped ones.
             self.next.fetch_add(skipped, Ordering::Relaxed);
             for at in rotation(first, list.len()).take(skipped) {
                 list[at].dial(self, Redial::Background);
             }
         }
-        Some(Route { endpoint, connection, position, has_fallback })
+        Some(Route { slot, connection, position, has_fallback, is_healthy: true })
     }
 
-    /// As [`Self::pick_healthy`]. Without a healthy endpoint it dials, or falls back to another.
+    /// As [`Self::pick_healthy`]. Without a healthy slot it dials, or falls back to another.
     pub(crate) fn pick(self: &Arc<Self>, first: usize, is_write: bool) -> Pick {
         if let Some(route) = self.pick_healthy(first) {
             return Pick::Route(route);
@@ -219,8 +292,9 @@ impl Balancer {
                 wake_ups.push(since + ELECTION_WAIT);
             }
             Some((_, position, connection)) => {
-                let endpoint = list[position].clone();
-                return Pick::Route(Route { endpoint, connection, position, has_fallback: false });
+                let slot = list[position].clone();
+                let (has_fallback, is_healthy) = (false, false);
+                return Pick::Route(Route { slot, connection, position, has_fallback, is_healthy });
             }
             None => {}
         }
@@ -230,11 +304,11 @@ impl Balancer {
     /// The newest dial failure, unless an endpoint is connected. Failures after `since` are recent.
     pub(crate) fn outage(&self, since: Instant) -> Option<Outage> {
         let list = self.list();
-        let links: Vec<_> = list.iter().map(|endpoint| endpoint.link()).collect();
+        let links: Vec<_> = list.iter().map(|slot| slot.link()).collect();
         if links.iter().any(|link| matches!(link, Link::Ready(..))) {
             return None;
         }
-        let failures: Vec<_> = list.iter().filter_map(|endpoint| endpoint.dial_failure()).collect();
+        let failures: Vec<_> = list.iter().filter_map(|slot| slot.dial_failure()).collect();
         let has_all = failures.len() == list.len();
         let is_permanent = failures.iter().all(|(at, failure)| {
             *at >= since && ConnectFailureKind::of(&failure.to_string()).is_permanent()
@@ -247,13 +321,13 @@ impl Balancer {
 
 impl Route {
     pub(crate) fn endpoint(&self) -> &str {
-        &self.endpoint.name
+        &self.slot.source.name
     }
 
-    /// Avoids the endpoint until a probe succeeds, if the failure is the member's fault.
+    /// Avoids the connection until a probe succeeds, if the failure is the member's fault.
     pub(crate) fn record(&self, failure: &Failure) {
-        if let (true, Failure::Answered(error)) = (self.has_fallback, failure) {
-            self.endpoint.suspect(Health::of_error(error));
+        if let (true, Failure::Answered(error)) = (self.is_healthy, failure) {
+            self.slot.suspect(Health::of_error(error));
         }
     }
 }

@@ -3,25 +3,24 @@
 //! HTTP/2 pings cannot do this: a member without a quorum answers them, and etcd closes connections
 //! that ping often. So the monitor sends a *probe*, a linearizable call that needs no permission.
 //! It probes when a call is slow or was abandoned, and periodically while a watch is open. Calls
-//! need no timer of their own, and a client with one endpoint sends no probes.
+//! need no timer of their own.
 //!
-//! After a late or refused probe, new calls avoid the endpoint. Its open reads and watches fail
-//! over only after another endpoint has passed a later probe, so a slow network or a lost quorum
-//! moves nothing. Writes stay, because they may still be applied.
+//! After a late or refused probe, new calls avoid the connection. Its open reads and watches fail
+//! over only after another connection has passed a later probe, so a slow network or a lost quorum
+//! moves nothing. Writes stay, because they may still be applied. If no connection is healthy, the
+//! monitor also [dials its endpoint again](super::replacement).
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use retcd_api::error::Code;
-use retcd_api::etcdserverpb::MemberListRequest;
-use retcd_api::health::HealthCheckRequest;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Balancer;
-use super::endpoint::{Endpoint, Health, Link, Redial};
+use super::probe::Probe;
+use super::slot::{Health, Link, Redial, Slot};
+use super::{Balancer, ELECTION_WAIT, replacement};
 use crate::backoff::exponential;
-use crate::error::Failure;
-use crate::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
+use crate::http2::{Connection, Failover};
 
 /// A call is slow when it stays unanswered for one whole tick.
 const TICK: Duration = Duration::from_millis(250);
@@ -36,66 +35,61 @@ const FAILOVER_TICK: Duration = Duration::from_millis(100);
 const BUSY_BYTES: u64 = 16 << 10;
 
 pub(super) struct Monitor<'a> {
-    endpoint: &'a Arc<Endpoint>,
+    slot: &'a Arc<Slot>,
     connection: &'a Arc<Connection>,
     balancer: &'a Weak<Balancer>,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(
-        endpoint: &'a Arc<Endpoint>,
+        slot: &'a Arc<Slot>,
         connection: &'a Arc<Connection>,
         balancer: &'a Weak<Balancer>,
     ) -> Self {
-        Monitor { endpoint, connection, balancer }
+        Monitor { slot, connection, balancer }
     }
 
     /// Runs until the connection accepts no more calls, or is no longer needed.
     pub(super) async fn run(&self) {
         tokio::select! {
             reason = self.connection.closed() => {
-                tracing::info!(endpoint = self.endpoint.name, reason, "connection closed");
+                tracing::info!(endpoint = self.slot.source.name, reason, "connection closed");
                 // A draining connection is not monitored, so its watches must leave.
-                if !self.others().is_empty() {
-                    self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
-                }
+                self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
             }
             () = self.until_removed() => {}
             () = self.probe_forever() => {}
         }
     }
 
-    /// The client's other endpoints.
-    pub(super) fn others(&self) -> Vec<Arc<Endpoint>> {
+    /// The client's other slots.
+    fn others(&self) -> Vec<Arc<Slot>> {
         let list = self.balancer.upgrade().map(|balancer| balancer.list()).unwrap_or_default();
-        list.iter().filter(|other| !Arc::ptr_eq(other, self.endpoint)).cloned().collect()
+        list.iter().filter(|other| !Arc::ptr_eq(other, self.slot)).cloned().collect()
     }
 
-    /// Waits until the endpoint has left the list, and its last call has ended.
+    /// Waits until the slot has left the list, and its last call has ended.
     async fn until_removed(&self) {
-        self.until_list(|list| !list.iter().any(|other| Arc::ptr_eq(other, self.endpoint))).await;
+        let Some(mut changes) = self.balancer.upgrade().map(|it| it.changes()) else { return };
+        let is_listed = |it: Arc<Balancer>| it.list().iter().any(|it| Arc::ptr_eq(it, self.slot));
+        while self.balancer.upgrade().is_some_and(is_listed) {
+            let _ = changes.changed().await;
+        }
         while self.connection.has_calls() {
             sleep(INTERVAL).await;
         }
     }
 
-    async fn until_list(&self, holds: impl Fn(&[Arc<Endpoint>]) -> bool) {
-        let Some(mut changes) = self.balancer.upgrade().map(|it| it.changes()) else { return };
-        while self.balancer.upgrade().is_some_and(|balancer| !holds(&balancer.list())) {
-            let _ = changes.changed().await;
-        }
-    }
-
     async fn probe_forever(&self) {
-        let mut probe = Probe { connection: self.connection, is_etcd: false };
+        let mut probe = Probe::new(self.connection);
         let (mut patience, mut newest_slow) = (PATIENCE, 0);
         // The first stream ID after a recovery, until the next probe.
         let mut recovered_at = None;
         loop {
-            if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.endpoint.link()) {
+            if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.slot.link()) {
                 tokio::select! {
                     () = self.until_due(&mut newest_slow) => {}
-                    () = self.endpoint.probe_request.notified() => {}
+                    () = self.slot.probe_request.notified() => {}
                 }
             }
             let (started, received) = (Instant::now(), self.connection.received_bytes());
@@ -110,7 +104,7 @@ impl<'a> Monitor<'a> {
                 }
                 continue;
             }
-            let reason = match self.endpoint.link() {
+            let reason = match self.slot.link() {
                 Link::Ready(_, Health::Unavailable) => "the member is unavailable or has no leader",
                 Link::Ready(_, Health::Learner) => "the member is a learner or an arbiter",
                 Link::Idle | Link::Dialing { .. } | Link::Ready(..) => {
@@ -118,12 +112,13 @@ impl<'a> Monitor<'a> {
                     "the member does not answer linearizable calls"
                 }
             };
-            tracing::warn!(endpoint = self.endpoint.name, reason, "endpoint is unhealthy");
+            tracing::warn!(endpoint = self.slot.source.name, reason, "endpoint is unhealthy");
             tokio::select! {
                 () = recovery => {}
                 () = self.fail_over_forever(received) => {}
+                () = async { self.replace().await; std::future::pending().await } => {}
             }
-            tracing::info!(endpoint = self.endpoint.name, "endpoint is healthy again");
+            tracing::info!(endpoint = self.slot.source.name, "endpoint is healthy again");
             recovered_at = recovered_at.is_none().then(|| self.connection.next_id());
             // A member that is merely distant gets more time, until a probe is quick again.
             if recovered_at.is_none() {
@@ -134,7 +129,6 @@ impl<'a> Monitor<'a> {
 
     /// Waits until the calls on the connection give a reason to probe.
     async fn until_due(&self, newest_slow: &mut u32) {
-        self.until_list(|list| list.iter().any(|other| !Arc::ptr_eq(other, self.endpoint))).await;
         let due = Instant::now() + INTERVAL;
         sleep(TICK).await;
         loop {
@@ -159,11 +153,11 @@ impl<'a> Monitor<'a> {
             let (sent, health) = (Instant::now(), probe.send().await);
             self.set_health(health);
             if health == Health::Healthy {
-                return self.endpoint.confirm(sent);
+                return self.slot.confirm(sent);
             }
             tokio::select! {
                 () = sleep(exponential(failures, INTERVAL)) => {}
-                () = async { sleep(TICK).await; self.endpoint.probe_request.notified().await } => {}
+                () = async { sleep(TICK).await; self.slot.probe_request.notified().await } => {}
             }
         }
     }
@@ -198,51 +192,28 @@ impl<'a> Monitor<'a> {
         }
     }
 
+    /// Replaces the connection once another dial has reached a healthy member.
+    async fn replace(&self) -> Option<()> {
+        let identity = self.balancer.upgrade()?.identity.clone();
+        // Several addresses are usually several members, which are all unhealthy during an election.
+        if !self.others().is_empty() {
+            sleep(ELECTION_WAIT).await;
+        }
+        let is_needed = || {
+            let is_awaited = self.slot.is_awaited.swap(false, Ordering::Relaxed)
+                || self.connection.take_activity(u32::MAX).can_fail_over;
+            is_awaited && self.balancer.upgrade().is_some_and(|it| !it.has_healthy_endpoint())
+        };
+        let source = &self.slot.source;
+        let connected = replacement::find(source, self.connection, &identity, is_needed).await;
+        tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
+        self.slot.replace(&self.balancer.upgrade()?, connected);
+        Some(())
+    }
+
     fn set_health(&self, health: Health) {
-        if let (true, Some(balancer)) = (self.endpoint.set_health(health), self.balancer.upgrade())
-        {
+        if let (true, Some(balancer)) = (self.slot.set_health(health), self.balancer.upgrade()) {
             balancer.changes.send_replace(());
         }
-    }
-}
-
-struct Probe<'a> {
-    connection: &'a Arc<Connection>,
-    /// The member has no linearizable health check, which neither limits nor the audit log count.
-    is_etcd: bool,
-}
-
-impl Probe<'_> {
-    async fn send(&mut self) -> Health {
-        loop {
-            let outcome = if self.is_etcd {
-                // etcd checks the user after the read index, so a refusal proves as much as a list.
-                let request = MemberListRequest { linearizable: true };
-                self.call("/etcdserverpb.Cluster/MemberList", &request).await
-            } else {
-                let request = HealthCheckRequest { service: retcd_api::QUORUM_SERVICE.to_owned() };
-                self.call("/grpc.health.v1.Health/Check", &request).await
-            };
-            match outcome {
-                Ok(()) => return Health::Healthy,
-                Err(Failure::Answered(error)) => match error.code() {
-                    Code::NotFound | Code::Unimplemented if !self.is_etcd => self.is_etcd = true,
-                    _ => return Health::of_error(&error),
-                },
-                Err(_) => return Health::Unavailable,
-            }
-        }
-    }
-
-    async fn call(&self, path: &'static str, message: &dyn Payload) -> Result<(), Failure> {
-        let request = Request {
-            path,
-            metadata: &Metadata { needs_leader: true, ..Metadata::default() },
-            message,
-            is_complete: true,
-            reading: Reading::Whole { size_max: 1 << 20 },
-            failover: Failover::Never,
-        };
-        self.connection.open(request).await?.end().await.map(drop)
     }
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Mutex;
 
-use bytes::Bytes;
 use http::{HeaderMap, Response};
+use prost::Message;
 use retcd_api::error::RpcError;
 use tokio::io::DuplexStream;
 use tokio::time::sleep;
 
 use super::*;
-use crate::{Client, Get, Put};
+use crate::{Client, Get, KeyValue, Outcome, Put, RangeResponse, ResponseHeader};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -29,6 +29,7 @@ enum Behavior {
 struct Member {
     behavior: Behavior,
     dials: usize,
+    connections: usize,
     calls: Vec<(String, HeaderMap)>,
 }
 
@@ -37,12 +38,33 @@ struct Members(Arc<[Mutex<Member>]>);
 
 impl Members {
     fn start(count: usize) -> (Self, Client) {
+        Self::with_endpoints(count, count, |name| name[7..].parse().unwrap())
+    }
+
+    /// Three members. The dials reach those in `order`, and then always its last one.
+    fn behind_one_address(order: &'static [usize]) -> (Self, Client) {
+        let dials = AtomicUsize::new(0);
+        Self::with_endpoints(3, 1, move |_| {
+            order[dials.fetch_add(1, Ordering::Relaxed).min(order.len() - 1)]
+        })
+    }
+
+    fn with_endpoints(
+        count: usize,
+        endpoints: usize,
+        member_at: impl Fn(&str) -> usize + Send + Sync + 'static,
+    ) -> (Self, Client) {
         let members = Members((0..count).map(|_| Mutex::default()).collect());
         let dialed = members.clone();
-        let client = Client::builder((0..count).map(|n| format!("member:{n}")))
+        let client = Client::builder((0..endpoints).map(|n| format!("member:{n}")))
             .dial_with(move |name| {
-                let (near, far) = tokio::io::duplex(1 << 16);
-                tokio::spawn(dialed.clone().serve(name[7..].parse().unwrap(), far));
+                let ((near, far), members, n) =
+                    (tokio::io::duplex(1 << 16), dialed.clone(), member_at(name));
+                tokio::spawn(async move {
+                    members.at(n).connections += 1;
+                    members.clone().serve(n, far).await;
+                    members.at(n).connections -= 1;
+                });
                 Some(async { Ok(near) })
             })
             .timeout(5 * SECOND);
@@ -71,7 +93,17 @@ impl Members {
         loop {
             let (request, mut respond) = connection.accept().await?.ok()?;
             self.at(n).calls.push((request.uri().path().to_owned(), request.headers().clone()));
-            let behavior = self.at(n).behavior.clone();
+            let (path, mut behavior) = (request.uri().path(), self.at(n).behavior.clone());
+            if path.ends_with("MemberList") && behavior == Behavior::Refuse(RpcError::NoLeader) {
+                behavior = Behavior::Serve;
+            }
+            // The responses of etcd start with a header. A range always has a further page.
+            let header = Some(ResponseHeader { member_id: n as u64 + 1, ..Default::default() });
+            let more = path.ends_with("Range");
+            let kvs = if more { vec![KeyValue::default()] } else { Vec::new() };
+            let header = header.filter(|_| !path.ends_with("Check"));
+            let message = RangeResponse { header, kvs, more, count: 0 }.encode_to_vec();
+            let message = [&[0, 0, 0, 0, message.len().try_into().unwrap()], &message[..]].concat();
             tokio::spawn(async move {
                 let mut trailers = HeaderMap::new();
                 trailers.insert("grpc-status", 0.into());
@@ -82,7 +114,7 @@ impl Members {
                     trailers.insert("grpc-message", error.message().parse().unwrap());
                 }
                 let mut body = respond.send_response(Response::new(()), false).ok()?;
-                body.send_data(Bytes::from_static(&[0; 5]), false).ok()?;
+                body.send_data(message.into(), false).ok()?;
                 body.send_trailers(trailers).ok()
             });
         }
@@ -206,5 +238,100 @@ async fn only_the_derived_client_sends_custom_metadata() {
     assert!(!calls[3].1.contains_key("x-id"));
     for (name, value) in [("", "v"), ("a b", "v"), ("grpc-x", "v"), ("token", "v"), ("a", "\r\n")] {
         client.with_metadata(name, value).unwrap_err();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_one_address_reads_leave_a_member_that_hangs_or_has_no_leader() {
+    for fault in [Behavior::Delay(100 * SECOND), Behavior::Refuse(RpcError::NoLeader)] {
+        // The load balancer chooses the same member four times, and then one that is frozen.
+        let (members, client) = Members::behind_one_address(&[0, 0, 0, 0, 1, 2]);
+        reads(&client, 3).await;
+        (members.at(0).behavior, members.at(1).behavior) = (fault, Behavior::Silent);
+        assert!(reads(&client.needing_leader(), 20).await < 5 * SECOND / 2);
+        assert_eq!(puts(&client, 5).await, 0);
+        assert_eq!(members.counts("Put"), [0, 0, 5]);
+        assert_eq!((members.at(2).dials, client.endpoints().len()), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_one_address_a_client_that_only_writes_moves_too() {
+    let (members, client) = Members::behind_one_address(&[0, 1]);
+    members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    assert_eq!(puts(&client, 5).await, 1);
+    assert_eq!(members.counts("Put"), [1, 4, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_dial_that_reaches_a_frozen_member_is_raced() {
+    let (members, client) = Members::behind_one_address(&[0, 0, 1]);
+    members.at(0).behavior = Behavior::Silent;
+    assert!(reads(&client, 1).await < 3 * SECOND / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_a_quorum_is_redialed_rarely_and_only_for_calls() {
+    let (members, client) = Members::start(1);
+    members.at(0).behavior = Behavior::Refuse(RpcError::NoLeader);
+    let started = Instant::now();
+    while started.elapsed() < 60 * SECOND {
+        client.range(Get::key("k")).await.unwrap_err();
+    }
+    sleep(5 * SECOND).await;
+    let dials = members.at(0).dials;
+    assert!((10..30).contains(&dials), "{dials}");
+    assert_eq!(members.at(0).connections, 1, "connections to the same member are closed");
+    sleep(60 * SECOND).await;
+    assert_eq!(members.at(0).dials, dials);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_after_a_lost_attempt_is_no_proof_that_nothing_has_happened() {
+    let after_timeout = async |refusal| {
+        let (members, client) = Members::start(2);
+        reads(&client, 4).await;
+        let first = (client.balancer.next_position() + 1) % 2;
+        members.at(first).behavior = Behavior::Refuse(RpcError::Timeout);
+        members.at(1 - first).behavior = Behavior::Refuse(refusal);
+        client
+    };
+    let client = after_timeout(RpcError::LeaseExist).await;
+    let error = client.grant_lease_with_id(7, 5).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+    let error = client.grant_lease_with_id(7, 5).await.unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Refused, "{error}");
+
+    let client = after_timeout(RpcError::LeaseNotFound).await;
+    client.lease_revoke(7).await.unwrap();
+    client.lease_revoke(7).await.unwrap_err();
+    let client = after_timeout(RpcError::Compacted).await;
+    assert_eq!(client.range(Get::key("k")).await, Err(Error::Rpc(RpcError::Compacted)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_is_unsent_only_if_no_dial_has_succeeded() {
+    let (members, client) = Members::start(1);
+    members.at(0).behavior = Behavior::Close;
+    let put = async || client.put(Put::new("k", "v")).await.unwrap_err();
+    assert_eq!(put().await.outcome(), Outcome::Unsent);
+    let recover = async {
+        sleep(SECOND).await;
+        members.at(0).behavior = Behavior::Delay(100 * SECOND);
+    };
+    let (error, ()) = tokio::join!(put(), recover);
+    assert_eq!(error.outcome(), Outcome::Unknown);
+    assert!(error.connect_failure().is_some(), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_page_skips_a_member_that_lacks_its_revision() {
+    let (members, client) = Members::start(2);
+    reads(&client, 4).await;
+    let lagging = client.balancer.next_position() % 2;
+    members.at(lagging).behavior = Behavior::Refuse(RpcError::FutureRev);
+    let mut pages = client.range_pages(Get::prefix("k").serializable());
+    for _ in 0..4 {
+        pages.next().await.unwrap().unwrap();
     }
 }

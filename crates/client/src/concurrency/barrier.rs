@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::lock_queue::{LockQueue, QueuedKey};
+use super::lock_queue::{HeldKey, LockQueue};
 use super::{Error, Session, next_event};
 use crate::{Delete, Get, Put, RangeResponse, Txn, Watch};
 
@@ -35,7 +35,7 @@ pub struct DoubleBarrier {
 #[must_use = "the barrier is left when this is dropped"]
 pub struct Entered {
     barrier: DoubleBarrier,
-    key: QueuedKey,
+    key: HeldKey,
     /// The revision at which the barrier opened. Newer keys belong to the next round.
     opened_at: i64,
 }
@@ -78,7 +78,7 @@ impl DoubleBarrier {
                 () = self.session.done() => return Err(Error::SessionExpired),
             },
         };
-        Ok(Entered { barrier: self.clone(), key, opened_at })
+        Ok(Entered { barrier: self.clone(), key: key.hold().await?, opened_at })
     }
 
     /// The keys of all who have entered, oldest first.

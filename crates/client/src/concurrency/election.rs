@@ -12,7 +12,7 @@ use retcd_api::etcdserverpb::{Compare, RangeResponse, WatchResponse};
 use retcd_api::mvccpb::KeyValue;
 use retcd_api::mvccpb::event::EventType;
 
-use super::lock_queue::{LockQueue, QueuedKey};
+use super::lock_queue::{HeldKey, Joined, LockQueue};
 use super::queue_requests::first_key;
 use super::{Error, Session};
 use crate::running::Running;
@@ -41,7 +41,7 @@ pub struct Election {
 #[derive(Debug)]
 #[must_use = "the leadership is given up when this is dropped"]
 pub struct Leadership {
-    key: QueuedKey,
+    key: HeldKey,
 }
 
 impl Election {
@@ -64,15 +64,14 @@ impl Election {
     /// [`Error::SessionExpired`] when the session ends while waiting.
     pub async fn campaign(&self, value: impl IntoBytes) -> Result<Leadership, Error> {
         let value = value.into_bytes();
-        let joined = self.queue.join(value.clone()).await?;
-        let leadership = Leadership { key: joined.key };
-        if joined.earlier_value.is_some_and(|earlier| earlier != value) {
-            leadership.proclaim(value).await?;
+        let Joined { key, is_first, earlier_value } = self.queue.join(value.clone()).await?;
+        if earlier_value.is_some_and(|earlier| earlier != value) && !key.set(value).await? {
+            return Err(Error::NotLeader);
         }
-        if !joined.is_first {
-            leadership.key.wait_until_first().await?;
+        if !is_first {
+            key.wait_until_first().await?;
         }
-        Ok(leadership)
+        Ok(Leadership { key: key.hold().await? })
     }
 
     /// Resumes a leadership by its key and the revision at which that was created, for instance after a restart during

@@ -1,6 +1,8 @@
 //! The queue that locks, elections and barriers wait in: keys under a prefix, ordered by create revision.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::ops::Deref;
+use std::time::Duration;
 
 use bytes::Bytes;
 use retcd_api::etcdserverpb::{Compare, PutRequest};
@@ -10,7 +12,10 @@ use super::Error;
 use super::key_owner::Command;
 use super::queue_requests::{Place, key_of};
 use super::session::Session;
-use crate::Txn;
+use crate::{RpcError, Txn};
+
+/// The longest that the error for an ended session waits for the cluster.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The keys under a prefix, as a session sees them: it can have one of them.
 #[derive(Debug, Clone)]
@@ -27,6 +32,10 @@ pub(super) struct QueuedKey {
     is_released: bool,
     is_resumed: bool,
 }
+
+/// A key that has had its turn while its session was alive. Every guard is made from one.
+#[derive(Debug)]
+pub(super) struct HeldKey(QueuedKey);
 
 /// What joining a queue has found.
 #[derive(Debug)]
@@ -62,6 +71,14 @@ impl LockQueue {
 
     /// Puts the session's key, or finds the one that it already has in this queue.
     pub(super) async fn join(&self, value: Bytes) -> Result<Joined, Error> {
+        if self.session.is_done() {
+            // Nothing would delete the key. A lease that is gone gets the error of etcd's client.
+            let client = self.session.client().with_timeout(LOOKUP_TIMEOUT);
+            let lease = Box::pin(client.lease_time_to_live(self.session.lease(), false)).await;
+            let is_gone = lease.is_ok_and(|lease| lease.ttl < 0);
+            let not_found = crate::Error::Rpc(RpcError::LeaseNotFound);
+            return Err(if is_gone { not_found.into() } else { Error::SessionExpired });
+        }
         let (reply, joined) = oneshot::channel();
         let name = key_of(&self.prefix, self.session.lease());
         self.send(&name, Command::Join { queue: self.clone(), value, reply });
@@ -69,10 +86,10 @@ impl LockQueue {
     }
 
     /// A key that was put earlier, maybe by another process with the same lease.
-    pub(super) fn resume(&self, name: Bytes, create_revision: i64) -> QueuedKey {
+    pub(super) fn resume(&self, name: Bytes, create_revision: i64) -> HeldKey {
         let place = Place { name, create_revision };
         self.send(&place.name, Command::Adopt(place.clone()));
-        QueuedKey { queue: self.clone(), place, is_released: false, is_resumed: true }
+        HeldKey(QueuedKey { queue: self.clone(), place, is_released: false, is_resumed: true })
     }
 
     /// A user that the key's owner has counted.
@@ -131,6 +148,13 @@ impl QueuedKey {
         }
     }
 
+    /// Takes the key's turn. The lease of a session that has ended or is not renewed may expire at
+    /// any moment, although the key still exists.
+    pub(super) async fn hold(self) -> Result<HeldKey, Error> {
+        let is_alive = self.session().liveness().until_certain().await;
+        if is_alive { Ok(HeldKey(self)) } else { Err(Error::SessionExpired) }
+    }
+
     /// Replaces the value. Returns `false` if the key does not exist any more.
     pub(super) async fn set(&self, value: Bytes) -> Result<bool, Error> {
         let put = PutRequest {
@@ -162,6 +186,20 @@ impl QueuedKey {
             },
         );
         self.queue.wait_for(released).await
+    }
+}
+
+impl HeldKey {
+    pub(super) async fn release(self) -> Result<bool, Error> {
+        self.0.release().await
+    }
+}
+
+impl Deref for HeldKey {
+    type Target = QueuedKey;
+
+    fn deref(&self) -> &QueuedKey {
+        &self.0
     }
 }
 

@@ -19,7 +19,8 @@
 //! [`Locked::fencing_token`] along, or add [`Locked::is_owner`] to the transaction that writes.
 //!
 //! Dropping means giving up: a dropped [`Locked`] or [`Leadership`] is released in the background, and a
-//! [`Mutex::lock`] or [`Election::campaign`] that is dropped while it waits leaves the queue.
+//! [`Mutex::lock`] or [`Election::campaign`] that is dropped while it waits leaves the queue. A program that is about to
+//! exit calls [`Client::shutdown`](crate::Client::shutdown).
 
 use std::fmt;
 
@@ -44,6 +45,7 @@ pub use mutex::{Locked, Mutex};
 pub use queue::{PriorityQueue, Queue};
 pub(crate) use requests::next_event;
 pub use rw_mutex::RwMutex;
+pub(crate) use session::Liveness;
 pub use session::{SESSION_TTL, Session};
 pub use stm::{Committed, Isolation, Stm, transact, transact_cloned};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use retcd_api::etcdserverpb::Compare;
 
-use super::lock_queue::{Joined, LockQueue, QueuedKey};
+use super::lock_queue::{HeldKey, Joined, LockQueue};
 use super::{Error, Session};
 
 /// A named lock, as in Go's `concurrency.Mutex`.
@@ -33,7 +33,7 @@ pub struct Mutex {
 #[derive(Debug)]
 #[must_use = "the mutex is released when this is dropped"]
 pub struct Locked {
-    key: QueuedKey,
+    key: HeldKey,
 }
 
 impl Mutex {
@@ -56,7 +56,7 @@ impl Mutex {
         if !is_first {
             key.wait_until_first().await?;
         }
-        Ok(Locked::new(key))
+        Ok(Locked::new(key.hold().await?))
     }
 
     /// Takes the mutex if it is free.
@@ -66,7 +66,7 @@ impl Mutex {
     pub async fn try_lock(&self) -> Result<Locked, Error> {
         let Joined { key, is_first, .. } = self.queue.join(Bytes::new()).await?;
         if is_first {
-            return Ok(Locked::new(key));
+            return Ok(Locked::new(key.hold().await?));
         }
         key.release().await?;
         Err(Error::Locked)
@@ -74,7 +74,7 @@ impl Mutex {
 }
 
 impl Locked {
-    pub(super) fn new(key: QueuedKey) -> Self {
+    pub(super) fn new(key: HeldKey) -> Self {
         Locked { key }
     }
 

@@ -167,7 +167,9 @@ where
         let take = Txn::new().when(is_unchanged).delete_range(Delete::key(&kv.key));
         let (client, put_back, item) = (client.clone(), put_back.clone(), kv.value.clone());
         let ((sender, taken), (receipt, received)) = (oneshot::channel(), oneshot::channel());
+        let pending = client.holdings.pending_work();
         tokio::spawn(async move {
+            let _pending = pending;
             let outcome = client.txn(take).await.map(|reply| reply.succeeded);
             let _ = sender.send(outcome.clone());
             if received.await.is_ok() {

@@ -184,7 +184,11 @@ async fn send_until_answered(
 ) -> Result<TxnResponse, Error> {
     loop {
         match connection.txn(request.clone()).await {
-            Err(error) if error.may_have_happened() || is_overload(&error) => {
+            Err(error)
+                if error.may_have_happened()
+                    || error.connect_failure().is_some()
+                    || is_overload(&error) =>
+            {
                 connection.pause(RETRY_PAUSE).await;
             }
             answered => return answered,

@@ -47,6 +47,9 @@ impl Requests {
                     Err(Error::ConnectionLost(_)) if !self.is_done() => {
                         self.pause(RETRY_PAUSE).await;
                     }
+                    Err(error) if self.has_lost_response() && !error.may_have_happened() => {
+                        return Err(error.after_lost("no response to a transaction"));
+                    }
                     answered => return answered,
                 }
             }
@@ -92,7 +95,7 @@ impl Connection for Requests {
                 Error::ConnectionLost(format!("no response within {limit:?}"))
             }
         };
-        state.has_lost_response |= matches!(error, Error::ConnectionLost(_));
+        state.has_lost_response |= error.may_have_happened();
         Err(error)
     }
 

@@ -17,6 +17,8 @@ use tokio::time::Instant;
 use super::key_owner::KeyOwners;
 use super::requests::Requests;
 use crate::history::Seen;
+use crate::identity::is_about_token;
+use crate::shutdown::Held;
 use crate::{Client, Error, KeepAlive, LeaseId, ResponseHeader, Ttl, namespace};
 
 /// Default time to live of a session's lease in seconds; as in etcd's Go package.
@@ -59,12 +61,16 @@ struct Shared {
     runtime: Handle,
     key_owners: KeyOwners,
     newest_write: Arc<NewestWrite>,
+    /// The session's number among the client's [holdings](crate::shutdown::Holdings).
+    number: u64,
+    /// Whether the lease was granted elsewhere, so that it may have other users.
+    is_adopted: bool,
 }
 
 /// Until when a session's lease exists for certain. The channel closes when the session ends.
 /// Unlike a [`Session`], this does not keep the lease alive.
 #[derive(Debug, Clone)]
-pub(super) struct Liveness(watch::Receiver<Instant>);
+pub(crate) struct Liveness(watch::Receiver<Instant>);
 
 /// The newest write of a session's recipes, and its key. A restore that undoes this write may have
 /// removed a held lock or revived a released one, so it ends the session.
@@ -74,6 +80,9 @@ struct NewestWrite(Mutex<(Seen, Bytes)>);
 impl Drop for Shared {
     fn drop(&mut self) {
         self.renewing.abort();
+        if self.is_adopted {
+            self.client.holdings.remove(self.number);
+        }
     }
 }
 
@@ -86,19 +95,23 @@ impl Session {
     /// Grants a lease with this time to live, as a `Duration` or in seconds, and keeps it alive. A crashed owner is noticed
     /// after that time.
     pub async fn with_ttl(client: &Client, ttl: impl Into<Ttl>) -> Result<Self, Error> {
+        client.holdings.check_running()?;
         let asked = Instant::now();
         let granted = client.grant(ttl.into(), LeaseId::default()).await?;
         let ttl = Duration::from_secs(granted.ttl.try_into().unwrap_or(0));
-        Ok(Self::renewing(client, granted.id, asked + ttl))
+        let session = Self::renewing(client, granted.id, Some(asked + ttl));
+        client.holdings.check_running()?;
+        Ok(session)
     }
 
     /// Keeps a lease alive that exists already. Must run inside a tokio runtime.
     pub fn with_lease(client: &Client, lease: impl Into<LeaseId>) -> Self {
-        Self::renewing(client, lease.into().0, Instant::now())
+        Self::renewing(client, lease.into().0, None)
     }
 
-    /// Begins to renew a lease that exists for certain until then.
-    fn renewing(client: &Client, lease: i64, certain_until: Instant) -> Self {
+    /// Begins to renew a lease. One that was granted here exists for certain until `granted_until`.
+    fn renewing(client: &Client, lease: i64, granted_until: Option<Instant>) -> Self {
+        let certain_until = granted_until.unwrap_or_else(Instant::now);
         // The time to live decides when the lease is lost, not the timeout of single calls.
         let patient = Client { needs_leader: false, ..client.without_timeout() };
         let mut renewals = patient.lease_keep_alive(lease);
@@ -110,6 +123,13 @@ impl Session {
             let reason = renew(&patient, renewals, &sender, &checked).await;
             tracing::warn!(lease = format_args!("{lease:x}"), reason, "session lost");
         });
+        let number = client.holdings.add(Held {
+            lease,
+            liveness: Liveness(alive.clone()),
+            renewing: renewing.abort_handle(),
+            identity: client.identity.clone(),
+            metadata: client.custom_metadata.clone(),
+        });
         let shared = Shared {
             client: client.clone(),
             lease,
@@ -118,6 +138,8 @@ impl Session {
             runtime: Handle::current(),
             key_owners: KeyOwners::default(),
             newest_write,
+            number,
+            is_adopted: granted_until.is_none(),
         };
         Session { shared: Arc::new(shared) }
     }
@@ -146,7 +168,7 @@ impl Session {
     /// that was paused: it compares the clock with the last renewal. `false` when renewals are late, and for a lease from
     /// elsewhere before the first one.
     pub fn is_certain(&self) -> bool {
-        !self.is_done() && Instant::now() < *self.shared.liveness.0.borrow()
+        self.shared.liveness.is_certain()
     }
 
     /// Ends the session and revokes its lease, which deletes the keys under it. Clones are closed as well.
@@ -154,15 +176,19 @@ impl Session {
     /// # Errors
     /// The lease cannot be revoked; it expires later. A lease that has expired already is no error.
     pub async fn close(&self) -> Result<(), Error> {
-        self.orphan().await;
-        match self.client().lease_revoke(self.lease()).await {
-            Ok(_) | Err(Error::Rpc(RpcError::LeaseNotFound)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        self.stop_renewing().await;
+        self.client().revoke_if_exists(self.lease()).await?;
+        self.client().holdings.remove(self.shared.number);
+        Ok(())
     }
 
     /// Ends the session but leaves its lease to expire, or to be kept alive by someone else.
     pub async fn orphan(&self) {
+        self.client().holdings.remove(self.shared.number);
+        self.stop_renewing().await;
+    }
+
+    async fn stop_renewing(&self) {
         self.shared.renewing.abort();
         self.done().await;
     }
@@ -188,17 +214,35 @@ impl Session {
         &self.shared.key_owners
     }
 
-    pub(super) fn runtime(&self) -> &Handle {
+    pub(crate) fn runtime(&self) -> &Handle {
         &self.shared.runtime
     }
 }
 
 impl Liveness {
-    pub(super) fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.0.has_changed().is_err()
     }
 
-    async fn done(mut self) {
+    pub(crate) fn certain_until(&self) -> Instant {
+        *self.0.borrow()
+    }
+
+    fn is_certain(&self) -> bool {
+        !self.is_done() && Instant::now() < self.certain_until()
+    }
+
+    /// Waits until the lease exists for certain. Returns `false` if the session ends first.
+    pub(super) async fn until_certain(mut self) -> bool {
+        while !self.is_certain() {
+            if self.0.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(crate) async fn done(mut self) {
         while self.0.changed().await.is_ok() {}
     }
 
@@ -252,6 +296,14 @@ async fn renew(
             Err(Error::Rpc(error))
                 if matches!(error.code(), Code::ResourceExhausted | Code::Unknown) =>
             {
+                continue;
+            }
+            // The application may be about to replace its password or token.
+            Err(error) if is_about_token(&error) || error == Error::Rpc(RpcError::AuthFailed) => {
+                if Instant::now() >= *alive.borrow() {
+                    return error.to_string();
+                }
+                tokio::time::sleep(RENEWAL_INTERVAL_MIN).await;
                 continue;
             }
             Err(error) => return error.to_string(),

@@ -19,7 +19,8 @@ const REVOKE_SECONDS_MIN: u64 = 5;
 /// A registered endpoint; see [`Endpoints::register`].
 ///
 /// Dropping it removes the endpoint in the background. A program that is about to exit calls
-/// [`Self::deregister`].
+/// [`Self::deregister`] or [`Client::shutdown`]. The endpoint also disappears, after its TTL, when the
+/// tokio runtime that has registered it ends.
 #[derive(Debug)]
 #[non_exhaustive]
 #[must_use = "the endpoint is removed when this is dropped"]
@@ -120,8 +121,12 @@ impl Registrar {
                         () = session.done() => {}
                         () = self.until_deleted() => {}
                     }
+                    if self.client.holdings.check_running().is_err() {
+                        return;
+                    }
                     tracing::warn!(key = self.key, "registration lost; registering again");
                 }
+                Err(_) if self.client.holdings.check_running().is_err() => return,
                 Err(error) => {
                     tracing::warn!(key = self.key, %error, "failed to register endpoint");
                     failures = failures.saturating_add(1);

@@ -11,7 +11,7 @@
 //!   fragments counts when the last one is there; earlier ones are dropped when the stream breaks.
 
 mod ids;
-pub(crate) mod progress;
+mod progress;
 mod restores;
 #[cfg(test)]
 mod tests;
@@ -63,6 +63,11 @@ pub struct Watcher {
     watches: BTreeMap<i64, Watch>,
     /// What the server calls them.
     ids: WatchIds,
+    /// The creations on the present stream that have no response yet, oldest first. Includes those
+    /// of watches that have ended since.
+    creations: VecDeque<i64>,
+    /// [`Identity::replacements`](crate::identity::Identity::replacements) when the stream began.
+    replacements: u64,
     last_id: i64,
     /// Progress requests that no stream has taken yet.
     progress_requests: usize,
@@ -108,7 +113,9 @@ struct Watch {
     progress: i64,
     /// Whether the server has answered the creation on the present stream.
     is_confirmed: bool,
-    /// The server's revision at that time.
+    /// Whether the watch was added to an open stream, whose token may have expired by then.
+    has_old_token: bool,
+    /// The server's revision at its confirmation.
     confirmed_at: i64,
     /// How many answers to progress requests may still come that were sent before the creation. etcd's servers may send
     /// them after the answer to the creation, and then they say nothing about this watch.
@@ -153,6 +160,8 @@ impl Client {
             ended: Vec::new(),
             watches: BTreeMap::new(),
             ids: WatchIds::default(),
+            creations: VecDeque::new(),
+            replacements: 0,
             last_id: 0,
             progress_requests: 0,
             unanswered_requests: 0,
@@ -182,7 +191,13 @@ impl Watcher {
     pub(crate) fn begin(&mut self, Start { mut request, seen }: Start) -> i64 {
         namespace::add_to_range(&self.client.namespace, &mut request.key, &mut request.range_end);
         self.last_id += 1;
-        self.watches.insert(self.last_id, Watch::new(request, seen));
+        // A stream keeps the user that it began with.
+        if self.replacements != self.client.identity.replacements() {
+            self.opening = None;
+            self.close_stream();
+        }
+        let has_old_token = self.stream.is_some();
+        self.watches.insert(self.last_id, Watch { has_old_token, ..Watch::new(request, seen) });
         if self.ids.add(self.last_id) {
             self.send_creation(self.last_id);
         }
@@ -259,6 +274,7 @@ impl Watcher {
             self.poll_doubts(context);
             if self.stream.as_mut().is_some_and(|(_, progress)| progress.poll_checked(context)) {
                 self.apply_progress();
+                self.reports.push_back(Report::State);
             }
             if let Some(report) = self.reports.pop_front() {
                 return Poll::Ready(Ok(report));
@@ -286,12 +302,13 @@ impl Watcher {
                     if !reply.created {
                         self.breaks = 0;
                     }
+                    if !self.take_id(&mut reply) {
+                        continue;
+                    }
                     if self.is_refused_token(&reply) {
                         self.reopen_later();
-                    } else if self.take_id(&mut reply) {
-                        if let Some(report) = self.record(reply) {
-                            return Poll::Ready(Ok(report));
-                        }
+                    } else if let Some(report) = self.record(reply) {
+                        return Poll::Ready(Ok(report));
                     }
                 }
                 Ok(None) => {}
@@ -311,13 +328,17 @@ impl Watcher {
 
     /// Lets the watches resume from the stream's progress, if the member reports it reliably.
     fn apply_progress(&mut self) {
-        if self.stream.as_ref().is_some_and(|(_, progress)| progress.is_reliable()) {
+        if self.has_reliable_progress() {
             // Not one later: members send no progress while a start revision is in the future.
             for watch in self.watches.values_mut() {
                 watch.next_revision = watch.next_revision.max(watch.progress);
             }
             self.reports.push_back(Report::State);
         }
+    }
+
+    pub(crate) fn has_reliable_progress(&self) -> bool {
+        self.stream.as_ref().is_some_and(|(_, progress)| progress.is_reliable())
     }
 
     /// Whether a watch is open at a member that has its history, and where it would resume.
@@ -343,7 +364,11 @@ impl Watcher {
             }
         }
         if reply.created {
-            if !self.watches.contains_key(&reply.watch_id) {
+            // A refusal may lack its id. Creations are answered in order.
+            let is_own = |id: &i64| reply.watch_id < 0 || *id == reply.watch_id;
+            let own = self.creations.iter().position(is_own);
+            reply.watch_id = own.and_then(|at| self.creations.remove(at)).unwrap_or(reply.watch_id);
+            if !self.watches.contains_key(&reply.watch_id) && !reply.canceled {
                 self.send_end(reply.watch_id);
             }
             if let Some(next) = self.ids.next() {
@@ -355,23 +380,34 @@ impl Watcher {
 
     /// Drops the stream. Another one is opened after a pause.
     fn reopen_later(&mut self) {
+        self.close_stream();
+        self.breaks = self.breaks.saturating_add(1);
+    }
+
+    fn close_stream(&mut self) {
         if let Some((_, progress)) = self.stream.take() {
             self.progress_requests = progress.wanted.min(1);
             self.reports.push_back(Report::State);
         }
-        self.breaks = self.breaks.saturating_add(1);
         self.watches.values_mut().for_each(|watch| watch.fragments.clear());
     }
 
     /// Whether a watch was refused for a token that the next stream will not have.
     fn is_refused_token(&mut self, reply: &WatchResponse) -> bool {
+        if !(reply.created && reply.canceled && self.client.has_login()) {
+            self.refused_tokens = 0;
+            return false;
+        }
         // Servers write the error as gRPC's library for Go does.
         let reason = reply.cancel_reason.rsplit(" desc = ").next().unwrap_or_default();
-        let is_refused = reply.created
-            && reply.canceled
-            && self.client.has_login()
-            && RpcError::from_message(reason)
-                .is_some_and(|error| is_about_token(&Error::Rpc(error)));
+        let is_refused = match RpcError::from_message(reason) {
+            // Old releases of etcd report an expired token in this way.
+            Some(RpcError::PermissionDenied) => {
+                self.watches.get(&reply.watch_id).is_some_and(|watch| watch.has_old_token)
+                    && !self.has_reliable_progress()
+            }
+            error => error.is_some_and(|error| is_about_token(&Error::Rpc(error))),
+        };
         self.refused_tokens = if is_refused { self.refused_tokens + 1 } else { 0 };
         is_refused && self.refused_tokens <= REFUSED_TOKENS_MAX
     }
@@ -391,6 +427,7 @@ impl Watcher {
         self.unanswered_requests = 0;
         for watch in self.watches.values_mut() {
             (watch.is_confirmed, watch.older_answers, watch.progress) = (false, 0, 0);
+            watch.has_old_token = false;
         }
         // What has changed since the task began.
         for id in std::mem::take(&mut self.ended) {
@@ -410,6 +447,8 @@ impl Watcher {
 
     fn begin_to_open(&mut self) -> Opening {
         let first = self.ids.begin(self.watches.keys().copied());
+        (self.creations, self.replacements) =
+            (first.clone().into(), self.client.identity.replacements());
         let first = first.into_iter().filter_map(|id| self.creation(id)).map(wrap).collect();
         self.ended.clear();
         let pause = exponential(self.breaks.saturating_sub(1), REOPEN_PAUSE_MAX);
@@ -429,6 +468,7 @@ impl Watcher {
 
     fn send_creation(&mut self, id: i64) {
         if let Some(creation) = self.creation(id) {
+            self.creations.extend(self.stream.as_ref().map(|_| id));
             self.send(creation);
         }
         if let Some(watch) = self.watches.get_mut(&id) {
@@ -452,14 +492,12 @@ impl Watcher {
     /// Updates the watch that an answer is for; `None` for answers that the caller does not get.
     fn record(&mut self, mut reply: WatchResponse) -> Option<Report> {
         if reply.canceled {
-            let id = self.canceled_id(&reply);
+            let id = reply.watch_id;
             self.watches.remove(&id)?;
             if !reply.created {
                 // etcd keeps a compacted watch on its stream, which then gets no more progress.
                 self.send_end(id);
             }
-            // The answer to a refused creation may lack its id.
-            reply.watch_id = id;
             return Some(Report::Answer(reply));
         }
         let header = reply.header.unwrap_or_default();
@@ -505,13 +543,14 @@ impl Watcher {
         self.watches.get(&id).is_some_and(|watch| watch.has_progress)
     }
 
-    /// The answer to a refused creation has no id. Requests are answered in order, so it is the oldest watch that the
-    /// server has not confirmed.
-    fn canceled_id(&self, reply: &WatchResponse) -> i64 {
-        if reply.watch_id >= 0 {
-            return reply.watch_id;
-        }
-        self.watches.iter().find(|(_, watch)| !watch.is_confirmed).map_or(-1, |(id, _)| *id)
+    /// The revision up to which a watch certainly has all events, after progress of the stream.
+    /// Old members report progress too early, so only their events count. `None` while the member's
+    /// version is being checked.
+    pub(crate) fn certain_progress(&self, id: i64) -> Option<i64> {
+        let (watch, (_, progress)) = (self.watches.get(&id)?, self.stream.as_ref()?);
+        let revision =
+            if progress.is_reliable() { watch.progress } else { watch.next_revision - 1 };
+        Some(revision).filter(|_| !progress.is_checking())
     }
 }
 
@@ -562,6 +601,7 @@ impl Watch {
             doubts: 0,
             progress: 0,
             is_confirmed: false,
+            has_old_token: false,
             confirmed_at: 0,
             older_answers: 0,
             has_progress: false,

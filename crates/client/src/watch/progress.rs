@@ -49,6 +49,10 @@ impl Progress {
         self.is_reliable == Some(true)
     }
 
+    pub(crate) fn is_checking(&self) -> bool {
+        self.checking.is_some()
+    }
+
     /// Records a request of the application.
     pub(crate) fn requested(&mut self, client: &Client) {
         (self.wanted, self.is_periodic) = (self.wanted + 1, false);
@@ -63,7 +67,7 @@ impl Progress {
         is_wanted
     }
 
-    /// Returns true once, when the member turns out to be reliable.
+    /// Returns true when a check of the member's version has just ended.
     pub(crate) fn poll_checked(&mut self, context: &mut Context<'_>) -> bool {
         let Some(checking) = &mut self.checking else { return false };
         let Poll::Ready(checked) = Pin::new(checking).poll(context) else { return false };
@@ -71,7 +75,7 @@ impl Progress {
         if self.is_reliable() && self.is_periodic {
             self.timer.as_mut().reset(Instant::now());
         }
-        self.is_reliable()
+        true
     }
 
     /// Ready at each interval, with whether to send a request.
@@ -99,7 +103,7 @@ impl Progress {
 
 /// Whether requested progress is never ahead of events, judging by a member's status. etcd fixed
 /// that in 3.4.31 and 3.5.13. Older releases refuse their status to no user.
-pub(crate) fn is_reliable(status: Result<StatusResponse, Error>) -> Option<bool> {
+fn is_reliable(status: Result<StatusResponse, Error>) -> Option<bool> {
     let version = match status {
         Ok(status) => status.version,
         Err(error) if is_about_token(&error) => return Some(true),

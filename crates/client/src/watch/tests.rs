@@ -122,13 +122,16 @@ async fn fragments_are_joined_or_dropped() {
 }
 
 #[tokio::test]
-async fn refusals_belong_to_the_oldest_unconfirmed_watch() {
+async fn a_refusal_belongs_to_the_oldest_unanswered_creation() {
     let mut watcher = watcher(&[0, 0, 0]).await;
-    watcher.record(WatchResponse { created: true, ..reply(1, 10) });
-    assert!(
-        watcher.record(WatchResponse { created: true, canceled: true, ..reply(-1, 10) }).is_some()
-    );
-    assert_eq!(watcher.ids().collect::<Vec<_>>(), [1, 3]);
+    watcher.creations = [1, 2, 3].into();
+    watcher.cancel(1).await;
+    for is_reported in [false, true] {
+        let mut refusal = WatchResponse { created: true, canceled: true, ..reply(-1, 10) };
+        assert!(watcher.take_id(&mut refusal));
+        assert_eq!(watcher.record(refusal).is_some(), is_reported);
+    }
+    assert_eq!(watcher.ids().collect::<Vec<_>>(), [3]);
     assert!(
         watcher.record(WatchResponse { canceled: true, ..reply(2, 10) }).is_none(),
         "canceled twice"

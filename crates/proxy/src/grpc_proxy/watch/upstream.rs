@@ -33,7 +33,7 @@ pub(super) async fn run(
         if plan.prev_kv {
             request = request.prev_kv();
         }
-        let mut subscription = client.watch_after(request, &plan.header);
+        let mut subscription = client.watch_after(request, &plan.header).with_certain_progress();
         let mut ticks = interval(LIMIT_POLL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {

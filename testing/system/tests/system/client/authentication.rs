@@ -12,10 +12,12 @@ use retcd_api::authpb::permission::Type as PermissionType;
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
+    AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest,
+    AuthenticateResponse,
 };
 use retcd_api::retcdpb::{DecodeRequest, SearchRequest};
-use retcd_client::{Client, Error, Get, Put, Tls, Watch};
+use retcd_client::prost::Message;
+use retcd_client::{Client, Error, Get, Outcome, Put, Subscription, Tls, Watch};
 use retcd_testkit::wait::until;
 use retcd_testkit::{Authority, Member, Relay, http, server_binary};
 
@@ -269,4 +271,90 @@ async fn searches_need_permission_and_decoding_needs_a_user() {
     let refused = anonymous.inspection().decode(request.clone()).await.unwrap_err();
     assert_eq!(refused.rpc(), Some(&RpcError::UserEmpty));
     assert_eq!(me.inspection().decode(request).await.unwrap().changes, ["~ [0]: 1 → 2"]);
+}
+
+/// A watch on a key below `mine/` that the server has created.
+async fn created_watch(client: &Client) -> Subscription {
+    let mut watch = client.watch(Watch::key("mine/k")).await;
+    in_time("a watch", watch.created()).await.unwrap();
+    watch
+}
+
+async fn change_password(client: &Client, password: &str) {
+    let (name, password) = ("me".into(), password.into());
+    let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    client.with_credentials("root", "pw").user_change_password(change).await.unwrap();
+}
+
+test_each_server!(a_new_watch_starts_after_the_token_of_its_stream_has_become_invalid);
+async fn a_new_watch_starts_after_the_token_of_its_stream_has_become_invalid(server: &Path) {
+    let member = member_with_auth(server).await;
+    let me = client(&member).with_credentials("me", "pw");
+    let first = created_watch(&me).await;
+    change_password(&me, "pw").await;
+    let watches = [first, created_watch(&me).await];
+    let denied = in_time("a refusal", me.watch(Watch::key("k")).await.created()).await;
+    assert_eq!(denied, Err(Error::Rpc(RpcError::PermissionDenied)));
+    me.put(Put::new("mine/k", "")).await.unwrap();
+    for mut watch in watches {
+        in_time("an event", watch.next()).await.unwrap();
+    }
+}
+
+test_each_server!(the_refusal_of_a_dropped_watch_ends_no_other_watch);
+async fn the_refusal_of_a_dropped_watch_ends_no_other_watch(server: &Path) {
+    let member = member_with_auth(server).await;
+    let me = client(&member).with_credentials("me", "pw");
+    let _open = created_watch(&me).await;
+    drop(me.watch(Watch::key("forbidden")).await);
+    drop(me.watch(Watch::range("mine/z", "mine/a")).await);
+    created_watch(&me).await;
+}
+
+test_each_server!(passwords_and_tokens_can_be_replaced);
+async fn passwords_and_tokens_can_be_replaced(server: &Path) {
+    let member = member_with_auth(server).await;
+    let me = client(&member).with_credentials("me", "pw");
+    let (clone, mut watch) = (me.clone(), created_watch(&me).await);
+    change_password(&me, "new").await;
+    let refused = clone.put(Put::new("mine/k", "")).await.unwrap_err();
+    assert_eq!(refused.rpc(), Some(&RpcError::AuthFailed));
+    me.set_credentials("me", "new");
+    clone.put(Put::new("mine/k", "")).await.unwrap();
+    in_time("an event", watch.next()).await.unwrap();
+
+    let login = AuthenticateRequest { name: "root".into(), password: "pw".into() };
+    let login =
+        me.call_encoded("/etcdserverpb.Auth/Authenticate", &login.encode_to_vec(), true).await;
+    me.set_token(&AuthenticateResponse::decode(login.unwrap()).unwrap().token).unwrap();
+    me.set_token("\n").unwrap_err();
+    clone.put(Put::new("k", "")).await.unwrap();
+    in_time("root's watch", clone.watch(Watch::key("k")).await.created()).await.unwrap();
+}
+
+#[tokio::test]
+async fn tls_settings_can_be_replaced() {
+    let member = member(&server_binary());
+    let (authority, other) = (authority_for(&[]), authority_for(&[]));
+    authority.sign("server", &["127.0.0.1"]);
+    let acceptor = authority.acceptor("server", &["h2"], true);
+    let proxy = Relay::start_with(&member.endpoint(), Some(acceptor)).await;
+    let signed_by = |issuer: &Authority| {
+        issuer.sign("me", &["me"]);
+        let tls = Tls::new().ca_pem(authority.pem("ca.crt"));
+        tls.identity_pem(issuer.pem("me.crt"), issuer.pem("me.key"))
+    };
+    let client = Client::builder([proxy.endpoint()]).tls(signed_by(&authority)).timeout(TIMEOUT);
+    let client = client.build().unwrap();
+    let mut watch = created_watch(&client).await;
+    client.set_tls(Tls::new().ca_pem("no certificate")).unwrap_err();
+    client.status().await.unwrap();
+
+    client.set_tls(signed_by(&other)).unwrap();
+    let impatient = client.with_reach_timeout(Duration::ZERO);
+    let refused = impatient.put(Put::new("mine/k", "")).await.unwrap_err();
+    assert_eq!(refused.outcome(), Outcome::Unsent, "{refused}");
+    client.set_tls(signed_by(&authority)).unwrap();
+    client.put(Put::new("mine/k", "")).await.unwrap();
+    in_time("an event", watch.next()).await.unwrap();
 }

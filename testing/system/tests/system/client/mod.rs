@@ -8,6 +8,7 @@ mod faults;
 mod fixture;
 mod go_naming;
 mod go_recipes;
+mod lifetimes;
 mod naming;
 mod outages;
 mod pages;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchResponse};
-use retcd_client::{Error, Watcher};
+use retcd_client::{Error, Watch, Watcher};
 use retcd_testkit::{Port, Relay};
 
-use crate::client::fixture::{TIMEOUT, client_of, member, test_each_server};
+use crate::client::fixture::{TIMEOUT, client_of, in_time, member, test_each_server};
 
 fn put(key: &'static str, value: &'static str) -> PutRequest {
     PutRequest { key: key.into(), value: value.into(), ..Default::default() }
@@ -168,4 +168,31 @@ async fn leases_are_kept_alive_across_a_restart(server: &Path) {
     let expired = client.lease_keep_alive_once(lease.id).await.unwrap_err();
     assert_eq!(expired, Error::Rpc(RpcError::LeaseNotFound));
     assert_eq!(client.lease_keep_alive(lease.id).next().await.unwrap(), None);
+}
+
+test_each_server!(certain_progress_is_never_ahead_of_events);
+async fn certain_progress_is_never_ahead_of_events(server: &Path) {
+    let member = member(server);
+    let client = client_of(&[member.endpoint()]);
+    let mut last = 0;
+    for _ in 0..20 {
+        last = client.put(put("key", "")).await.unwrap().header.unwrap().revision;
+    }
+    let mut quiet = client.watch(Watch::key("quiet")).await;
+    quiet.request_progress();
+    in_time("progress", quiet.next_or_progress()).await.unwrap();
+    // etcd sends history only every 100 ms. Old releases answer a request before that.
+    for _ in 0..5 {
+        let mut watch =
+            client.watch(Watch::key("key").from_revision(2)).await.with_certain_progress();
+        let mut delivered = 1;
+        while delivered < last {
+            watch.request_progress();
+            let reply = in_time("a response", watch.next_or_progress()).await.unwrap();
+            match reply.events.last() {
+                Some(event) => delivered = event.kv.as_ref().unwrap().mod_revision,
+                None => assert!(reply.header.unwrap().revision <= delivered),
+            }
+        }
+    }
 }

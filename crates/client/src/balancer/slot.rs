@@ -1,5 +1,6 @@
-//! One endpoint: the state of its connection, and the task that dials and monitors it.
+//! A slot for one connection to an endpoint: its state, and the task that dials and monitors it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -7,12 +8,12 @@ use retcd_api::error::{Code, RpcError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::Balancer;
 use super::monitor::Monitor;
-use super::{Balancer, handshake};
+use super::source::{Connected, Source};
 use crate::backoff::exponential;
-use crate::dial::Dialer;
 use crate::error::Failure;
-use crate::http2::{Connection, Pings};
+use crate::http2::Connection;
 
 /// The longest pause between dials while other endpoints serve the calls.
 const REDIAL_MAX: Duration = Duration::from_secs(5);
@@ -20,14 +21,13 @@ const REDIAL_MAX: Duration = Duration::from_secs(5);
 const AWAITED_REDIAL_MAX: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
-pub(super) struct Endpoint {
-    /// As it was given.
-    pub(super) name: String,
-    dialer: Dialer,
-    pings: Pings,
+pub(super) struct Slot {
+    pub(super) source: Arc<Source>,
     state: Mutex<State>,
     /// Makes the monitor probe now.
     pub(super) probe_request: Notify,
+    /// Set when a call has found no healthy connection.
+    pub(super) is_awaited: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ struct State {
 pub(super) enum Link {
     #[default]
     Idle,
-    /// `is_first`: the endpoint has not been dialed before.
+    /// `is_first`: the slot has not been dialed before.
     Dialing {
         since: Instant,
         is_first: bool,
@@ -93,10 +93,23 @@ impl Health {
     }
 }
 
-impl Endpoint {
-    pub(super) fn new(name: &str, dialer: Dialer, pings: Pings) -> Self {
-        let (state, probe_request) = Default::default();
-        Endpoint { name: name.to_owned(), dialer, pings, state, probe_request }
+impl Slot {
+    pub(super) fn new(source: &Arc<Source>) -> Arc<Self> {
+        let (state, probe_request, is_awaited) = Default::default();
+        Arc::new(Slot { source: source.clone(), state, probe_request, is_awaited })
+    }
+
+    /// Gives this slot's place in the list to a connection that has just passed a probe.
+    pub(super) fn replace(self: &Arc<Self>, balancer: &Arc<Balancer>, connected: Connected) {
+        let new = Slot::new(&self.source);
+        new.lock().link = Link::Ready(connected.connection.clone(), Health::Healthy);
+        new.confirm(Instant::now());
+        balancer.edit(|list| {
+            let own = list.iter_mut().filter(|slot| Arc::ptr_eq(slot, self));
+            own.for_each(|slot| *slot = new.clone());
+        });
+        let owner = LinkOwner::new(&new, balancer);
+        spawn_until_dropped(balancer, async move { owner.monitor(connected).await });
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -120,7 +133,7 @@ impl Endpoint {
         self.lock().dial_failure.clone()
     }
 
-    /// Whether the endpoint is healthy, and has passed a probe that was sent after `time`.
+    /// Whether the connection is healthy, and has passed a probe that was sent after `time`.
     pub(super) fn is_confirmed_since(&self, time: Instant) -> bool {
         self.healthy_connection().is_some() && self.lock().confirmed >= Some(time)
     }
@@ -129,7 +142,7 @@ impl Endpoint {
         self.lock().confirmed = Some(probe_sent);
     }
 
-    /// Records what a failed call has shown. Only a probe makes the endpoint healthy again.
+    /// Records what a failed call has shown. Only a probe makes the connection healthy again.
     pub(super) fn suspect(&self, health: Health) {
         if health != Health::Healthy && self.set_health(health) {
             self.probe_request.notify_one();
@@ -143,12 +156,15 @@ impl Endpoint {
         std::mem::replace(known, health) != health
     }
 
-    /// Starts to dial an idle endpoint, or returns the end of its backoff.
+    /// Starts to dial an idle slot, or returns the end of its backoff.
     pub(super) fn dial(
         self: &Arc<Self>,
         balancer: &Arc<Balancer>,
         redial: Redial,
     ) -> Option<Instant> {
+        if let Redial::Awaited = redial {
+            self.is_awaited.store(true, Ordering::Relaxed);
+        }
         let mut state = self.lock();
         let Link::Idle = state.link else { return None };
         let due = state.ended.map(|(ended, backoff)| match redial {
@@ -161,51 +177,92 @@ impl Endpoint {
         }
         state.link = Link::Dialing { since: now, is_first };
         drop(state);
-        let owner = LinkOwner { endpoint: self.clone(), balancer: Arc::downgrade(balancer) };
-        let mut changes = balancer.changes();
-        tokio::spawn(async move {
-            tokio::select! {
-                () = owner.run(is_first) => {}
-                () = async { while changes.changed().await.is_ok() {} } => {}
-            }
-        });
+        let owner = LinkOwner::new(self, balancer);
+        spawn_until_dropped(balancer, async move { owner.run(is_first).await });
         None
     }
 }
 
-/// The task of one dial and its connection. The endpoint becomes idle when this is dropped, also by
-/// a runtime that shuts down.
+/// Runs `work` until the balancer is dropped.
+fn spawn_until_dropped(balancer: &Balancer, work: impl Future<Output = ()> + Send + 'static) {
+    let mut changes = balancer.changes();
+    tokio::spawn(async move {
+        tokio::select! {
+            () = work => {}
+            () = async { while changes.changed().await.is_ok() {} } => {}
+        }
+    });
+}
+
+/// The task of one dial and its connection. The slot becomes idle when this is dropped, also by a
+/// runtime that shuts down.
 struct LinkOwner {
-    endpoint: Arc<Endpoint>,
+    slot: Arc<Slot>,
     balancer: Weak<Balancer>,
 }
 
 impl LinkOwner {
+    fn new(slot: &Arc<Slot>, balancer: &Arc<Balancer>) -> Self {
+        LinkOwner { slot: slot.clone(), balancer: Arc::downgrade(balancer) }
+    }
+
     async fn run(&self, is_first: bool) {
-        let LinkOwner { endpoint, balancer } = self;
-        let connection = match handshake::connect(&endpoint.dialer, endpoint.pings).await {
-            Ok(connection) => connection,
+        let (slot, endpoint) = (&self.slot, &self.slot.source.name);
+        let is_alone = || self.balancer.upgrade().is_some_and(|balancer| balancer.len() == 1);
+        let outcome = tokio::select! {
+            biased;
+            () = self.follow_lookups() => return,
+            outcome = slot.source.connect_racing(is_alone) => outcome,
+        };
+        self.resize();
+        let connected = match outcome {
+            Ok(connected) => connected,
             Err(error) => {
-                let earlier = endpoint.lock().dial_failure.replace((Instant::now(), error.clone()));
+                let earlier = slot.lock().dial_failure.replace((Instant::now(), error.clone()));
                 if earlier.is_none() {
-                    tracing::warn!(endpoint = endpoint.name, %error, "failed to connect");
+                    tracing::warn!(endpoint, %error, "failed to connect");
                 } else {
-                    tracing::debug!(endpoint = endpoint.name, %error, "failed to connect");
+                    tracing::debug!(endpoint, %error, "failed to connect");
                 }
                 return;
             }
         };
-        tracing::debug!(endpoint = endpoint.name, "connected");
-        let monitor = Monitor::new(endpoint, &connection, balancer);
+        tracing::debug!(endpoint, "connected");
         // A restarted member may still be catching up.
-        let is_trusted = is_first || monitor.others().is_empty();
+        let is_trusted = is_first || is_alone();
         let health = if is_trusted { Health::Healthy } else { Health::Late(Instant::now()) };
         {
-            let mut state = endpoint.lock();
-            (state.link, state.dial_failure) = (Link::Ready(connection.clone(), health), None);
+            let (mut state, connection) = (slot.lock(), connected.connection.clone());
+            (state.link, state.dial_failure) = (Link::Ready(connection, health), None);
         }
         self.notify();
-        monitor.run().await;
+        self.monitor(connected).await;
+    }
+
+    async fn monitor(&self, connected: Connected) {
+        let monitor = Monitor::new(&self.slot, &connected.connection, &self.balancer);
+        tokio::select! {
+            () = monitor.run() => {}
+            () = self.follow_lookups() => {}
+            () = self.slot.source.addresses.refresh_forever() => {}
+        }
+    }
+
+    /// Gives the endpoint a slot for each address. Returns if this slot is removed while it dials.
+    async fn follow_lookups(&self) {
+        let mut wanted = self.slot.source.addresses.wanted();
+        while wanted.changed().await.is_ok() {
+            if !self.resize() && matches!(self.slot.link(), Link::Dialing { .. }) {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether this slot is still listed.
+    fn resize(&self) -> bool {
+        let Some(balancer) = self.balancer.upgrade() else { return false };
+        balancer.resize(&self.slot.source);
+        balancer.list().iter().any(|slot| Arc::ptr_eq(slot, &self.slot))
     }
 
     fn notify(&self) {
@@ -217,7 +274,7 @@ impl LinkOwner {
 
 impl Drop for LinkOwner {
     fn drop(&mut self) {
-        let mut state = self.endpoint.lock();
+        let mut state = self.slot.lock();
         let link = std::mem::take(&mut state.link);
         let has_served = matches!(&link, Link::Ready(connection, _) if connection.has_responded());
         state.failures = if has_served { 0 } else { state.failures.saturating_add(1) };
