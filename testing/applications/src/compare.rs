@@ -14,7 +14,7 @@ use retcd_testkit::{Process, TIMEOUT};
 use tokio::task::{JoinSet, spawn_blocking, spawn_local};
 use tokio::time::{interval, sleep};
 
-use crate::deployment::{Deployment, Fault, MEMBERS};
+use crate::deployment::{Access, Deployment, Fault, MEMBERS};
 use crate::oracle::LIMIT;
 
 const CLIENTS: usize = 9;
@@ -40,9 +40,13 @@ pub(crate) async fn run(members: &Path, go_client: &Path) -> anyhow::Result<()> 
     println!("|---|---|---|---|---|---|");
     for (offset, role) in [(1, "follower"), (0, "leader")] {
         for fault in Fault::ALL {
-            let cells = measure(members, go_client, fault, offset).await?;
+            let cells = measure(members, go_client, Access::Members, fault, offset).await?;
             println!("| {fault:?} {role} | {} |", cells.join(" | "));
         }
+    }
+    for fault in [Fault::Kill, Fault::Freeze, Fault::CutOff] {
+        let cells = measure(members, go_client, Access::Balancer, fault, 0).await?;
+        println!("| {fault:?} leader, one Service address | {} |", cells.join(" | "));
     }
     Ok(())
 }
@@ -50,11 +54,12 @@ pub(crate) async fn run(members: &Path, go_client: &Path) -> anyhow::Result<()> 
 async fn measure(
     members: &Path,
     go_client: &Path,
+    access: Access,
     fault: Fault,
     offset: usize,
 ) -> anyhow::Result<Vec<String>> {
     let mut deployment = Deployment::start(members, &[]).await?;
-    let mut endpoints = deployment.endpoints(None).await;
+    let mut endpoints = deployment.endpoints(access, None).await?;
     let slot = (deployment.leader().await + offset) % MEMBERS;
     let mut go = Process::spawn(Command::new(go_client).args(&endpoints));
     let figures = Rc::<RefCell<Figures>>::default();

@@ -1,16 +1,21 @@
 //! Three members behind relays, and the faults of one of them.
 
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use retcd_client::Client;
+use retcd_client::api::resolver;
 use retcd_testkit::wait::until;
 use retcd_testkit::{
     Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, RelayMode, clean_command,
 };
+use tokio::net::TcpListener;
 
 pub(crate) const MEMBERS: usize = 3;
+pub(crate) const HEADLESS_NAME: &str = "members.test";
 pub(crate) const PASSWORD: &str = "password";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,11 +39,54 @@ impl Fault {
         [Fault::Stop, Fault::Kill, Fault::Freeze, Fault::CutOff, Fault::Reject, Fault::BlackHole];
 }
 
+/// What applications are given to reach the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// An endpoint for each member.
+    Members,
+    /// One address. Each connection goes to a random member, also to one that has a fault.
+    Balancer,
+    /// One name with an address for each member.
+    HeadlessName,
+}
+
+impl Access {
+    pub(crate) const ALL: [Access; 3] = [Access::Members, Access::Balancer, Access::HeadlessName];
+}
+
+/// Resolves [`HEADLESS_NAME`] in this process.
+pub(crate) fn install_resolver() {
+    resolver::set_source(|lookup| {
+        if lookup.name() == HEADLESS_NAME {
+            lookup.finish(Ok((0..MEMBERS).map(|slot| (member_ip(slot), 0).into()).collect()));
+        } else {
+            resolver::ask_libc(lookup);
+        }
+    });
+}
+
+fn member_ip(slot: usize) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 0, 1 + u8::try_from(slot).expect("there are few members"))
+}
+
+/// Listeners on the same port of each member's IP address.
+async fn listeners() -> anyhow::Result<Vec<TcpListener>> {
+    let mut listeners = Vec::<TcpListener>::new();
+    while listeners.len() < MEMBERS {
+        let port = listeners.first().map_or(Ok(0), |it| it.local_addr().map(|it| it.port()))?;
+        match TcpListener::bind((member_ip(listeners.len()), port)).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => listeners.clear(),
+            listener => listeners.push(listener?),
+        }
+    }
+    Ok(listeners)
+}
+
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
     programs: PathBuf,
-    /// Each member's relays, with the member's slot.
-    relays: Vec<(usize, Relay)>,
+    /// The relays, with their member's slot. A load balancer has none.
+    relays: Vec<(Option<usize>, Relay)>,
     /// An administrator's client for each member, which bypasses the relays.
     pub(crate) admins: Vec<Client>,
 }
@@ -58,16 +106,30 @@ impl Deployment {
         Ok(deployment)
     }
 
-    /// Starts a relay for each member, with mTLS if there is a CA. Returns their endpoints.
-    pub(crate) async fn endpoints(&mut self, ca: Option<&Authority>) -> Vec<String> {
+    /// Starts a relay for each member, with mTLS if there is a CA. Returns the endpoints for clients.
+    pub(crate) async fn endpoints(
+        &mut self,
+        access: Access,
+        ca: Option<&Authority>,
+    ) -> anyhow::Result<Vec<String>> {
         let mut endpoints = Vec::new();
-        for slot in 0..MEMBERS {
+        for (slot, listener) in listeners().await?.into_iter().enumerate() {
             let tls = ca.map(|ca| ca.acceptor("server", &["h2"], true));
-            let relay = Relay::start_with(&self.cluster.endpoint(slot), tls).await;
+            let relay = Relay::start_on(listener, &[self.cluster.endpoint(slot)], tls);
             endpoints.push(relay.endpoint());
-            self.relays.push((slot, relay));
+            self.relays.push((Some(slot), relay));
         }
-        endpoints
+        Ok(match access {
+            Access::Members => endpoints,
+            Access::HeadlessName => vec![endpoints[0].replace("127.0.0.1", HEADLESS_NAME)],
+            Access::Balancer => {
+                let relay =
+                    Relay::start_on(TcpListener::bind("127.0.0.1:0").await?, &endpoints, None);
+                let endpoint = relay.endpoint();
+                self.relays.push((None, relay));
+                vec![endpoint]
+            }
+        })
     }
 
     /// Waits until all members serve linearizable reads, and returns the leader.
@@ -142,6 +204,9 @@ impl Deployment {
     }
 
     fn set_relays(&self, slot: usize, mode: RelayMode) {
-        self.relays.iter().filter(|(of, _)| *of == slot).for_each(|(_, relay)| relay.set(mode));
+        self.relays
+            .iter()
+            .filter(|(of, _)| *of == Some(slot))
+            .for_each(|(_, relay)| relay.set(mode));
     }
 }

@@ -155,6 +155,18 @@ pub(crate) async fn barriers(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()
     Ok(())
 }
 
+/// Each application shuts down while it holds a lock.
+pub(crate) async fn shut_down(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()> {
+    for (app, session) in apps.iter().zip(sessions(apps, 60 * LIMIT).await?) {
+        let locked = Mutex::new(&session, "app/last").try_lock().await?;
+        let outcome = app.client.shutdown().await;
+        let is_released = oracle.read(Get::key(locked.key().clone())).await.kvs.is_empty();
+        let detail = format!("{}: {outcome:?}", app.name);
+        oracle.check("a shutdown releases locks", outcome.is_ok() && is_released, detail);
+    }
+    Ok(())
+}
+
 /// Sessions whose leases are in the snapshot, but whose locks are not.
 pub(crate) struct RestoredSessions(Vec<Session>);
 

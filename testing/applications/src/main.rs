@@ -68,6 +68,7 @@ enum Command {
 
 fn main() -> anyhow::Result<ExitCode> {
     let Arguments { command, programs, members, verbose } = Arguments::parse();
+    deployment::install_resolver();
     let own = std::env::current_exe()?.with_file_name("");
     let programs = programs.unwrap_or(own);
     let members = members.unwrap_or_else(|| programs.clone());

@@ -14,7 +14,7 @@ use retcd_testkit::fixture::enable_auth_with;
 use retcd_testkit::{Authority, CLUSTER_TIMEOUT, GrpcProxy, Tool};
 use tokio::time::{sleep, timeout};
 
-use crate::deployment::{Deployment, Fault, MEMBERS, PASSWORD};
+use crate::deployment::{Access, Deployment, Fault, HEADLESS_NAME, MEMBERS, PASSWORD};
 use crate::oracle::{App, LIMIT, Oracle};
 use crate::{data, discovery, locks, proxy, views};
 
@@ -23,6 +23,7 @@ const HISTORY: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 struct Settings {
+    access: Access,
     has_mtls: bool,
     round_trip: Duration,
     token_ttl_secs: u64,
@@ -34,6 +35,7 @@ struct Settings {
 pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::Result<bool> {
     let mut random = Rng::from_seed(seed);
     let settings = Settings {
+        access: Access::ALL[usize::try_from(seed / 2 % 3)?],
         has_mtls: random.one_in(2),
         round_trip: Duration::from_millis([0, 0, 50][random.index(3)]),
         token_ttl_secs: [3, 3, 300][random.index(3)],
@@ -51,10 +53,10 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
 
     let ca = settings.has_mtls.then(Authority::new);
     if let Some(ca) = &ca {
-        ca.sign("server", &["127.0.0.1", "localhost"]);
+        ca.sign("server", &["127.0.0.1", "127.0.0.2", "127.0.0.3", "localhost", HEADLESS_NAME]);
         ca.sign("client", &[]);
     }
-    let mut endpoints = deployment.endpoints(ca.as_ref()).await;
+    let mut endpoints = deployment.endpoints(settings.access, ca.as_ref()).await?;
     check_settings(&oracle, &endpoints[0], ca.as_ref()).await?;
     let mut apps = Vec::new();
     for slot in 0..MEMBERS {
@@ -62,7 +64,10 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
         apps.push(App { name: format!("direct-{slot}"), client, is_proxied: false });
         endpoints.rotate_left(1);
     }
-    let upstream = deployment.endpoints(None).await;
+    // The headless name exists only in this process.
+    let access =
+        if settings.access == Access::Balancer { Access::Balancer } else { Access::Members };
+    let upstream = deployment.endpoints(access, None).await?;
     let mut grpc_proxy = GrpcProxy::start(&programs.join("etcd"), &upstream, &[]);
     let proxied = |user| client(&[grpc_proxy.endpoint()], user, None);
     for user in ["alice", "bob"] {
@@ -94,6 +99,8 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
         oracle.is_restoring.set(false);
     }
     phase(&oracle, &apps, &neighbor, faults(&oracle, &mut deployment, &mut random, 1)).await;
+
+    locks::shut_down(&oracle, &apps).await?;
 
     let has_passed = oracle.report();
     if !has_passed {

@@ -8,8 +8,10 @@ use retcd_client::api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use retcd_client::concurrency::{Election, Session};
 use retcd_client::naming::{Endpoints, Update};
 use retcd_client::{CachedMirror, Error, Put, RpcError, Txn, Watch, key};
+use retcd_testkit::TIMEOUT;
+use retcd_testkit::wait::until;
 use tokio::task::spawn_local;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::oracle::{App, LIMIT, Oracle, Tick, number};
 
@@ -34,6 +36,7 @@ pub(crate) async fn start(oracle: &Rc<Oracle>, apps: &[App]) -> anyhow::Result<(
         oracle.check("a mirror needs only its prefix", mirror.is_ok(), format_args!("{refusal:?}"));
         if let Ok(mirror) = mirror {
             let (seen, mut changes) = (view("a mirror is not stale"), mirror.changes());
+            spawn_local(check_reached(oracle.clone(), app.name.clone(), mirror));
             spawn_local(async move {
                 loop {
                     seen.set(number(&changes.next().await.kv.unwrap_or_default().value));
@@ -104,8 +107,29 @@ async fn check_age(oracle: Rc<Oracle>, rule: &'static str, name: String, seen: R
     }
 }
 
+/// Waits until the mirror has reached an acknowledged write, which it must then show.
+async fn check_reached(oracle: Rc<Oracle>, name: String, mirror: CachedMirror) {
+    const RULE: &str = "a mirror shows the revision that it has reached";
+    oracle.require(&[RULE]);
+    loop {
+        sleep(3 * INTERVAL).await;
+        let Some(tick) = oracle.tick_before(Duration::ZERO) else { continue };
+        let is_reached = timeout(LIMIT / 2, mirror.reached(tick.revision)).await.is_ok();
+        if is_reached && !oracle.is_restoring.get() {
+            let shown = number(&mirror.get(COUNTER).unwrap_or_default().value);
+            oracle.check(
+                RULE,
+                shown >= tick.number,
+                format_args!("{name}: {shown} < {}", tick.number),
+            );
+        }
+    }
+}
+
 /// Follows a key. Only a restore may end the watch.
 async fn watch(oracle: Rc<Oracle>, app: App, key: &'static str, seen: Rc<Cell<u64>>) {
+    let status = until(TIMEOUT, async || oracle.admin().status().await).await;
+    let has_old_members = status.version == "3.5.1";
     loop {
         let (mut changes, mut version) = (app.client.watch(Watch::key(key)).await, None);
         let error = loop {
@@ -122,6 +146,8 @@ async fn watch(oracle: Rc<Oracle>, app: App, key: &'static str, seen: Rc<Cell<u6
         let detail = format!("{} on {key}: {error}", app.name);
         if error != Error::Rpc(RpcError::Compacted) {
             oracle.violation("another user's token or limit ends no watch", detail);
+        } else if key == QUIET && has_old_members {
+            oracle.log(format_args!("etcd 3.5.1 reports no usable progress: {detail}"));
         } else if !oracle.is_restoring.get() {
             oracle.violation("a watch that keeps up is not compacted away", detail);
         }

@@ -1,5 +1,6 @@
 //! A relay between a client and a server that can drop answers, hold back data and close connections.
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,11 +56,19 @@ impl Relay {
     /// There is no free port.
     pub async fn start_with(server: &str, tls: Option<TlsAcceptor>) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("there is a free port");
+        Self::start_on(listener, &[server.to_owned()], tls)
+    }
+
+    /// A load balancer: forwards each connection to a random one of `servers`, healthy or not.
+    ///
+    /// # Panics
+    /// The listener has no address.
+    pub fn start_on(listener: TcpListener, servers: &[String], tls: Option<TlsAcceptor>) -> Self {
         let address = listener.local_addr().expect("it is bound");
         let (mode, modes) = watch::channel(Mode::Pass);
         let (cuts, cut) = watch::channel(0);
         let (counter, connections) = watch::channel(0);
-        let server: Arc<str> = server.into();
+        let servers: Vec<Arc<str>> = servers.iter().map(|server| server.as_str().into()).collect();
         let accepting = tokio::spawn(async move {
             loop {
                 let Ok((client, _)) = listener.accept().await else { return };
@@ -69,6 +78,8 @@ impl Relay {
                 }
                 let mut cut = cut.clone();
                 cut.mark_unchanged();
+                let server = servers.iter().min_by_key(|_| RandomState::new().hash_one(()));
+                let Some(server) = server else { continue };
                 let serving = serve(client, server.clone(), tls.clone(), modes.clone());
                 tokio::spawn(async move {
                     tokio::select! {
