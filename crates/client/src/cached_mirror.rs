@@ -414,7 +414,7 @@ impl Follower {
         let header = self.shown()?;
         let changes =
             self.client.needing_leader().watch_after(Watch::prefix(&self.prefix), &header);
-        let mut changes = changes.with_certain_progress();
+        let mut changes = changes.with_reliable_progress();
         let (slot, mut is_created) = (changes.slot.clone(), false);
         self.shared.upgrade()?.lock().slot = slot.clone();
         // The time of the first question that has had no answer.
@@ -435,7 +435,7 @@ impl Follower {
                 () = self.questions.notified() => {
                     changes.request_progress();
                     let is_late = asked.get_or_insert_with(Instant::now).elapsed() > PROGRESS_TIMEOUT;
-                    if is_late || slot.has_lowered_progress() {
+                    if is_late || slot.lacks_progress() {
                         asked = None;
                         self.catch_up().await?;
                     }

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use retcd_api::etcdserverpb::{ResponseHeader, WatchResponse};
+use retcd_api::etcdserverpb::WatchResponse;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -56,8 +56,8 @@ pub(crate) enum Command {
 /// What a watch and its reader share.
 #[derive(Debug, Default)]
 pub(crate) struct Slot {
-    /// Whether progress is lowered to what is [certain](Watcher::certain_progress).
-    pub(crate) needs_certain_progress: AtomicBool,
+    /// Whether the watch gets requested progress only from members that report it reliably.
+    pub(crate) needs_reliable_progress: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -81,8 +81,8 @@ struct State {
     resume: Option<Box<Start>>,
     /// Whether the task has ended, so that `resume` needs another one.
     is_orphaned: bool,
-    /// Whether the last progress was lowered, because its member is old.
-    has_lowered_progress: bool,
+    /// See [`Watcher::lacks_progress`].
+    lacks_progress: bool,
     /// The revision at which the server began to watch; 0 until it has confirmed the watch.
     created: i64,
     /// The reader, while it waits.
@@ -123,7 +123,7 @@ struct Hub {
     commands: mpsc::UnboundedReceiver<Command>,
     slots: HashMap<i64, Arc<Slot>>,
     is_progress_due: bool,
-    /// Whether progress was withheld from a watch until the member's version is known.
+    /// Whether progress was withheld from a watch, which gets it once a member proves reliable.
     is_progress_held: bool,
 }
 
@@ -150,7 +150,9 @@ impl Hub {
                     Ok(Report::Answer(reply)) => self.deliver(reply),
                     Ok(Report::State) => {
                         self.slots.values().for_each(|slot| self.update(slot));
-                        self.is_progress_due |= std::mem::take(&mut self.is_progress_held);
+                        if self.is_progress_held && self.watcher.has_reliable_progress() {
+                            (self.is_progress_held, self.is_progress_due) = (false, true);
+                        }
                     }
                     // The watcher has given up and dropped all watches.
                     Err(error) => {
@@ -191,6 +193,7 @@ impl Hub {
     fn update(&self, slot: &Slot) {
         let mut state = slot.lock();
         (state.is_live, state.next_revision) = self.watcher.state(state.id).unwrap_or_default();
+        state.lacks_progress = self.watcher.lacks_progress();
     }
 
     fn created(&mut self, reply: &WatchResponse) {
@@ -208,18 +211,13 @@ impl Hub {
     fn deliver(&mut self, reply: WatchResponse) {
         if reply.watch_id < 0 {
             // Progress of the whole stream holds for each watch that was on it when the server was asked.
+            let is_reliable = self.watcher.has_reliable_progress();
             for (id, slot) in &self.slots {
                 if !self.watcher.has_progress(*id) {
                     continue;
                 }
-                if !slot.needs_certain_progress.load(Ordering::Relaxed) {
+                if is_reliable || !slot.needs_reliable_progress.load(Ordering::Relaxed) {
                     slot.push_progress(&reply);
-                } else if let Some(revision) = self.watcher.certain_progress(*id) {
-                    let header = reply.header.map(|header| ResponseHeader { revision, ..header });
-                    slot.lock().has_lowered_progress = !self.watcher.has_reliable_progress();
-                    if revision > 0 {
-                        slot.push_progress(&WatchResponse { header, ..reply.clone() });
-                    }
                 } else {
                     self.is_progress_held = true;
                 }
@@ -345,8 +343,8 @@ impl Slot {
         self.lock().is_live
     }
 
-    pub(crate) fn has_lowered_progress(&self) -> bool {
-        self.lock().has_lowered_progress
+    pub(crate) fn lacks_progress(&self) -> bool {
+        self.lock().lacks_progress
     }
 
     pub(crate) fn was_restored(&self) -> bool {
@@ -394,6 +392,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use retcd_api::etcdserverpb::ResponseHeader;
     use retcd_api::mvccpb::Event;
 
     fn events(count: usize) -> WatchResponse {

@@ -152,12 +152,12 @@ impl Subscription {
         self.create(start);
     }
 
-    /// Lowers the revision of progress that an old member may have reported ahead of events. For the
-    /// gRPC proxy; not a stable API.
+    /// Drops the requested progress of old members, which may be ahead of events. For the gRPC
+    /// proxy; not a stable API.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_certain_progress(self) -> Self {
-        self.slot.needs_certain_progress.store(true, Ordering::Relaxed);
+    pub fn with_reliable_progress(self) -> Self {
+        self.slot.needs_reliable_progress.store(true, Ordering::Relaxed);
         self
     }
 

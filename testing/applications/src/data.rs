@@ -13,6 +13,8 @@ use tokio::time::timeout;
 use crate::oracle::{App, LIMIT, Oracle, number};
 use crate::views::COUNTER;
 
+pub(crate) const CACHE_IS_CURRENT: &str = "the leasing cache is never stale";
+
 pub(crate) async fn reads(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()> {
     join_all(apps.iter().map(async |app| {
         while oracle.pace(200).await {
@@ -123,9 +125,8 @@ pub(crate) async fn queues(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()> 
 }
 
 pub(crate) async fn leasing(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()> {
-    const RULE: &str = "the leasing cache is never stale";
     const KEY: &str = "app/cached";
-    oracle.require(&[RULE]);
+    oracle.require(&[CACHE_IS_CURRENT]);
     let written = Cell::new(0);
     try_join_all(apps.iter().map(async |app| {
         let cache = Leasing::start(&app.client, "app/leasing/", LIMIT).await?;
@@ -139,7 +140,9 @@ pub(crate) async fn leasing(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()>
                 }
                 1..5 => drop(oracle.cancelling(cache.get(KEY)).await),
                 _ => match timeout(LIMIT, cache.get(KEY)).await {
-                    Ok(Ok(reply)) => oracle.check(RULE, mod_revision(&reply) >= known, &app.name),
+                    Ok(Ok(reply)) => {
+                        oracle.check(CACHE_IS_CURRENT, mod_revision(&reply) >= known, &app.name)
+                    }
                     failed => oracle.check_available(
                         "reads of the leasing cache succeed",
                         false,

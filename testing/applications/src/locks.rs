@@ -16,8 +16,12 @@ const MUTEX: &str = "app/locks/mutex";
 const RW_MUTEX: &str = "app/locks/rw";
 const ELECTION: &str = "app/locks/election";
 
-const LOCK_HELD: &str = "a held guard means a held lock";
-const LEADING: &str = "a held leadership means a won election";
+pub(crate) const LOCK_HELD: &str = "a held guard means a held lock";
+pub(crate) const LEADING: &str = "a held leadership means a won election";
+pub(crate) const SESSION_LIVES: &str = "no session ends while there is a quorum";
+pub(crate) const KEY_KEPT: &str = "a waiter keeps its key";
+pub(crate) const EXCLUSION: &str = "holders exclude each other";
+pub(crate) const RELEASE: &str = "releasing a held lock reports no loss";
 const BARRIER: &str = "a barrier opens when all have arrived";
 
 enum Guard {
@@ -46,11 +50,7 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()> {
         while oracle.pace(400).await && !session.is_done() {
             use_lock(oracle, session, &holds).await;
         }
-        oracle.check_available(
-            "no session ends while there is a quorum",
-            !session.is_done(),
-            &app.name,
-        );
+        oracle.check_available(SESSION_LIVES, !session.is_done(), &app.name);
     }))
     .await;
 
@@ -74,7 +74,7 @@ async fn use_lock(oracle: &Oracle, session: &Session, holds: &RefCell<Vec<Hold>>
     let mut guard = match attempt().await {
         Some(Ok(guard)) => guard,
         Some(Err(Error::SessionExpired)) if !session.is_done() => {
-            return oracle.violation("a waiter keeps its key", name);
+            return oracle.violation(KEY_KEPT, name);
         }
         Some(Err(_)) | None => return,
     };
@@ -92,7 +92,7 @@ async fn use_lock(oracle: &Oracle, session: &Session, holds: &RefCell<Vec<Hold>>
     let conflicts = |other: &Hold| {
         other.name == name && other.token != token && !(other.is_shared && is_shared)
     };
-    oracle.check("holders exclude each other", !holds.borrow().iter().any(conflicts), name);
+    oracle.check(EXCLUSION, !holds.borrow().iter().any(conflicts), name);
     holds.borrow_mut().push(hold);
     oracle.pace(40).await;
     let stored = oracle.read(Get::key(key.clone())).await.kvs;
@@ -107,7 +107,7 @@ async fn use_lock(oracle: &Oracle, session: &Session, holds: &RefCell<Vec<Hold>>
         Guard::Leader(leadership) => oracle.cancelling(leadership.resign()).await,
     };
     let is_wrong = released == Some(Err(Error::SessionExpired)) && session.is_certain();
-    oracle.check("releasing a held lock reports no loss", !is_wrong, name);
+    oracle.check(RELEASE, !is_wrong, name);
 }
 
 async fn acquire(

@@ -13,11 +13,24 @@ use retcd_testkit::TIMEOUT;
 use retcd_testkit::wait::until;
 use tokio::time::{sleep, timeout};
 
+use crate::{data, locks};
+
 /// The deadline of calls, the TTL of sessions, and the longest that a view may lag.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 
 /// A cluster that acknowledges no write for this long, as after a split vote, has no quorum.
 const OUTAGE_MIN: Duration = Duration::from_millis(3500);
+
+/// The rules that no client can keep if the cluster revokes a lease that was renewed in time.
+const LEASE_RULES: [&str; 7] = [
+    locks::LOCK_HELD,
+    locks::LEADING,
+    locks::SESSION_LIVES,
+    locks::KEY_KEPT,
+    locks::EXCLUSION,
+    locks::RELEASE,
+    data::CACHE_IS_CURRENT,
+];
 
 /// A client whose user may touch only `app/`.
 #[derive(Clone)]
@@ -40,6 +53,10 @@ pub(crate) struct Oracle {
     random: RefCell<Rng>,
     /// An administrator's client for each member. Having one endpoint, it needs no failover.
     admins: Vec<Client>,
+    /// Whether the members report progress reliably, as etcd 3.5.1 does not.
+    pub(crate) has_progress: bool,
+    /// When an etcd member revoked leases although it was no longer the leader.
+    pub(crate) stale_revocations: RefCell<Vec<Instant>>,
     /// A member that the current fault does not affect.
     pub(crate) healthy: Cell<usize>,
     /// Whether the workloads of the current phase continue.
@@ -48,15 +65,17 @@ pub(crate) struct Oracle {
     pub(crate) is_restoring: Cell<bool>,
     pub(crate) ticks: RefCell<Vec<Tick>>,
     operations: RefCell<BTreeMap<&'static str, u64>>,
-    violations: RefCell<BTreeMap<String, u64>>,
+    violations: RefCell<BTreeMap<String, Vec<Instant>>>,
 }
 
 impl Oracle {
-    pub(crate) fn new(seed: u64, admins: Vec<Client>) -> Self {
+    pub(crate) fn new(seed: u64, admins: Vec<Client>, has_progress: bool) -> Self {
         Oracle {
             started: Instant::now(),
             random: RefCell::new(Rng::from_seed(seed)),
             admins,
+            has_progress,
+            stale_revocations: RefCell::default(),
             healthy: Cell::default(),
             is_running: Cell::default(),
             is_restoring: Cell::default(),
@@ -118,9 +137,9 @@ impl Oracle {
     /// Records a violation, and prints the first few of each rule.
     pub(crate) fn violation(&self, rule: &str, detail: impl Display) {
         let mut violations = self.violations.borrow_mut();
-        let count = violations.entry(rule.to_owned()).or_default();
-        *count += 1;
-        if *count <= 2 {
+        let times = violations.entry(rule.to_owned()).or_default();
+        times.push(Instant::now());
+        if times.len() <= 2 {
             self.log(format_args!("VIOLATION: {rule}: {detail}"));
         }
     }
@@ -162,10 +181,26 @@ impl Oracle {
                 self.violation("every workload makes progress", rule);
             }
         }
-        for (rule, count) in &*self.violations.borrow() {
-            println!("{count:9} violations: {rule}");
+        let mut has_passed = true;
+        for (rule, times) in &*self.violations.borrow() {
+            let is_excused =
+                |at: &&Instant| LEASE_RULES.contains(&&**rule) && self.is_near_revocation(**at);
+            let excused = times.iter().filter(is_excused).count();
+            if excused > 0 {
+                println!("{excused:9} excused by a deposed etcd leader's revocations: {rule}");
+            }
+            if excused < times.len() {
+                println!("{:9} violations: {rule}", times.len() - excused);
+                has_passed = false;
+            }
         }
-        self.violations.borrow().is_empty()
+        has_passed
+    }
+
+    /// A revocation is observed up to a second late, and its session notices it within the TTL.
+    fn is_near_revocation(&self, at: Instant) -> bool {
+        let is_near = |seen: &Instant| *seen < at + Duration::from_secs(1) && at < *seen + LIMIT;
+        self.stale_revocations.borrow().iter().any(is_near)
     }
 }
 

@@ -34,7 +34,10 @@ pub(crate) async fn neighbor_watches(
 }
 
 pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyhow::Result<()> {
-    oracle.require(&[OWN_WRITES, STARTS_NOW, INDEPENDENT]);
+    oracle.require(&[OWN_WRITES, STARTS_NOW]);
+    if oracle.has_progress {
+        oracle.require(&[INDEPENDENT]);
+    }
     let proxied: Vec<_> = apps.iter().filter(|app| app.is_proxied).collect();
     let neighbors = [limited, &proxied[0].client.with_own_streams()];
     // A member sends no progress on a stream that has such a watch.
@@ -60,9 +63,15 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyh
             let is_now = matches!(created, Ok(Ok(revision)) if revision >= known.max(written));
             oracle.check_available(STARTS_NOW, is_now, format_args!("{created:?}, before {known}"));
             oracle.pace(300).await;
-            match timeout(2 * LIMIT, progress(&mut watch)).await {
+            let limit = if oracle.has_progress { 2 * LIMIT } else { LIMIT / 10 };
+            match timeout(limit, progress(&mut watch)).await {
                 Ok(Err(error)) => oracle.violation("another user's limit ends no new watch", error),
-                outcome => oracle.check(INDEPENDENT, outcome.is_ok(), &app.name),
+                outcome if oracle.has_progress => {
+                    oracle.check(INDEPENDENT, outcome.is_ok(), &app.name)
+                }
+                outcome => {
+                    oracle.check("a proxy drops early progress", outcome.is_err(), &app.name)
+                }
             }
         }
     }))

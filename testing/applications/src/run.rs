@@ -4,14 +4,16 @@ use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use retcd_checkers::Rng;
 use retcd_client::{Client, Compact, Get, Tls};
 use retcd_testkit::fixture::enable_auth_with;
+use retcd_testkit::http::{Request, find_metric};
 use retcd_testkit::{Authority, CLUSTER_TIMEOUT, GrpcProxy, Tool};
+use tokio::task::{spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::deployment::{Access, Deployment, Fault, HEADLESS_NAME, MEMBERS, PASSWORD};
@@ -49,7 +51,16 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
     if !settings.round_trip.is_zero() {
         deployment.cluster.links().set_round_trip(settings.round_trip);
     }
-    let oracle = Rc::new(Oracle::new(random.number(), deployment.admins.clone()));
+    let has_progress = deployment.admins[0].status().await?.version != "3.5.1";
+    let oracle = Rc::new(Oracle::new(random.number(), deployment.admins.clone(), has_progress));
+    if programs != members {
+        for slot in 0..MEMBERS {
+            spawn_local(record_stale_revocations(
+                oracle.clone(),
+                deployment.cluster.endpoint(slot),
+            ));
+        }
+    }
 
     let ca = settings.has_mtls.then(Authority::new);
     if let Some(ca) = &ca {
@@ -147,6 +158,25 @@ async fn faults(oracle: &Oracle, deployment: &mut Deployment, random: &mut Rng, 
         oracle.log("heal");
         deployment.heal(fault, slot);
         deployment.leader().await;
+    }
+}
+
+/// An etcd leader that resumes after a freeze revokes the leases that it believes expired, also
+/// seconds after it was deposed. Its counter of expired leases then grows while it is a follower.
+async fn record_stale_revocations(oracle: Rc<Oracle>, endpoint: String) {
+    let mut known = 0.0;
+    loop {
+        sleep(Duration::from_millis(400)).await;
+        let (endpoint, timeout) = (endpoint.clone(), Duration::from_secs(1));
+        let get = move || Request { timeout, ..Request::new("GET", "/metrics") }.send(&endpoint);
+        let Ok(Ok(page)) = spawn_blocking(get).await else { continue };
+        let metric = |name| find_metric(&page.body, name).unwrap_or(0.0);
+        let before =
+            std::mem::replace(&mut known, metric("etcd_debugging_server_lease_expired_total"));
+        if known > before && metric("etcd_server_is_leader") < 1.0 {
+            oracle.log(format_args!("a follower has revoked {} leases", known - before));
+            oracle.stale_revocations.borrow_mut().push(Instant::now());
+        }
     }
 }
 

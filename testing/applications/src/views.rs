@@ -8,8 +8,6 @@ use retcd_client::api::etcdserverpb::compare::{CompareResult, TargetUnion};
 use retcd_client::concurrency::{Election, Session};
 use retcd_client::naming::{Endpoints, Update};
 use retcd_client::{CachedMirror, Error, Put, RpcError, Txn, Watch, key};
-use retcd_testkit::TIMEOUT;
-use retcd_testkit::wait::until;
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
@@ -128,8 +126,6 @@ async fn check_reached(oracle: Rc<Oracle>, name: String, mirror: CachedMirror) {
 
 /// Follows a key. Only a restore may end the watch.
 async fn watch(oracle: Rc<Oracle>, app: App, key: &'static str, seen: Rc<Cell<u64>>) {
-    let status = until(TIMEOUT, async || oracle.admin().status().await).await;
-    let has_old_members = status.version == "3.5.1";
     loop {
         let (mut changes, mut version) = (app.client.watch(Watch::key(key)).await, None);
         let error = loop {
@@ -146,8 +142,8 @@ async fn watch(oracle: Rc<Oracle>, app: App, key: &'static str, seen: Rc<Cell<u6
         let detail = format!("{} on {key}: {error}", app.name);
         if error != Error::Rpc(RpcError::Compacted) {
             oracle.violation("another user's token or limit ends no watch", detail);
-        } else if key == QUIET && has_old_members {
-            oracle.log(format_args!("etcd 3.5.1 reports no usable progress: {detail}"));
+        } else if key == QUIET && !oracle.has_progress {
+            oracle.log(format_args!("excused by the lack of progress: {detail}"));
         } else if !oracle.is_restoring.get() {
             oracle.violation("a watch that keeps up is not compacted away", detail);
         }

@@ -341,6 +341,12 @@ impl Watcher {
         self.stream.as_ref().is_some_and(|(_, progress)| progress.is_reliable())
     }
 
+    /// Whether the stream's server is known to report progress too early, or not at all.
+    pub(crate) fn lacks_progress(&self) -> bool {
+        !matches!(self.ids, WatchIds::Chosen)
+            || self.stream.as_ref().is_some_and(|(_, progress)| progress.is_unreliable())
+    }
+
     /// Whether a watch is open at a member that has its history, and where it would resume.
     pub(crate) fn state(&self, id: i64) -> Option<(bool, i64)> {
         let watch = self.watches.get(&id)?;
@@ -541,16 +547,6 @@ impl Watcher {
     /// Whether the last progress of the whole stream was that of this watch, too.
     pub(crate) fn has_progress(&self, id: i64) -> bool {
         self.watches.get(&id).is_some_and(|watch| watch.has_progress)
-    }
-
-    /// The revision up to which a watch certainly has all events, after progress of the stream.
-    /// Old members report progress too early, so only their events count. `None` while the member's
-    /// version is being checked.
-    pub(crate) fn certain_progress(&self, id: i64) -> Option<i64> {
-        let (watch, (_, progress)) = (self.watches.get(&id)?, self.stream.as_ref()?);
-        let revision =
-            if progress.is_reliable() { watch.progress } else { watch.next_revision - 1 };
-        Some(revision).filter(|_| !progress.is_checking())
     }
 }
 

@@ -49,8 +49,8 @@ impl Progress {
         self.is_reliable == Some(true)
     }
 
-    pub(crate) fn is_checking(&self) -> bool {
-        self.checking.is_some()
+    pub(crate) fn is_unreliable(&self) -> bool {
+        self.is_reliable == Some(false)
     }
 
     /// Records a request of the application.

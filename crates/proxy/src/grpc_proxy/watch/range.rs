@@ -392,19 +392,15 @@ impl Source {
             notified.for_each(|receiver| receiver.answer(answer_at(header)));
             return self.advance(header.revision);
         }
-        // Old members answer requests too early. The client library then reports only the revision
-        // of the last event, and it decides about `advance`.
-        for receiver in
-            std::mem::take(&mut self.awaiting).iter().filter_map(|id| self.receivers.get(id))
-        {
-            // A receiver needs no event before its start. One that starts in the future gets no answer.
-            let revision = header.revision.max(receiver.next - 1);
-            if revision <= self.header.revision {
-                receiver
-                    .outbox
-                    .progressed(receiver.watch_id, ResponseHeader { revision, ..header });
+        // The client library decides about `advance`, and drops the early answers of old members.
+        self.awaiting.retain(|id| {
+            let Some(receiver) = self.receivers.get(id) else { return false };
+            if applies(receiver) {
+                receiver.outbox.progressed(receiver.watch_id, header);
             }
-        }
+            // A lagging member will catch up. A watch that starts in the future gets no answer.
+            !applies(receiver) && receiver.next <= self.header.revision + 1
+        });
     }
 
     fn advance(&mut self, revision: i64) {

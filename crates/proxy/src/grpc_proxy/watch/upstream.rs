@@ -33,7 +33,7 @@ pub(super) async fn run(
         if plan.prev_kv {
             request = request.prev_kv();
         }
-        let mut subscription = client.watch_after(request, &plan.header).with_certain_progress();
+        let mut subscription = client.watch_after(request, &plan.header).with_reliable_progress();
         let mut ticks = interval(LIMIT_POLL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let error = loop {
@@ -63,6 +63,17 @@ pub(super) async fn run(
             }
             Some(Error::Rpc(RpcError::Compacted)) => {
                 End::Compacted(subscription.compact_revision())
+            }
+            // Old members also say this about an expired token, but only to a watch.
+            Some(Error::Rpc(RpcError::PermissionDenied)) if plan.user.has_token() => {
+                let check =
+                    plan.user.clone().may_watch(range.key.clone(), range.end.clone(), 1, false);
+                let is_denied = check.await == Err(RpcError::PermissionDenied);
+                End::Failed(if is_denied {
+                    RpcError::PermissionDenied
+                } else {
+                    RpcError::InvalidAuthToken
+                })
             }
             Some(error) => {
                 let key = range.key.escape_ascii();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use retcd_api::error::RpcError;
 use retcd_api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchResponse};
-use retcd_client::{Error, Watch, Watcher};
+use retcd_client::{CachedMirror, Error, Watch, Watcher};
 use retcd_testkit::{Port, Relay};
 
 use crate::client::fixture::{TIMEOUT, client_of, in_time, member, test_each_server};
@@ -170,29 +170,25 @@ async fn leases_are_kept_alive_across_a_restart(server: &Path) {
     assert_eq!(client.lease_keep_alive(lease.id).next().await.unwrap(), None);
 }
 
-test_each_server!(certain_progress_is_never_ahead_of_events);
-async fn certain_progress_is_never_ahead_of_events(server: &Path) {
+test_each_server!(a_mirror_that_catches_up_has_the_revision_that_it_has_reached);
+async fn a_mirror_that_catches_up_has_the_revision_that_it_has_reached(server: &Path) {
     let member = member(server);
     let client = client_of(&[member.endpoint()]);
-    let mut last = 0;
-    for _ in 0..20 {
-        last = client.put(put("key", "")).await.unwrap().header.unwrap().revision;
-    }
     let mut quiet = client.watch(Watch::key("quiet")).await;
-    quiet.request_progress();
-    in_time("progress", quiet.next_or_progress()).await.unwrap();
-    // etcd sends history only every 100 ms. Old releases answer a request before that.
+    in_time("a watch", quiet.created()).await.unwrap();
+    // etcd sends history only every 100 ms. Old releases answer a progress request before that.
     for _ in 0..5 {
-        let mut watch =
-            client.watch(Watch::key("key").from_revision(2)).await.with_certain_progress();
-        let mut delivered = 1;
-        while delivered < last {
-            watch.request_progress();
-            let reply = in_time("a response", watch.next_or_progress()).await.unwrap();
-            match reply.events.last() {
-                Some(event) => delivered = event.kv.as_ref().unwrap().mod_revision,
-                None => assert!(reply.header.unwrap().revision <= delivered),
-            }
-        }
+        let start = client.put(put("key", "")).await.unwrap().header.unwrap();
+        let last = client.put(put("key", "")).await.unwrap().header.unwrap().revision;
+        let mut watch = client.watch_after(Watch::key("key"), &start).with_reliable_progress();
+        watch.request_progress();
+        let reply = in_time("a response", watch.next_or_progress()).await.unwrap();
+        assert_eq!(reply.events[0].kv.as_ref().unwrap().mod_revision, last);
+
+        let mirror = CachedMirror::start(&client, "key").await.unwrap();
+        client.put(put("key", "new")).await.unwrap();
+        let other = client.put(put("other", "")).await.unwrap().header.unwrap();
+        in_time("the revision", mirror.reached(other.revision)).await;
+        assert_eq!(mirror.get("key").unwrap().value, "new");
     }
 }
