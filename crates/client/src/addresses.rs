@@ -50,6 +50,10 @@ impl Addresses {
         self.wanted.subscribe()
     }
 
+    pub(crate) fn has_had_several(&self) -> bool {
+        self.lock().refresh.is_some()
+    }
+
     /// Repeats the lookup of a name that has had several addresses. Callers share the lookups.
     pub(crate) async fn refresh_forever(&self) {
         let mut wanted = self.wanted();

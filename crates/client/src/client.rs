@@ -1,6 +1,7 @@
 //! The client and its configuration.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -269,21 +270,20 @@ impl Builder {
     /// header can carry.
     pub fn build(self) -> Result<Client, Error> {
         let tls = self.tls.map(Arc::new);
-        let identity = Arc::new(match (self.credentials, &self.config.token) {
+        let identity = match (self.credentials, &self.config.token) {
             (Some(credentials), _) => Identity::with_credentials(credentials),
             (None, Some(token)) => Identity::with_token(token)?,
             (None, None) => Identity::default(),
-        });
+        };
         Ok(Client {
             balancer: Arc::new(Balancer::new(
                 &self.config,
                 tls,
-                identity.clone(),
                 self.pings_without_calls,
                 self.dial,
                 self.fails_fast,
             )?),
-            identity,
+            identity: Arc::new(identity),
             timeout: self.timeout,
             reach_timeout: None,
             connect_timeout: self.connect_timeout,
@@ -370,14 +370,19 @@ impl Client {
     }
 
     /// Replaces the TLS settings of this client and of all that share its connections. New calls use
-    /// new connections; open calls and streams continue on theirs. Settings that name files need no
-    /// replacement, because files are read again for each connection.
+    /// new connections, and so do all watches when the next one is created. Open calls continue.
+    /// Settings that name files need no replacement: files are read again for each connection.
     ///
     /// # Errors
     /// [`Error::BadTls`]; then nothing has changed.
     #[cfg(feature = "tls")]
     pub fn set_tls(&self, tls: Tls) -> Result<(), Error> {
         self.balancer.set_tls(Arc::new(tls))
+    }
+
+    /// Changes whenever the application replaces something that determines its user.
+    pub(crate) fn replacements(&self) -> u64 {
+        self.identity.replacements() + self.balancer.tls_replacements.load(Ordering::Acquire)
     }
 
     fn with_identity(&self, identity: Identity) -> Self {

@@ -79,7 +79,7 @@ struct State {
     id: i64,
     /// The request that resumes the watch, if it was cancelled because the queue was full.
     resume: Option<Box<Start>>,
-    /// Whether the task has ended, so that `resume` needs another one.
+    /// Whether `resume` needs another task, because this one has ended or its stream is too old.
     is_orphaned: bool,
     /// See [`Watcher::lacks_progress`].
     lacks_progress: bool,
@@ -98,18 +98,24 @@ pub(crate) enum Taken {
 }
 
 impl Hubs {
-    /// The queue of the task, which is started if need be.
-    pub(crate) fn commands(&self, client: &Client) -> mpsc::UnboundedSender<Command> {
+    /// The queue of the task, which is started if there is none but `retired`.
+    pub(crate) fn commands(
+        &self,
+        client: &Client,
+        retired: Option<&mpsc::UnboundedSender<Command>>,
+    ) -> mpsc::UnboundedSender<Command> {
         let hub = if client.needs_leader { &self.with_leader } else { &self.without_leader };
         let mut hub = hub.lock().unwrap_or_else(PoisonError::into_inner);
         let running = hub.as_ref().and_then(mpsc::WeakUnboundedSender::upgrade);
+        let running = running.filter(|it| retired.is_none_or(|retired| !retired.same_channel(it)));
         if let Some(commands) = running.filter(|commands| !commands.is_closed()) {
             return commands;
         }
         let (sender, receiver) = mpsc::unbounded_channel();
         *hub = Some(sender.downgrade());
         // The task handles keys without namespaces; each subscription has its own.
-        let watcher = client.without_timeout().without_namespace().watcher();
+        let mut watcher = client.without_timeout().without_namespace().watcher();
+        watcher.is_shared = true;
         let (slots, is_progress_due, is_progress_held) = Default::default();
         let hub = Hub { watcher, commands: receiver, slots, is_progress_due, is_progress_held };
         tokio::spawn(hub.run());
@@ -153,6 +159,10 @@ impl Hub {
                         if self.is_progress_held && self.watcher.has_reliable_progress() {
                             (self.is_progress_held, self.is_progress_due) = (false, true);
                         }
+                    }
+                    Ok(Report::NeedsNewStream(id)) => {
+                        let start = self.watcher.end(id);
+                        self.slots.remove(&id).inspect(|slot| slot.orphan(start));
                     }
                     // The watcher has given up and dropped all watches.
                     Err(error) => {

@@ -12,13 +12,14 @@ use retcd_api::etcdserverpb::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, ResponseHeader,
 };
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::Instant;
 
 use crate::attempts::{Attempt, Retry, decode};
 use crate::error::Failure;
 use crate::identity::is_about_token;
 use crate::namespace::RemoveNamespace;
 use crate::renewals::Renewing;
+use crate::timer::Timer;
 use crate::{Client, Error, LeaseId, Ttl};
 
 pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -193,7 +194,7 @@ impl Client {
             expires: now + FIRST_ANSWER,
             due: now,
             certain_until: now,
-            timer: None,
+            timer: Timer::default(),
             renewing: None,
         }
     }
@@ -222,7 +223,7 @@ pub struct KeepAlive {
     certain_until: Instant,
     /// When the next renewal is to be sent.
     due: Instant,
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Timer,
     /// The renewal that is under way, and since when.
     renewing: Option<(Instant, Renewing)>,
 }
@@ -237,7 +238,7 @@ impl KeepAlive {
     /// Waits for the first response until this time, at which the granted lease may expire.
     #[cfg(feature = "concurrency")]
     pub(crate) fn granted_until(&mut self, time: Instant) {
-        self.expires = self.expires.max(time);
+        self.expires = time;
     }
 
     /// Sends the next renewal no later than this time.
@@ -252,13 +253,13 @@ impl KeepAlive {
     ) -> Poll<Result<Option<LeaseKeepAliveResponse>, Error>> {
         loop {
             let Some((sent, renewing)) = &mut self.renewing else {
-                ready!(self.poll_timer(context, self.due.min(self.expires)));
+                ready!(self.timer.poll_until(context, self.due.min(self.expires)));
                 self.renewing = Some((Instant::now(), self.client.begin_renewal(self.id)));
                 continue;
             };
             let (sent, answer) = (*sent, Pin::new(renewing).poll(context));
             if answer.is_pending() {
-                ready!(self.poll_timer(context, self.expires));
+                ready!(self.timer.poll_until(context, self.expires));
             }
             self.renewing = None;
             match answer {
@@ -276,15 +277,6 @@ impl KeepAlive {
                 }
             }
         }
-    }
-
-    fn poll_timer(&mut self, context: &mut Context<'_>, until: Instant) -> Poll<()> {
-        // Made here, since it needs a runtime.
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(until)));
-        if timer.deadline() != until {
-            timer.as_mut().reset(until);
-        }
-        timer.as_mut().poll(context)
     }
 
     fn is_about_token(&self, error: &Error) -> bool {

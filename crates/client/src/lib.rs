@@ -114,6 +114,7 @@ mod shutdown;
 mod srv;
 mod subscription;
 mod task;
+mod timer;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(not(feature = "tls"))]

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
+use crate::attempts::within;
 use crate::concurrency::Liveness;
 use crate::http2::CustomMetadata;
 use crate::identity::Identity;
@@ -29,6 +30,8 @@ pub(crate) struct Holdings {
     pending: watch::Sender<()>,
 }
 
+pub(crate) type PendingWork = watch::Receiver<()>;
+
 /// A session without its client, which would keep the connections open.
 #[derive(Debug, Clone)]
 pub(crate) struct Held {
@@ -44,9 +47,11 @@ impl Client {
     /// derived from it. Call it before `main` returns: dropped guards are released in the
     /// background, which ends with the runtime.
     ///
-    /// It ends all [sessions](crate::concurrency::Session), also dropped ones, and revokes their
-    /// leases. Orphaned sessions keep theirs. Stop the work that the locks protect first. Afterwards
-    /// no session can be started, but other calls still work.
+    /// It ends all [sessions](crate::concurrency::Session) and revokes their leases, so stop the work
+    /// that their locks protect first. Afterwards no session can be started, but other calls work.
+    ///
+    /// A dropped session counts too, unless it was made by `Session::with_lease`. Orphaned sessions
+    /// and leases without a session stay, and so does a [server-side lock](Self::lock) under them.
     ///
     /// ```no_run
     /// # async fn example(client: retcd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -65,6 +70,8 @@ impl Client {
     pub async fn shutdown(&self) -> Result<(), Error> {
         let client = self.with_timeout(self.timeout.unwrap_or(SHUTDOWN_TIMEOUT));
         self.holdings.is_shut_down.store(true, Ordering::SeqCst);
+        let pending = within(client.timeout, self.holdings.pending.closed()).await;
+        let pending = pending.ok_or(Error::DeadlineExceeded { last_attempt: None });
         let (sessions, mut revocations) = (self.holdings.lock().1.clone(), JoinSet::new());
         for (number, Held { lease, liveness, renewing, identity, metadata }) in sessions {
             renewing.abort();
@@ -76,15 +83,13 @@ impl Client {
             };
             revocations.spawn(async move {
                 // Holders learn of the end before another process can get their locks.
-                client.in_time(async { Ok(liveness.done().await) }).await?;
+                within(client.timeout, liveness.done()).await;
                 client.revoke_if_exists(lease).await?;
                 client.holdings.remove(number);
                 Ok(())
             });
         }
-        let pending = client.in_time(async { Ok(self.holdings.pending.closed().await) });
-        let (pending, revoked) = tokio::join!(pending, revocations.join_all());
-        revoked.into_iter().chain([pending]).collect()
+        revocations.join_all().await.into_iter().chain([pending]).collect()
     }
 
     pub(crate) async fn revoke_if_exists(&self, lease: i64) -> Result<(), Error> {
@@ -119,7 +124,7 @@ impl Holdings {
     }
 
     /// A shutdown waits until the result is dropped.
-    pub(crate) fn pending_work(&self) -> impl Send + use<> {
+    pub(crate) fn pending_work(&self) -> PendingWork {
         self.pending.subscribe()
     }
 

@@ -74,7 +74,7 @@ impl Client {
             request.start_revision = header.revision + 1;
         }
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
-        let (slot, commands) = (Arc::<Slot>::default(), self.hubs.commands(self));
+        let (slot, commands) = (Arc::<Slot>::default(), self.hubs.commands(self, None));
         let subscription = Subscription { slot, commands, client: self.clone(), has_ended: false };
         subscription.create(Start { request, seen: Seen::of(header) });
         subscription
@@ -139,11 +139,11 @@ impl Subscription {
         }
     }
 
-    /// Moves the watch to the reader's runtime if the runtime of the shared stream has ended.
+    /// Moves an orphaned watch to another stream, which is opened on the reader's runtime if need be.
     fn resume_if_orphaned(&mut self) {
         let Some(start) = self.slot.adopt() else { return };
         if Handle::try_current().is_ok() {
-            self.commands = self.client.hubs.commands(&self.client);
+            self.commands = self.client.hubs.commands(&self.client, Some(&self.commands));
         }
         if self.commands.is_closed() {
             let reason = "the runtime of the watch has ended".to_owned();

@@ -23,7 +23,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -35,7 +35,6 @@ use self::source::Source;
 use crate::dial::{Address, Dialer, OwnDial};
 use crate::error::Failure;
 use crate::http2::{Connection, Pings};
-use crate::identity::Identity;
 use crate::tls::Tls;
 use crate::{Config, ConnectFailureKind, Error};
 
@@ -55,8 +54,8 @@ pub(crate) struct Balancer {
     config: Config,
     /// Locked while the endpoints are replaced.
     tls: Mutex<Option<Arc<Tls>>>,
-    /// For the balancer's own calls.
-    identity: Arc<Identity>,
+    /// How often `tls` was replaced.
+    pub(crate) tls_replacements: AtomicU64,
     pings_without_calls: bool,
     dial: Option<OwnDial>,
     /// See [`Builder::fail_fast`](crate::Builder::fail_fast).
@@ -104,7 +103,6 @@ impl Balancer {
     pub(crate) fn new(
         config: &Config,
         tls: Option<Arc<Tls>>,
-        identity: Arc<Identity>,
         pings_without_calls: bool,
         dial: Option<OwnDial>,
         fails_fast: bool,
@@ -112,7 +110,7 @@ impl Balancer {
         let balancer = Balancer {
             config: config.clone(),
             tls: Mutex::new(tls),
-            identity,
+            tls_replacements: AtomicU64::new(0),
             pings_without_calls,
             dial,
             fails_fast,
@@ -151,6 +149,7 @@ impl Balancer {
         let sources = self.endpoints().into_iter().map(|name| self.source(&name, Some(&new)));
         self.set_sources(&sources.collect::<Result<Vec<_>, _>>()?);
         *tls = Some(new);
+        self.tls_replacements.fetch_add(1, Ordering::Release);
         Ok(())
     }
 

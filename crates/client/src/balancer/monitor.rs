@@ -33,6 +33,9 @@ const FAILOVER_TICK: Duration = Duration::from_millis(100);
 /// A connection that receives this much within [`PATIENCE`] may only be congested. Responses that
 /// have started then stay on it.
 const BUSY_BYTES: u64 = 16 << 10;
+/// So does a connection that pauses for less than this inside a message. On a slow link the probe
+/// waits behind the message, which would otherwise start again on one connection after another.
+const MESSAGE_PAUSE_MAX: Duration = Duration::from_millis(2500);
 
 pub(super) struct Monitor<'a> {
     slot: &'a Arc<Slot>,
@@ -166,17 +169,20 @@ impl<'a> Monitor<'a> {
     async fn fail_over_forever(&self, received: u64) {
         let mut is_busy = self.connection.received_bytes() - received >= BUSY_BYTES;
         let mut window = (Instant::now(), self.connection.received_bytes());
-        let mut since = Instant::now();
+        let (mut since, mut last_data) = (Instant::now(), Instant::now());
         loop {
             let next_id = self.connection.next_id();
-            if !self.connection.take_activity(next_id).can_fail_over {
+            let activity = self.connection.take_activity(next_id);
+            if !activity.can_fail_over {
                 self.connection.opened(next_id).await;
                 since = Instant::now();
                 continue;
             }
             let others = self.others();
             if others.iter().any(|other| other.is_confirmed_since(since)) {
-                self.connection.fail_over(|_, _, has_started| !(has_started && is_busy));
+                let is_slow = activity.is_inside_message && last_data.elapsed() < MESSAGE_PAUSE_MAX;
+                self.connection
+                    .fail_over(|_, _, has_started| !(has_started && (is_busy || is_slow)));
             } else if let Some(balancer) = self.balancer.upgrade() {
                 for other in others {
                     other.dial(&balancer, Redial::Awaited);
@@ -187,6 +193,9 @@ impl<'a> Monitor<'a> {
             if window.0.elapsed() >= PATIENCE {
                 let received = self.connection.received_bytes();
                 is_busy = received - window.1 >= BUSY_BYTES;
+                if received > window.1 {
+                    last_data = Instant::now();
+                }
                 window = (Instant::now(), received);
             }
         }
@@ -194,7 +203,6 @@ impl<'a> Monitor<'a> {
 
     /// Replaces the connection once another dial has reached a healthy member.
     async fn replace(&self) -> Option<()> {
-        let identity = self.balancer.upgrade()?.identity.clone();
         // Several addresses are usually several members, which are all unhealthy during an election.
         if !self.others().is_empty() {
             sleep(ELECTION_WAIT).await;
@@ -205,7 +213,7 @@ impl<'a> Monitor<'a> {
             is_awaited && self.balancer.upgrade().is_some_and(|it| !it.has_healthy_endpoint())
         };
         let source = &self.slot.source;
-        let connected = replacement::find(source, self.connection, &identity, is_needed).await;
+        let connected = replacement::find(source, self.connection, is_needed).await;
         tracing::info!(endpoint = source.name, "another connection has reached a healthy member");
         self.slot.replace(&self.balancer.upgrade()?, connected);
         Some(())

@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use retcd_api::error::Code;
-use retcd_api::etcdserverpb::{MemberListRequest, MemberListResponse};
+use retcd_api::etcdserverpb::watch_request::RequestUnion;
+use retcd_api::etcdserverpb::{
+    MemberListRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
+};
 use retcd_api::health::HealthCheckRequest;
 
 use super::slot::Health;
-use crate::attempts::decode;
 use crate::error::Failure;
 use crate::http2::{Connection, Failover, Metadata, Payload, Reading, Request};
-use crate::identity::Identity;
+use crate::responses::Responses;
+use crate::watch::WATCH;
 
-const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+const SIZE_MAX: usize = 1 << 20;
 
 /// A linearizable call that needs no permission.
 pub(super) struct Probe<'a> {
@@ -33,7 +36,7 @@ impl<'a> Probe<'a> {
             let outcome = if self.is_etcd {
                 // etcd checks the user after the read index, so a refusal proves as much as a list.
                 let request = MemberListRequest { linearizable: true };
-                call(self.connection, MEMBER_LIST, metadata, &request).await
+                call(self.connection, "/etcdserverpb.Cluster/MemberList", metadata, &request).await
             } else {
                 let request = HealthCheckRequest { service: retcd_api::QUORUM_SERVICE.to_owned() };
                 call(self.connection, "/grpc.health.v1.Health/Check", metadata, &request).await
@@ -50,13 +53,27 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// The ID of the connection's member, unless it refuses the call. Needs no quorum.
-pub(super) async fn member_of(connection: &Arc<Connection>, identity: &Identity) -> Option<u64> {
-    let metadata = Metadata { token: identity.token(), ..Metadata::default() };
-    let request = MemberListRequest { linearizable: false };
-    let reply = call(connection, MEMBER_LIST, &metadata, &request).await.and_then(decode);
-    let MemberListResponse { header, .. } = reply.ok()?;
-    Some(header?.member_id).filter(|id| *id != 0)
+/// The IDs of the connection's cluster and member; `None` if the server names none.
+///
+/// They are in the refusal of an invalid watch, which needs neither a quorum nor a user.
+pub(super) async fn identify(
+    connection: &Arc<Connection>,
+) -> Result<Option<ResponseHeader>, Failure> {
+    let (key, range_end) = (Bytes::from_static(b"b"), Bytes::from_static(b"a"));
+    let invalid = WatchCreateRequest { key, range_end, start_revision: -1, ..Default::default() };
+    let request = Request {
+        path: WATCH,
+        metadata: &Metadata::default(),
+        message: &WatchRequest { request_union: Some(RequestUnion::CreateRequest(invalid)) },
+        is_complete: false,
+        reading: Reading::Messages { size_max: SIZE_MAX },
+        failover: Failover::Never,
+    };
+    match Responses::<WatchResponse>::new(connection.open(request).await?).message().await {
+        Ok(reply) => Ok(reply.and_then(|it| it.header).filter(|header| header.cluster_id != 0)),
+        Err(Failure::Answered(_)) => Ok(None),
+        Err(failure) => Err(failure),
+    }
 }
 
 async fn call(
@@ -65,7 +82,7 @@ async fn call(
     metadata: &Metadata,
     message: &dyn Payload,
 ) -> Result<Bytes, Failure> {
-    let (reading, failover) = (Reading::Whole { size_max: 1 << 20 }, Failover::Never);
+    let (reading, failover) = (Reading::Whole { size_max: SIZE_MAX }, Failover::Never);
     let request = Request { path, metadata, message, is_complete: true, reading, failover };
     connection.open(request).await?.end().await
 }

@@ -11,13 +11,12 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::probe::{Probe, member_of};
+use super::probe::{Probe, identify};
 use super::slot::Health;
 use super::source::Connected;
 use super::source::Source;
 use crate::backoff::jittered;
 use crate::http2::Connection;
-use crate::identity::Identity;
 
 /// The pauses after the first dials. Eight dials fit into a call's deadline of 5 s, and at most one
 /// in 6,000 searches then reaches only the same one of three members.
@@ -33,13 +32,12 @@ type Members = Arc<Mutex<HashSet<u64>>>;
 pub(super) async fn find(
     source: &Arc<Source>,
     unhealthy: &Arc<Connection>,
-    identity: &Arc<Identity>,
     mut is_needed: impl FnMut() -> bool,
 ) -> Connected {
     let (members, mut candidates) = (Members::default(), JoinSet::new());
     // Asked only now: a connection that does not answer may be at fault, rather than its member.
-    let identify = async {
-        let member = member_of(unhealthy, identity).await;
+    let identifying = async {
+        let member = member_of(unhealthy).await;
         members.lock().unwrap_or_else(PoisonError::into_inner).extend(member);
         std::future::pending().await
     };
@@ -55,7 +53,7 @@ pub(super) async fn find(
                 () = sleep_until(next) => {
                     let mut pause = PAUSES_MS[0];
                     if is_needed() {
-                        candidates.spawn(candidate(source.clone(), identity.clone(), members.clone()));
+                        candidates.spawn(candidate(source.clone(), members.clone()));
                         pause = PAUSES_MS[dials.min(PAUSES_MS.len() - 1)];
                         dials += 1;
                     }
@@ -66,16 +64,16 @@ pub(super) async fn find(
     };
     tokio::select! {
         connected = search => connected,
-        never = identify => never,
+        never = identifying => never,
     }
 }
 
+async fn member_of(connection: &Arc<Connection>) -> Option<u64> {
+    Some(identify(connection).await.ok()??.member_id)
+}
+
 /// Connects and probes. Gives up at once if another connection already reaches the same member.
-async fn candidate(
-    source: Arc<Source>,
-    identity: Arc<Identity>,
-    members: Members,
-) -> Option<Connected> {
+async fn candidate(source: Arc<Source>, members: Members) -> Option<Connected> {
     let connected = source.connect().await.ok()?;
     let (connection, mut reached) = (&connected.connection, None);
     let lock = || members.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +84,7 @@ async fn candidate(
         }
     };
     let is_duplicate = async {
-        let member = member_of(connection, &identity).await?;
+        let member = member_of(connection).await?;
         reached = lock().insert(member).then_some(member);
         reached.is_none().then_some(())
     };

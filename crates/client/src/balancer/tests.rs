@@ -19,6 +19,8 @@ enum Behavior {
     Serve,
     Delay(Duration),
     Refuse(RpcError),
+    /// Sends the bytes of a response one by one, and answers no probe meanwhile.
+    Trickle,
     /// Never sends SETTINGS.
     Silent,
     /// Closes each connection.
@@ -94,11 +96,18 @@ impl Members {
             let (request, mut respond) = connection.accept().await?.ok()?;
             self.at(n).calls.push((request.uri().path().to_owned(), request.headers().clone()));
             let (path, mut behavior) = (request.uri().path(), self.at(n).behavior.clone());
-            if path.ends_with("MemberList") && behavior == Behavior::Refuse(RpcError::NoLeader) {
+            if path.ends_with("Watch") && behavior == Behavior::Refuse(RpcError::NoLeader) {
                 behavior = Behavior::Serve;
             }
+            if behavior == Behavior::Trickle && !path.ends_with("Range") {
+                behavior = Behavior::Delay(100 * SECOND);
+            }
             // The responses of etcd start with a header. A range always has a further page.
-            let header = Some(ResponseHeader { member_id: n as u64 + 1, ..Default::default() });
+            let header = Some(ResponseHeader {
+                cluster_id: 1,
+                member_id: n as u64 + 1,
+                ..Default::default()
+            });
             let more = path.ends_with("Range");
             let kvs = if more { vec![KeyValue::default()] } else { Vec::new() };
             let header = header.filter(|_| !path.ends_with("Check"));
@@ -109,12 +118,17 @@ impl Members {
                 trailers.insert("grpc-status", 0.into());
                 if let Behavior::Delay(delay) = behavior {
                     sleep(delay).await;
-                } else if let Behavior::Refuse(error) = behavior {
+                } else if let Behavior::Refuse(error) = &behavior {
                     trailers.insert("grpc-status", 14.into());
                     trailers.insert("grpc-message", error.message().parse().unwrap());
                 }
                 let mut body = respond.send_response(Response::new(()), false).ok()?;
-                body.send_data(message.into(), false).ok()?;
+                for (index, byte) in message.into_iter().enumerate() {
+                    if behavior == Behavior::Trickle && index > 0 {
+                        sleep(SECOND).await;
+                    }
+                    body.send_data(vec![byte].into(), false).ok()?;
+                }
                 body.send_trailers(trailers).ok()
             });
         }
@@ -261,6 +275,14 @@ async fn behind_one_address_a_client_that_only_writes_moves_too() {
     members.at(0).behavior = Behavior::Delay(100 * SECOND);
     assert_eq!(puts(&client, 5).await, 1);
     assert_eq!(members.counts("Put"), [1, 4, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_that_arrives_slowly_does_not_start_again() {
+    let (members, client) = Members::behind_one_address(&[0, 1]);
+    members.at(0).behavior = Behavior::Trickle;
+    reads(&client.without_timeout(), 1).await;
+    assert_eq!(members.counts("Range"), [1, 0, 0]);
 }
 
 #[tokio::test(start_paused = true)]

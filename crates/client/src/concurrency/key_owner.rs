@@ -22,6 +22,7 @@ use super::lock_queue::{Joined, LockQueue};
 use super::queue_requests::{self, Found, Place};
 use super::requests::Requests;
 use super::session::{Liveness, Session};
+use crate::shutdown::PendingWork;
 use crate::{Client, Error, Get, Watch};
 
 /// The pause after a failed search for a late key.
@@ -37,8 +38,12 @@ pub(super) enum Command {
     Leave { place: Place, is_forced: bool, reply: Option<oneshot::Sender<Result<bool, Error>>> },
 }
 
+/// A shutdown waits for the commands of an adopted session. Otherwise a command would keep a dropped
+/// session alive, and the shutdown would revoke a lease that belongs to another process.
+type Queued = (Session, Command, Option<PendingWork>);
+
 /// The command queues by key. A queue holds at most two commands for each attempt.
-type Queues = Mutex<HashMap<Bytes, mpsc::UnboundedSender<(Session, Command)>>>;
+type Queues = Mutex<HashMap<Bytes, mpsc::UnboundedSender<Queued>>>;
 
 /// The owners of a session's keys.
 #[derive(Debug, Default)]
@@ -62,7 +67,8 @@ impl KeyOwners {
             queue
         });
         // Fails only if the runtime has shut down. The lease then expires.
-        let _ = queue.send((session.clone(), command));
+        let pending = session.is_adopted().then(|| session.client().holdings.pending_work());
+        let _ = queue.send((session.clone(), command, pending));
     }
 }
 
@@ -82,17 +88,14 @@ struct KeyOwner {
 }
 
 impl KeyOwner {
-    async fn run(
-        mut self,
-        mut commands: mpsc::UnboundedReceiver<(Session, Command)>,
-        queues: Weak<Queues>,
-    ) {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<Queued>, queues: Weak<Queues>) {
         loop {
             tokio::select! {
                 biased;
                 command = commands.recv() => {
-                    let Some((session, command)) = command else { return };
+                    let Some((session, command, pending)) = command else { return };
                     Box::pin(self.execute(&session, command)).await;
+                    drop((session, pending));
                 }
                 place = Box::pin(self.late_key()), if self.has_pending_put && self.users == 0 => {
                     tracing::debug!(key = ?self.name, "deleting a lock key that a late request has put");

@@ -99,7 +99,7 @@ impl Session {
         let asked = Instant::now();
         let granted = client.grant(ttl.into(), LeaseId::default()).await?;
         let ttl = Duration::from_secs(granted.ttl.try_into().unwrap_or(0));
-        let session = Self::renewing(client, granted.id, Some(asked + ttl));
+        let session = Self::renewing(client, granted.id, Some((asked, ttl)));
         client.holdings.check_running()?;
         Ok(session)
     }
@@ -109,13 +109,15 @@ impl Session {
         Self::renewing(client, lease.into().0, None)
     }
 
-    /// Begins to renew a lease. One that was granted here exists for certain until `granted_until`.
-    fn renewing(client: &Client, lease: i64, granted_until: Option<Instant>) -> Self {
-        let certain_until = granted_until.unwrap_or_else(Instant::now);
+    /// Begins to renew a lease. `grant` has the time of the request and the TTL, if it was made here.
+    fn renewing(client: &Client, lease: i64, grant: Option<(Instant, Duration)>) -> Self {
+        let certain_until = grant.map_or_else(Instant::now, |(asked, ttl)| asked + ttl);
         // The time to live decides when the lease is lost, not the timeout of single calls.
         let patient = Client { needs_leader: false, ..client.without_timeout() };
         let mut renewals = patient.lease_keep_alive(lease);
-        renewals.granted_until(certain_until);
+        if let Some((_, ttl)) = grant {
+            renewals.granted_until(Instant::now() + ttl);
+        }
         let ((sender, alive), newest_write) =
             (watch::channel(certain_until), Arc::<NewestWrite>::default());
         let checked = newest_write.clone();
@@ -139,7 +141,7 @@ impl Session {
             key_owners: KeyOwners::default(),
             newest_write,
             number,
-            is_adopted: granted_until.is_none(),
+            is_adopted: grant.is_none(),
         };
         Session { shared: Arc::new(shared) }
     }
@@ -208,6 +210,10 @@ impl Session {
 
     pub(super) fn liveness(&self) -> Liveness {
         self.shared.liveness.clone()
+    }
+
+    pub(super) fn is_adopted(&self) -> bool {
+        self.shared.is_adopted
     }
 
     pub(super) fn key_owners(&self) -> &KeyOwners {
@@ -300,10 +306,11 @@ async fn renew(
             }
             // The application may be about to replace its password or token.
             Err(error) if is_about_token(&error) || error == Error::Rpc(RpcError::AuthFailed) => {
-                if Instant::now() >= *alive.borrow() {
+                let certain_until = *alive.borrow();
+                tokio::time::sleep_until(certain_until.min(renewed + RENEWAL_INTERVAL_MIN)).await;
+                if Instant::now() >= certain_until {
                     return error.to_string();
                 }
-                tokio::time::sleep(RENEWAL_INTERVAL_MIN).await;
                 continue;
             }
             Err(error) => return error.to_string(),

@@ -45,6 +45,10 @@ impl Incoming {
         self.unread
     }
 
+    pub(super) fn is_inside_message(&self) -> bool {
+        !self.partial.is_empty()
+    }
+
     pub(super) fn push(&mut self, mut data: &[u8]) -> Result<(), Failure> {
         let size_max = match self.reading {
             Reading::Whole { size_max } | Reading::Messages { size_max } => size_max,

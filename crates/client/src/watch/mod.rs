@@ -66,7 +66,7 @@ pub struct Watcher {
     /// The creations on the present stream that have no response yet, oldest first. Includes those
     /// of watches that have ended since.
     creations: VecDeque<i64>,
-    /// [`Identity::replacements`](crate::identity::Identity::replacements) when the stream began.
+    /// [`Client::replacements`] when the stream began.
     replacements: u64,
     last_id: i64,
     /// Progress requests that no stream has taken yet.
@@ -83,6 +83,8 @@ pub struct Watcher {
     reports: VecDeque<Report>,
     /// Tokens that were refused in a row.
     refused_tokens: usize,
+    /// Whether the reader handles [`Report::NeedsNewStream`].
+    pub(crate) is_shared: bool,
 }
 
 /// A task that opens a stream. Ends when it is dropped.
@@ -135,6 +137,9 @@ pub(crate) enum Report {
     Answer(WatchResponse),
     /// [`Watcher::state`] may have changed for any watch.
     State,
+    /// An old member has refused this watch, maybe only for the stream's token. Its other watches
+    /// stay: without progress, a quiet one could resume only from a compacted revision.
+    NeedsNewStream(i64),
 }
 
 impl Client {
@@ -170,6 +175,7 @@ impl Client {
             verifying: None,
             reports: VecDeque::new(),
             refused_tokens: 0,
+            is_shared: false,
         }
     }
 }
@@ -192,7 +198,7 @@ impl Watcher {
         namespace::add_to_range(&self.client.namespace, &mut request.key, &mut request.range_end);
         self.last_id += 1;
         // A stream keeps the user that it began with.
-        if self.replacements != self.client.identity.replacements() {
+        if self.replacements != self.client.replacements() {
             self.opening = None;
             self.close_stream();
         }
@@ -306,6 +312,9 @@ impl Watcher {
                         continue;
                     }
                     if self.is_refused_token(&reply) {
+                        if self.is_shared && self.is_stream_too_old_for(&reply) {
+                            return Poll::Ready(Ok(self.leave_to_new_stream(&reply)));
+                        }
                         self.reopen_later();
                     } else if let Some(report) = self.record(reply) {
                         return Poll::Ready(Ok(report));
@@ -408,14 +417,27 @@ impl Watcher {
         let reason = reply.cancel_reason.rsplit(" desc = ").next().unwrap_or_default();
         let is_refused = match RpcError::from_message(reason) {
             // Old releases of etcd report an expired token in this way.
-            Some(RpcError::PermissionDenied) => {
-                self.watches.get(&reply.watch_id).is_some_and(|watch| watch.has_old_token)
-                    && !self.has_reliable_progress()
-            }
+            Some(RpcError::PermissionDenied) => self.is_stream_too_old_for(reply),
             error => error.is_some_and(|error| is_about_token(&Error::Rpc(error))),
         };
         self.refused_tokens = if is_refused { self.refused_tokens + 1 } else { 0 };
         is_refused && self.refused_tokens <= REFUSED_TOKENS_MAX
+    }
+
+    /// Whether the stream is at an old member, and began before the refused watch.
+    fn is_stream_too_old_for(&self, refusal: &WatchResponse) -> bool {
+        self.watches.get(&refusal.watch_id).is_some_and(|watch| watch.has_old_token)
+            && self.stream.as_ref().is_some_and(|(_, progress)| progress.is_unreliable())
+    }
+
+    fn leave_to_new_stream(&mut self, refusal: &WatchResponse) -> Report {
+        self.refused_tokens = 0;
+        // The watch is created again only when it is read, but it starts now.
+        let watch = self.watches.get_mut(&refusal.watch_id).filter(|it| it.next_revision == 0);
+        if let (Some(watch), Some(header)) = (watch, refusal.header) {
+            watch.next_revision = header.revision + 1;
+        }
+        Report::NeedsNewStream(refusal.watch_id)
     }
 
     /// Waits for the next stream. A task opens it, so this may be dropped and called again.
@@ -453,8 +475,7 @@ impl Watcher {
 
     fn begin_to_open(&mut self) -> Opening {
         let first = self.ids.begin(self.watches.keys().copied());
-        (self.creations, self.replacements) =
-            (first.clone().into(), self.client.identity.replacements());
+        (self.creations, self.replacements) = (first.clone().into(), self.client.replacements());
         let first = first.into_iter().filter_map(|id| self.creation(id)).map(wrap).collect();
         self.ended.clear();
         let pause = exponential(self.breaks.saturating_sub(1), REOPEN_PAUSE_MAX);
@@ -561,7 +582,10 @@ async fn open(
     client.log_in_now().await?;
     let (client, first) = (&client, &first);
     let send = |attempt: Attempt| async move {
-        Ok((client.open_streams(&attempt, WATCH, first).await?, Progress::new(attempt.connection)))
+        Ok((
+            client.open_streams(&attempt, WATCH, first).await?,
+            Progress::new(attempt.connection, client),
+        ))
     };
     client.attempt(Retry::Watch, None, send).await
 }

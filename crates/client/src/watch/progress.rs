@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use retcd_api::error::Code;
 use retcd_api::etcdserverpb::{StatusRequest, StatusResponse};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::Instant;
 
 use crate::attempts::{Attempt, decode};
 use crate::http2::Connection;
 use crate::identity::is_about_token;
 use crate::task::Task;
+use crate::timer::Timer;
 use crate::{Client, Error};
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -22,10 +23,11 @@ const INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct Progress {
     connection: Arc<Connection>,
-    /// See [`is_reliable`]. Unknown until progress is first needed.
+    /// See [`is_reliable`]. Unknown until it is first needed.
     is_reliable: Option<bool>,
     checking: Option<Task<Option<bool>>>,
-    timer: Pin<Box<Sleep>>,
+    timer: Timer,
+    due: Instant,
     /// The application's unanswered requests.
     pub(crate) wanted: usize,
     /// Whether the newest request was a periodic one.
@@ -33,16 +35,21 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new(connection: Arc<Connection>) -> Self {
-        let timer = Box::pin(sleep(INTERVAL));
-        Progress {
+    pub(crate) fn new(connection: Arc<Connection>, client: &Client) -> Self {
+        let mut progress = Progress {
             connection,
             is_reliable: None,
             checking: None,
-            timer,
+            timer: Timer::default(),
+            due: Instant::now() + INTERVAL,
             wanted: 0,
             is_periodic: false,
+        };
+        // The version must be known before the stream's token can expire.
+        if client.has_login() {
+            progress.check(client);
         }
+        progress
     }
 
     pub(crate) fn is_reliable(&self) -> bool {
@@ -56,7 +63,7 @@ impl Progress {
     /// Records a request of the application.
     pub(crate) fn requested(&mut self, client: &Client) {
         (self.wanted, self.is_periodic) = (self.wanted + 1, false);
-        self.timer.as_mut().reset(Instant::now() + INTERVAL);
+        self.due = Instant::now() + INTERVAL;
         self.check(client);
     }
 
@@ -73,15 +80,15 @@ impl Progress {
         let Poll::Ready(checked) = Pin::new(checking).poll(context) else { return false };
         (self.is_reliable, self.checking) = (checked.flatten(), None);
         if self.is_reliable() && self.is_periodic {
-            self.timer.as_mut().reset(Instant::now());
+            self.due = Instant::now();
         }
         true
     }
 
     /// Ready at each interval, with whether to send a request.
     pub(crate) fn poll_due(&mut self, context: &mut Context<'_>, client: &Client) -> Poll<bool> {
-        self.timer.as_mut().poll(context).map(|()| {
-            self.timer.as_mut().reset(Instant::now() + INTERVAL);
+        self.timer.poll_until(context, self.due).map(|()| {
+            self.due = Instant::now() + INTERVAL;
             self.is_periodic = true;
             self.check(client);
             self.is_reliable()

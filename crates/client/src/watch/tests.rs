@@ -9,7 +9,7 @@ use retcd_api::mvccpb::KeyValue;
 fn answer(report: Option<Report>) -> Option<WatchResponse> {
     match report {
         Some(Report::Answer(reply)) => Some(reply),
-        Some(Report::Created(_) | Report::State) | None => None,
+        Some(Report::Created(_) | Report::State | Report::NeedsNewStream(_)) | None => None,
     }
 }
 

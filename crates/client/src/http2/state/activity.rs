@@ -26,6 +26,8 @@ pub(crate) struct Activity {
     pub(crate) has_abandoned: bool,
     pub(crate) has_watches: bool,
     pub(crate) can_fail_over: bool,
+    /// Whether only a part of a message has arrived.
+    pub(crate) is_inside_message: bool,
 }
 
 impl State {
@@ -41,6 +43,7 @@ impl State {
             if stream.is_unanswered() {
                 activity.newest_unanswered = activity.newest_unanswered.max(id);
             }
+            activity.is_inside_message |= stream.incoming.is_inside_message();
             activity.can_fail_over |= stream.can_fail_over();
             activity.has_watches |= stream.can_fail_over() && stream.failover == Failover::Watch;
         }

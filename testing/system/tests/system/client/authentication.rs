@@ -17,11 +17,11 @@ use retcd_api::etcdserverpb::{
 };
 use retcd_api::retcdpb::{DecodeRequest, SearchRequest};
 use retcd_client::prost::Message;
-use retcd_client::{Client, Error, Get, Outcome, Put, Subscription, Tls, Watch};
+use retcd_client::{Client, Compact, Error, Get, Outcome, Put, Subscription, Tls, Watch};
 use retcd_testkit::wait::until;
 use retcd_testkit::{Authority, Member, Relay, http, server_binary};
 
-use crate::client::fixture::{TIMEOUT, client, in_time, member, test_each_server};
+use crate::client::fixture::{TIMEOUT, client, in_time, member, test_each_server, version};
 
 /// A CA whose own certificate is valid for these hosts. All have the same name, so only the
 /// signature distinguishes them.
@@ -291,7 +291,13 @@ async fn a_new_watch_starts_after_the_token_of_its_stream_has_become_invalid(ser
     let member = member_with_auth(server).await;
     let me = client(&member).with_credentials("me", "pw");
     let first = created_watch(&me).await;
+    me.put(Put::new("mine/other", "")).await.unwrap();
+    let newest = me.put(Put::new("mine/other", "")).await.unwrap().header.unwrap().revision;
     change_password(&me, "pw").await;
+    if version(server).starts_with("3.4.") {
+        // Without progress, the first watch could not resume on another stream after this.
+        me.with_credentials("root", "pw").compact(Compact::at(newest)).await.unwrap();
+    }
     let watches = [first, created_watch(&me).await];
     let denied = in_time("a refusal", me.watch(Watch::key("k")).await.created()).await;
     assert_eq!(denied, Err(Error::Rpc(RpcError::PermissionDenied)));
@@ -357,4 +363,10 @@ async fn tls_settings_can_be_replaced() {
     client.set_tls(signed_by(&authority)).unwrap();
     client.put(Put::new("mine/k", "")).await.unwrap();
     in_time("an event", watch.next()).await.unwrap();
+
+    // The certificate may name the user, so a new watch must not use the old stream.
+    client.set_tls(signed_by(&authority)).unwrap();
+    let connections = proxy.connections();
+    created_watch(&client).await;
+    assert!(proxy.connections() > connections);
 }

@@ -43,7 +43,7 @@ async fn a_shutdown_releases_everything_but_orphaned_leases(server: &Path) {
     }
     let foreign = client.grant_lease(TTL).await.unwrap().id;
     client.put(Put::new("foreign", "").lease(foreign)).await.unwrap();
-    drop(Session::with_lease(&client, foreign));
+    drop(Mutex::new(&Session::with_lease(&client, foreign), "borrowed").lock().await.unwrap());
 
     client.with_own_streams().shutdown().await.unwrap();
     assert!(session.is_done());
@@ -116,6 +116,26 @@ fn watches_and_mirrors_outlive_the_runtime_of_their_stream() {
             assert_eq!(values, ["1", "2"]);
         }
         until(TIMEOUT, async || ensure(mirror.is_following(), "it does not follow")).await;
+    }));
+}
+
+#[test]
+fn streams_with_timers_move_to_another_runtime() {
+    let member = member(&server_binary());
+    let (client, ending, main) = (client(&member), runtime(), runtime());
+    let lease = main.block_on(client.grant_lease(Duration::from_secs(6))).unwrap().id;
+    let (mut watcher, mut renewals) = (client.watcher(), client.lease_keep_alive(lease));
+    ending.block_on(async {
+        watcher.create(Watch::key("k").from_revision(1)).await;
+        client.put(Put::new("k", "1")).await.unwrap();
+        watcher.next().await.unwrap();
+        renewals.next().await.unwrap().unwrap();
+    });
+    drop(ending);
+    main.block_on(in_time("an event and a renewal", async {
+        let (event, put) = tokio::join!(biased; watcher.next(), client.put(Put::new("k", "2")));
+        assert_eq!(event.unwrap().header.unwrap().revision, put.unwrap().header.unwrap().revision);
+        renewals.next().await.unwrap().unwrap();
     }));
 }
 
