@@ -45,6 +45,8 @@ struct State {
     /// The client has gone.
     is_closed: bool,
     awaited: Option<AwaitedProgress>,
+    /// The highest revision of the events so far.
+    newest_event: i64,
     /// Watches that the proxy has canceled, and the client has not. They report no progress.
     canceled: BTreeSet<i64>,
 }
@@ -73,10 +75,17 @@ impl Outbox {
         self.state.lock().output.len() < self.bytes_max()
     }
 
-    /// Lets `write` append events. `None` when the outbox is full.
-    pub(super) fn put(&self, write: impl FnOnce(&mut BytesMut) -> usize) -> Option<usize> {
+    /// Lets `write` append events up to `revision`. `None` when the outbox is full.
+    pub(super) fn put(
+        &self,
+        revision: i64,
+        write: impl FnOnce(&mut BytesMut) -> usize,
+    ) -> Option<usize> {
         let mut state = self.state.lock();
-        (state.output.len() < self.bytes_max()).then(|| self.write(&mut state, write))
+        (state.output.len() < self.bytes_max()).then(|| {
+            state.newest_event = state.newest_event.max(revision);
+            self.write(&mut state, write)
+        })
     }
 
     /// Appends an answer without events.
@@ -192,6 +201,8 @@ impl Outbox {
     pub(super) fn canceled(&self, watch_id: i64) {
         let mut state = self.state.lock();
         state.canceled.insert(watch_id);
+        // The cause may be a restore, after which revisions are lower.
+        state.newest_event = 0;
         self.stop_awaiting(&mut state, watch_id);
     }
 
@@ -230,7 +241,9 @@ impl Outbox {
     fn report(&self, state: &mut State) {
         let is_complete = |awaited: &mut AwaitedProgress| awaited.missing.is_empty();
         let Some(awaited) = state.awaited.take_if(is_complete) else { return };
-        if awaited.header.is_some() {
+        // etcd's client would resume a watch that is further from here, and repeat its events. So
+        // the request stays unanswered, as at a member while a watch lags.
+        if awaited.header.is_some_and(|header| header.revision >= state.newest_event) {
             let (header, watch_id) = (awaited.header, NO_WATCH_ID);
             let answer = WatchResponse { header, watch_id, ..Default::default() };
             self.write(state, |output| push_message(output, &answer));

@@ -480,7 +480,7 @@ impl Receiver {
             return true;
         }
         let write = |output: &mut _| batch.put(output, self.watch_id, self.next, self.options);
-        let is_put = self.outbox.put(write).is_some();
+        let is_put = self.outbox.put(last, write).is_some();
         if is_put {
             self.next = last + 1;
         }
