@@ -137,6 +137,7 @@ impl Member {
     /// # Errors
     /// As [`wait`](Self::wait).
     pub async fn stop(&self) -> Result<(), Error> {
+        self.restarts.closed().await;
         let life = self.life();
         life.stop();
         life.reached(Stage::Ended).await
@@ -145,6 +146,7 @@ impl Member {
     /// Ends the member without warning: its clients and the other members see a crash. Its data stays for a
     /// [restart](Self::restart).
     pub async fn kill(&self) {
+        self.restarts.closed().await;
         let life = self.life();
         life.halt();
         let _ = life.reached(Stage::Ended).await;
