@@ -76,6 +76,16 @@ pub fn intercept(notify: impl Fn(Signal) + Send + 'static) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether SIGHUP is ignored, as under `nohup`. A handler would undo that for child processes too.
+pub fn is_hangup_ignored() -> bool {
+    // SAFETY: all zeros are a valid action, and the call only writes to it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action);
+        action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
 /// After [`intercept`]: from now on no signal ends the process, also none that was intercepted before.
 pub fn ignore() {
     IS_IGNORED.store(true, Ordering::Release);

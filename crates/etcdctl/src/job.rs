@@ -15,7 +15,10 @@ use std::time::Duration;
 
 use retcd_command_line::termination;
 use retcd_net::descriptors;
-use rustix::process::{Pid, RawPid, Signal, WaitOptions, getpid, kill_process, wait};
+use rustix::process::{
+    Pid, RawPid, Signal, WaitOptions, getpid, getsid, kill_current_process_group, kill_process,
+    wait,
+};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{Instant, timeout};
 
@@ -148,6 +151,21 @@ impl Job {
 
     async fn pause(&mut self) {
         let _ = timeout(SCAN_INTERVAL, self.exits.recv()).await;
+    }
+}
+
+/// Catches SIGHUP, unless it is ignored. Resolves when the job has had time to handle it.
+pub(crate) fn hangup() -> impl Future<Output = ()> {
+    let is_caught = !termination::is_hangup_ignored();
+    let hangups = is_caught.then(|| unix::signal(SignalKind::hangup()).ok()).flatten();
+    async {
+        let Some(mut hangups) = hangups else { return std::future::pending().await };
+        hangups.recv().await;
+        // A terminal signals only the session's leader, and its process group when that exits.
+        if getsid(None) == Ok(getpid()) {
+            let _ = kill_current_process_group(Signal::HUP);
+        }
+        tokio::time::sleep(GRACE).await;
     }
 }
 

@@ -13,10 +13,11 @@
 //! Without `/proc/self/exe` there is no supervisor, and etcdctl runs the command itself.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::pin::pin;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
 use retcd_command_line::termination::{self, Signal};
@@ -36,63 +37,80 @@ pub(crate) async fn run(
     variables: [(&str, &OsStr); 2],
     mut next_signal: impl AsyncFnMut() -> Signal,
 ) -> io::Result<ExitStatus> {
-    let (mut socket, other_end) = UnixStream::pair()?;
-    let spawned = Job::spawn(
-        Command::new("/proc/self/exe")
-            .arg0(NAME)
-            .args(program)
-            .envs(variables)
-            .stdin(OwnedFd::from(other_end)),
-    );
-    let Ok(mut supervisor) = spawned else {
+    let (socket, other_end) = UnixStream::pair()?;
+    let mut socket = asynchronous(socket)?;
+    let mut own = Command::new("/proc/self/exe");
+    own.arg0(NAME).args(program).envs(variables).stdin(OwnedFd::from(other_end));
+    let spawned = if is_run_by_loader() { None } else { Job::spawn(&mut own).ok() };
+    // It has the other end of the socket.
+    drop(own);
+    let Some(mut supervisor) = spawned else {
         return Ok(Job::spawn(command(program).envs(variables))?.supervise(next_signal).await);
     };
+    let mut report = pin!(async {
+        let report = socket.read_i32().await?;
+        let _ = socket.write_u8(0).await;
+        io::Result::Ok(report)
+    });
     loop {
         tokio::select! {
-            _ = supervisor.wait_for_command() => break,
+            report = &mut report => {
+                let Ok(report) = report else { return Ok(supervisor.kill().await) };
+                supervisor.wait_for_command().await;
+                return decode(report);
+            }
             signal = next_signal() => supervisor.signal_command(match signal {
                 Signal::Terminate => process::Signal::TERM,
                 Signal::Interrupt => process::Signal::INT,
             }),
         }
     }
-    let mut report = [0; 4];
-    match socket.set_nonblocking(true).and_then(|()| socket.read_exact(&mut report)) {
-        Ok(()) => decode(report),
-        Err(_) => Ok(supervisor.kill().await),
-    }
+}
+
+/// After `ld.so etcdctl`, `/proc/self/exe` is the dynamic loader.
+fn is_run_by_loader() -> bool {
+    let program = std::env::current_exe().unwrap_or_default();
+    let name = program.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with("ld") && name.contains(".so")
 }
 
 /// The supervisor's process.
 pub(crate) fn main(program: &[OsString]) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.and_then(|runtime| runtime.block_on(report_to_etcdctl(program))) {
+    match runtime.and_then(|runtime| runtime.block_on(supervise(program))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }
 }
 
-async fn report_to_etcdctl(program: &[OsString]) -> io::Result<()> {
-    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    socket.set_nonblocking(true)?;
-    let mut socket = tokio::net::UnixStream::from_std(socket)?;
-    let outcome = supervise(program, &mut socket).await;
-    socket.write_all(&encode(&outcome)).await
-}
-
-async fn supervise(
-    program: &[OsString],
-    socket: &mut tokio::net::UnixStream,
-) -> io::Result<ExitStatus> {
-    let mut interrupts = Interrupts::listen().map_err(|_| Errno::AGAIN)?;
-    termination::ignore();
-    let mut job = Job::spawn(&mut command(program))?;
+async fn supervise(program: &[OsString]) -> io::Result<()> {
+    let mut socket = asynchronous(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let (mut job, mut interrupts) = match start(program) {
+        Ok(started) => started,
+        Err(error) => return socket.write_i32(encode(&Err(error))).await,
+    };
     // A signal to etcdctl's process group, such as SIGHUP, must not end the supervisor too.
     let _ = process::setsid();
-    Ok(tokio::select! {
+    let status = tokio::select! {
         status = job.supervise(async || interrupts.next_signal().await) => status,
         _ = socket.read_u8() => job.kill().await,
-    })
+    };
+    // Daemons stay only if etcdctl confirms: one signal may have killed both it and the command.
+    if socket.write_i32(encode(&Ok(status))).await.is_err() || socket.read_u8().await.is_err() {
+        job.kill().await;
+    }
+    Ok(())
+}
+
+fn start(program: &[OsString]) -> io::Result<(Job, Interrupts)> {
+    let interrupts = Interrupts::listen().map_err(|_| Errno::AGAIN)?;
+    termination::ignore();
+    Ok((Job::spawn(&mut command(program))?, interrupts))
+}
+
+fn asynchronous(socket: UnixStream) -> io::Result<tokio::net::UnixStream> {
+    socket.set_nonblocking(true)?;
+    tokio::net::UnixStream::from_std(socket)
 }
 
 fn command(program: &[impl AsRef<OsStr>]) -> Command {
@@ -111,17 +129,16 @@ fn command(program: &[impl AsRef<OsStr>]) -> Command {
     command
 }
 
-/// A little-endian `i32`: the wait status, or the negated number of the error.
-fn encode(outcome: &io::Result<ExitStatus>) -> [u8; 4] {
-    let number = match outcome {
+/// The wait status, or the negated number of the error.
+fn encode(outcome: &io::Result<ExitStatus>) -> i32 {
+    match outcome {
         Ok(status) => status.into_raw(),
         Err(error) => -Errno::from_io_error(error).unwrap_or(Errno::IO).raw_os_error(),
-    };
-    number.to_le_bytes()
+    }
 }
 
-fn decode(report: [u8; 4]) -> io::Result<ExitStatus> {
-    match i32::from_le_bytes(report) {
+fn decode(report: i32) -> io::Result<ExitStatus> {
+    match report {
         status @ 0.. => Ok(ExitStatus::from_raw(status)),
         error => Err(io::Error::from_raw_os_error(-error)),
     }

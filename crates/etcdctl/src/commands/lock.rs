@@ -19,7 +19,7 @@ use retcd_client::concurrency::{self, Locked, Mutex};
 use crate::interrupts::Interrupts;
 use crate::lease_session::{self, read_key, revision};
 use crate::session::Session;
-use crate::supervisor;
+use crate::{job, supervisor};
 use retcd_command_line::termination::{self, Signal};
 use retcd_command_line::{Action, Command, Flag, Invocation};
 use retcd_command_line::{Exit, Failure};
@@ -129,9 +129,14 @@ async fn execute(
     let variables =
         [("ETCD_LOCK_KEY", OsStr::from_bytes(locked.key())), ("ETCD_LOCK_REV", revision.as_ref())];
     let (mut lost, mut is_lost) = (pin!(lost), false);
+    let (mut hangup, mut has_hung_up) = (pin!(job::hangup()), false);
     let next_signal = async || {
         tokio::select! {
             signal = interrupts.next_signal() => signal,
+            () = &mut hangup, if !has_hung_up => {
+                has_hung_up = true;
+                Signal::Terminate
+            }
             () = &mut lost, if !is_lost => {
                 is_lost = true;
                 Signal::Terminate

@@ -116,3 +116,21 @@ fn the_job_dies_with_etcdctl_its_process_group_or_its_supervisor() {
         until_blocking(TIMEOUT, || equal(&all.map(is_running), &[false; 4]));
     }
 }
+
+#[test]
+fn a_command_cleans_up_under_the_lock_after_a_hangup() {
+    let member = Member::start(&server_binary(), &[]);
+    let get = format!("{} --endpoints {} get", binary("etcdctl").display(), member.endpoint());
+    let script =
+        format!("trap '{get} $ETCD_LOCK_KEY; exit 3' HUP; sleep 100 & echo pid $PPID; wait");
+    let mut command = clean_command(Path::new("env"));
+    command.args(["--default-signal=HUP", "setsid"]).arg(binary("etcdctl"));
+    command.args(["--endpoints", &member.endpoint(), "lock", "door"]);
+    let mut process = Process::spawn(command.args(["--", "sh", "-c", &script]));
+    let supervisor = next_id(&mut process);
+    until_blocking(TIMEOUT, || equal(&getpgid(Some(supervisor)), &Ok(supervisor)));
+    // As a terminal that is closed signals only the leader of its session.
+    kill_process(Pid::from_raw(process.id().cast_signed()).unwrap(), Signal::HUP).unwrap();
+    process.expect("door/", TIMEOUT);
+    assert_eq!(process.wait(TIMEOUT).code(), Some(3));
+}
