@@ -326,7 +326,7 @@ impl Resolver {
     ) -> Result<Vec<T>, Error> {
         let shown = name.trim_end_matches('.');
         let failed = |server, reason| Error { name: shown.to_owned(), server, reason };
-        let question = Question::new(shown, kind).map_err(|reason| failed(None, reason))?;
+        let question = Question::new(shown, kind);
         let packet = question.packet().map_err(|error| failed(None, error.into()))?;
         let ask = |server| {
             let (question, packet, pick) = (&question, &packet, &pick);
@@ -403,10 +403,10 @@ impl Resolver {
 }
 
 impl Question {
-    fn new(name: &str, kind: TYPE) -> Result<Self, Reason> {
+    fn new(name: &str, kind: TYPE) -> Self {
         // The system's random numbers are the key of this hash.
         let [low, high, ..] = RandomState::new().hash_one(name).to_le_bytes();
-        Ok(Question { id: u16::from_le_bytes([low, high]), name: name.to_owned(), kind })
+        Question { id: u16::from_le_bytes([low, high]), name: name.to_owned(), kind }
     }
 
     fn packet(&self) -> Result<Vec<u8>, SimpleDnsError> {
@@ -632,7 +632,7 @@ mod tests {
 
     #[test]
     fn damaged_answers_are_read_or_dropped() {
-        let question = Question::new(NAME, TYPE::SRV).unwrap();
+        let question = Question::new(NAME, TYPE::SRV);
         let answer = with(reply(&question.packet().unwrap()), &[(1, 2, "a.example.com", 3)]);
         let packet = answer.build_bytes_vec().unwrap();
         let read = |packet: &[u8]| {

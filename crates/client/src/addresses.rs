@@ -105,6 +105,12 @@ impl Claim {
         }
     }
 
+    /// Whether the name has several addresses, and the claimed one was not among them at the last dial.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let (own, state) = (Arc::downgrade(&self.lifetime), self.addresses.lock());
+        state.refresh.is_some() && !state.claims.iter().any(|(_, claim)| claim.ptr_eq(&own))
+    }
+
     /// Claims the address with the fewest connections, and among those the least recently tried.
     fn choose(&self, found: &[SocketAddr]) -> Option<SocketAddr> {
         let claims = &mut self.addresses.lock().claims;

@@ -233,7 +233,7 @@ impl Client {
             match reply.and_then(|reply| Ok(decode::<AuthenticateResponse>(reply)?)) {
                 Ok(reply) => self.identity.logged_in(version, Some(&reply.token))?,
                 Err(Error::Rpc(RpcError::AuthNotEnabled)) => {
-                    self.identity.logged_in(version, None)?
+                    self.identity.logged_in(version, None)?;
                 }
                 Err(error) if self.identity.login().0 == version => return Err(error),
                 Err(_) => {}

@@ -22,7 +22,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use retcd_api::etcdserverpb::WatchResponse;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::SendError;
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::parse_status;
@@ -42,6 +44,8 @@ pub(crate) struct Hubs {
     with_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
     without_leader: Mutex<Option<mpsc::WeakUnboundedSender<Command>>>,
 }
+
+type Commands = mpsc::UnboundedSender<Command>;
 
 #[derive(Debug)]
 pub(crate) enum Command {
@@ -63,7 +67,10 @@ pub(crate) struct Slot {
 
 /// The part of a slot behind its lock.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct State {
+    /// The queue of the task that has the watch. `None` once the subscription is dropped.
+    commands: Option<Commands>,
     answers: VecDeque<WatchResponse>,
     /// Events in `answers`.
     events: usize,
@@ -79,7 +86,7 @@ struct State {
     id: i64,
     /// The request that resumes the watch, if it was cancelled because the queue was full.
     resume: Option<Box<Start>>,
-    /// Whether `resume` needs another task, because this one has ended or its stream is too old.
+    /// Whether the task has ended, so that `resume` needs another one.
     is_orphaned: bool,
     /// See [`Watcher::lacks_progress`].
     lacks_progress: bool,
@@ -99,11 +106,7 @@ pub(crate) enum Taken {
 
 impl Hubs {
     /// The queue of the task, which is started if there is none but `retired`.
-    pub(crate) fn commands(
-        &self,
-        client: &Client,
-        retired: Option<&mpsc::UnboundedSender<Command>>,
-    ) -> mpsc::UnboundedSender<Command> {
+    fn commands(&self, client: &Client, retired: Option<&Commands>) -> Commands {
         let hub = if client.needs_leader { &self.with_leader } else { &self.without_leader };
         let mut hub = hub.lock().unwrap_or_else(PoisonError::into_inner);
         let running = hub.as_ref().and_then(mpsc::WeakUnboundedSender::upgrade);
@@ -160,10 +163,7 @@ impl Hub {
                             (self.is_progress_held, self.is_progress_due) = (false, true);
                         }
                     }
-                    Ok(Report::NeedsNewStream(id)) => {
-                        let start = self.watcher.end(id);
-                        self.slots.remove(&id).inspect(|slot| slot.orphan(start));
-                    }
+                    Ok(Report::NeedsNewStream(id)) => self.move_to_new_stream(id),
                     // The watcher has given up and dropped all watches.
                     Err(error) => {
                         for (_, slot) in self.slots.drain() {
@@ -198,6 +198,22 @@ impl Hub {
         let id = self.watcher.begin(request);
         slot.lock().id = id;
         self.slots.insert(id, slot);
+    }
+
+    /// Moves a watch to another task, which also gets all later watches.
+    fn move_to_new_stream(&mut self, id: i64) {
+        let (Some(start), Some(slot)) = (self.watcher.end(id), self.slots.remove(&id)) else {
+            return;
+        };
+        let (own, client) = (slot.lock().commands.clone(), self.watcher.client());
+        let successor = client.hubs.commands(client, own.as_ref());
+        let mut state = slot.lock();
+        state.id = 0;
+        // Under the lock, so that a cancellation goes to the same task, and after the creation.
+        if let Some(commands) = &mut state.commands {
+            *commands = successor;
+            state.send(Command::Create(start, slot.clone()));
+        }
     }
 
     fn update(&self, slot: &Slot) {
@@ -274,34 +290,53 @@ impl Drop for Hub {
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
             match command {
-                Command::Create(start, slot) => slot.orphan(Some(start)),
-                Command::Resume(slot) => slot.orphan(None),
+                Command::Create(start, slot) => slot.lock().orphan(Some(start)),
+                Command::Resume(slot) => slot.lock().orphan(None),
                 Command::Cancel(_) | Command::Progress => {}
             }
         }
         for (id, slot) in std::mem::take(&mut self.slots) {
-            slot.orphan(self.watcher.end(id));
+            slot.lock().orphan(self.watcher.end(id));
         }
     }
 }
 
 impl Slot {
-    /// Leaves it to the reader to resume the watch at `start`, or else where it was paused.
-    pub(crate) fn orphan(&self, start: Option<Start>) {
+    /// Starts the watch on the client's shared stream.
+    pub(crate) fn start(self: &Arc<Self>, client: &Client, start: Start) {
+        let commands = client.hubs.commands(client, None);
         let mut state = self.lock();
-        state.resume = start.map(Box::new).or(state.resume.take());
-        (state.id, state.is_live, state.is_orphaned) = (0, false, true);
-        state.wake_reader();
+        if commands.is_closed() {
+            drop(state);
+            return self.end(runtime_has_ended());
+        }
+        state.commands = Some(commands);
+        state.send(Command::Create(start, self.clone()));
     }
 
-    /// Where an orphaned watch resumes, once its queue is empty.
-    pub(crate) fn adopt(&self) -> Option<Start> {
+    pub(crate) fn send(&self, command: Command) {
+        self.lock().send(command);
+    }
+
+    pub(crate) fn cancel(self: &Arc<Self>) {
+        let mut state = self.lock();
+        state.send(Command::Cancel(self.clone()));
+        state.commands = None;
+    }
+
+    /// Moves an orphaned watch whose queue is empty to a task on the reader's runtime.
+    pub(crate) fn resume_if_orphaned(self: &Arc<Self>, client: &Client) {
         let mut state = self.lock();
         if !state.is_orphaned || !state.answers.is_empty() {
-            return None;
+            return;
         }
         state.is_orphaned = false;
-        state.resume.take().map(|start| *start)
+        let Some(start) = state.resume.take() else { return };
+        drop(state);
+        match Handle::try_current() {
+            Ok(_) => self.start(client, *start),
+            Err(_) => self.end(runtime_has_ended()),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -327,7 +362,7 @@ impl Slot {
         state.wake_reader();
     }
 
-    pub(crate) fn end(&self, error: Error) {
+    fn end(&self, error: Error) {
         let mut state = self.lock();
         (state.end, state.is_live) = (Some(error), false);
         state.wake_reader();
@@ -371,7 +406,26 @@ impl Slot {
     }
 }
 
+fn runtime_has_ended() -> Error {
+    Error::ConnectionLost("the runtime of the watch has ended".to_owned())
+}
+
 impl State {
+    fn send(&mut self, command: Command) {
+        match self.commands.as_ref().map(|commands| commands.send(command)) {
+            Some(Err(SendError(Command::Create(start, _)))) => self.orphan(Some(start)),
+            Some(Err(SendError(Command::Resume(_)))) => self.orphan(None),
+            Some(Ok(()) | Err(SendError(Command::Cancel(_) | Command::Progress))) | None => {}
+        }
+    }
+
+    /// Leaves it to the reader to resume the watch at `start`, or else where it was paused.
+    fn orphan(&mut self, start: Option<Start>) {
+        self.resume = start.map(Box::new).or_else(|| self.resume.take());
+        (self.id, self.is_live, self.is_orphaned) = (0, false, true);
+        self.wake_reader();
+    }
+
     fn wait<T>(&mut self, context: &mut Context<'_>) -> Poll<T> {
         self.reader = Some(context.waker().clone());
         if self.is_orphaned && self.answers.is_empty() {

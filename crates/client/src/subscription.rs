@@ -12,9 +12,6 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use retcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use tokio::sync::mpsc::error::SendError;
 
 use crate::history::Seen;
 use crate::hub::{Command, Slot, Taken};
@@ -27,7 +24,6 @@ use crate::{Client, Error, namespace};
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,
-    commands: mpsc::UnboundedSender<Command>,
     client: Client,
     has_ended: bool,
 }
@@ -74,10 +70,9 @@ impl Client {
             request.start_revision = header.revision + 1;
         }
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
-        let (slot, commands) = (Arc::<Slot>::default(), self.hubs.commands(self, None));
-        let subscription = Subscription { slot, commands, client: self.clone(), has_ended: false };
-        subscription.create(Start { request, seen: Seen::of(header) });
-        subscription
+        let slot = Arc::<Slot>::default();
+        slot.start(self, Start { request, seen: Seen::of(header) });
+        Subscription { slot, client: self.clone(), has_ended: false }
     }
 }
 
@@ -114,13 +109,11 @@ impl Subscription {
     }
 
     fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<Result<WatchResponse, Error>> {
-        self.resume_if_orphaned();
+        self.slot.resume_if_orphaned(&self.client);
         let mut reply = match ready!(self.slot.poll_take(context)) {
             Taken::Answer(reply) => reply,
             Taken::LastAnswer(reply) => {
-                if self.commands.send(Command::Resume(self.slot.clone())).is_err() {
-                    self.slot.orphan(None);
-                }
+                self.slot.send(Command::Resume(self.slot.clone()));
                 reply
             }
             Taken::End(error) => {
@@ -130,26 +123,6 @@ impl Subscription {
         };
         namespace::strip_events(&self.client.namespace, &mut reply.events);
         Poll::Ready(Ok(reply))
-    }
-
-    fn create(&self, start: Start) {
-        let sent = self.commands.send(Command::Create(start, self.slot.clone()));
-        if let Err(SendError(Command::Create(start, _))) = sent {
-            self.slot.orphan(Some(start));
-        }
-    }
-
-    /// Moves an orphaned watch to another stream, which is opened on the reader's runtime if need be.
-    fn resume_if_orphaned(&mut self) {
-        let Some(start) = self.slot.adopt() else { return };
-        if Handle::try_current().is_ok() {
-            self.commands = self.client.hubs.commands(&self.client, Some(&self.commands));
-        }
-        if self.commands.is_closed() {
-            let reason = "the runtime of the watch has ended".to_owned();
-            return self.slot.end(Error::ConnectionLost(reason));
-        }
-        self.create(start);
     }
 
     /// Drops the requested progress of old members, which may be ahead of events. For the gRPC
@@ -174,7 +147,7 @@ impl Subscription {
     /// Why the server refuses to watch.
     pub async fn created(&mut self) -> Result<i64, Error> {
         poll_fn(|context| {
-            self.resume_if_orphaned();
+            self.slot.resume_if_orphaned(&self.client);
             self.slot.poll_created(context)
         })
         .await
@@ -199,7 +172,7 @@ impl Subscription {
 
     /// Requests a progress notification. It comes once no watch on this stream lags behind.
     pub fn request_progress(&self) {
-        let _ = self.commands.send(Command::Progress);
+        self.slot.send(Command::Progress);
     }
 }
 
@@ -217,6 +190,6 @@ impl Stream for Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        let _ = self.commands.send(Command::Cancel(self.slot.clone()));
+        self.slot.cancel();
     }
 }

@@ -141,7 +141,7 @@ pub(crate) async fn leasing(oracle: &Oracle, apps: &[App]) -> anyhow::Result<()>
                 1..5 => drop(oracle.cancelling(cache.get(KEY)).await),
                 _ => match timeout(LIMIT, cache.get(KEY)).await {
                     Ok(Ok(reply)) => {
-                        oracle.check(CACHE_IS_CURRENT, mod_revision(&reply) >= known, &app.name)
+                        oracle.check(CACHE_IS_CURRENT, mod_revision(&reply) >= known, &app.name);
                     }
                     failed => oracle.check_available(
                         "reads of the leasing cache succeed",

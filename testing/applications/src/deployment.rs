@@ -133,7 +133,21 @@ impl Deployment {
     }
 
     /// Waits until all members serve linearizable reads, and returns the leader.
-    pub(crate) async fn leader(&self) -> usize {
+    pub(crate) async fn leader(&mut self) -> usize {
+        for slot in 0..MEMBERS {
+            let process = self.cluster.process(slot);
+            if let Some(status) = process.ended() {
+                let log = String::from_utf8_lossy(&process.stderr()).into_owned();
+                // Go prints the cause before the stacks of all goroutines.
+                let is_log = |line: &&str| line.starts_with('{');
+                let crash: Vec<_> = log.lines().filter(|line| !is_log(line)).take(30).collect();
+                panic!(
+                    "member {slot} has ended ({status})\n{}\n{}",
+                    crash.join("\n"),
+                    process.last_lines(10)
+                );
+            }
+        }
         until(CLUSTER_TIMEOUT, async || {
             let mut leader = None;
             for (slot, admin) in self.admins.iter().enumerate() {

@@ -67,10 +67,10 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyh
             match timeout(limit, progress(&mut watch)).await {
                 Ok(Err(error)) => oracle.violation("another user's limit ends no new watch", error),
                 outcome if oracle.has_progress => {
-                    oracle.check(INDEPENDENT, outcome.is_ok(), &app.name)
+                    oracle.check(INDEPENDENT, outcome.is_ok(), &app.name);
                 }
                 outcome => {
-                    oracle.check("a proxy drops early progress", outcome.is_err(), &app.name)
+                    oracle.check("a proxy drops early progress", outcome.is_err(), &app.name);
                 }
             }
         }

@@ -18,7 +18,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::probe::Probe;
 use super::slot::{Health, Link, Redial, Slot};
+use super::source::Connected;
 use super::{Balancer, ELECTION_WAIT, replacement};
+use crate::addresses::Claim;
 use crate::backoff::exponential;
 use crate::http2::{Connection, Failover};
 
@@ -40,16 +42,17 @@ const MESSAGE_PAUSE_MAX: Duration = Duration::from_millis(2500);
 pub(super) struct Monitor<'a> {
     slot: &'a Arc<Slot>,
     connection: &'a Arc<Connection>,
+    claim: &'a Claim,
     balancer: &'a Weak<Balancer>,
 }
 
 impl<'a> Monitor<'a> {
     pub(super) fn new(
         slot: &'a Arc<Slot>,
-        connection: &'a Arc<Connection>,
+        connected: &'a Connected,
         balancer: &'a Weak<Balancer>,
     ) -> Self {
-        Monitor { slot, connection, balancer }
+        Monitor { slot, connection: &connected.connection, claim: &connected.claim, balancer }
     }
 
     /// Runs until the connection accepts no more calls, or is no longer needed.
@@ -61,7 +64,7 @@ impl<'a> Monitor<'a> {
                 self.connection.fail_over(|failover, _, _| failover == Failover::Watch);
             }
             () = self.until_removed() => {}
-            () = self.probe_forever() => {}
+            () = self.probe_until_outdated() => {}
         }
     }
 
@@ -83,7 +86,7 @@ impl<'a> Monitor<'a> {
         }
     }
 
-    async fn probe_forever(&self) {
+    async fn probe_until_outdated(&self) {
         let mut probe = Probe::new(self.connection);
         let (mut patience, mut newest_slow) = (PATIENCE, 0);
         // The first stream ID after a recovery, until the next probe.
@@ -119,6 +122,7 @@ impl<'a> Monitor<'a> {
             tokio::select! {
                 () = recovery => {}
                 () = self.fail_over_forever(received) => {}
+                () = self.until_outdated() => return self.connection.fail_over(|_, _, _| true),
                 () = async { self.replace().await; std::future::pending().await } => {}
             }
             tracing::info!(endpoint = self.slot.source.name, "endpoint is healthy again");
@@ -198,6 +202,15 @@ impl<'a> Monitor<'a> {
                 }
                 window = (Instant::now(), received);
             }
+        }
+    }
+
+    /// Waits until the address has left the endpoint's name. A member that has survived the loss of
+    /// its quorum would otherwise keep the client from the restored cluster.
+    async fn until_outdated(&self) {
+        sleep(2 * ELECTION_WAIT).await;
+        while !self.claim.is_outdated() {
+            sleep(PATIENCE).await;
         }
     }
 

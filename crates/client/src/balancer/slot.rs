@@ -240,7 +240,7 @@ impl LinkOwner {
     }
 
     async fn monitor(&self, connected: Connected) {
-        let monitor = Monitor::new(&self.slot, &connected.connection, &self.balancer);
+        let monitor = Monitor::new(&self.slot, &connected, &self.balancer);
         tokio::select! {
             () = monitor.run() => {}
             () = self.follow_lookups() => {}

@@ -31,7 +31,7 @@ pub(super) struct Source {
 /// A new connection, and the claim for its address.
 pub(super) struct Connected {
     pub(super) connection: Arc<Connection>,
-    _claim: Claim,
+    pub(super) claim: Claim,
     _cluster: Option<Arc<u64>>,
 }
 
@@ -46,7 +46,7 @@ impl Source {
         let dialer = self.dialer.clone().with_claim(claim.clone());
         let connection = handshake::connect(&dialer, self.pings).await?;
         let cluster = self.check_cluster(&connection).await.map_err(|it| dialer.failure(&it))?;
-        Ok(Connected { connection, _claim: claim, _cluster: cluster })
+        Ok(Connected { connection, claim, _cluster: cluster })
     }
 
     /// Keeps calls from being spread over two clusters, by a stale record or a name that is moved.

@@ -313,7 +313,8 @@ impl Watcher {
                     }
                     if self.is_refused_token(&reply) {
                         if self.is_shared && self.is_stream_too_old_for(&reply) {
-                            return Poll::Ready(Ok(self.leave_to_new_stream(&reply)));
+                            self.refused_tokens = 0;
+                            return Poll::Ready(Ok(Report::NeedsNewStream(reply.watch_id)));
                         }
                         self.reopen_later();
                     } else if let Some(report) = self.record(reply) {
@@ -344,6 +345,10 @@ impl Watcher {
             }
             self.reports.push_back(Report::State);
         }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
     }
 
     pub(crate) fn has_reliable_progress(&self) -> bool {
@@ -428,16 +433,6 @@ impl Watcher {
     fn is_stream_too_old_for(&self, refusal: &WatchResponse) -> bool {
         self.watches.get(&refusal.watch_id).is_some_and(|watch| watch.has_old_token)
             && self.stream.as_ref().is_some_and(|(_, progress)| progress.is_unreliable())
-    }
-
-    fn leave_to_new_stream(&mut self, refusal: &WatchResponse) -> Report {
-        self.refused_tokens = 0;
-        // The watch is created again only when it is read, but it starts now.
-        let watch = self.watches.get_mut(&refusal.watch_id).filter(|it| it.next_revision == 0);
-        if let (Some(watch), Some(header)) = (watch, refusal.header) {
-            watch.next_revision = header.revision + 1;
-        }
-        Report::NeedsNewStream(refusal.watch_id)
     }
 
     /// Waits for the next stream. A task opens it, so this may be dropped and called again.

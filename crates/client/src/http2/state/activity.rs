@@ -19,6 +19,7 @@ pub(in crate::http2) struct Monitored {
 
 /// A summary of the open calls.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Activity {
     /// The highest ID of a stream that still awaits its response; 0 if there is none.
     pub(crate) newest_unanswered: u32,

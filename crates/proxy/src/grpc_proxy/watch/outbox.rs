@@ -45,7 +45,7 @@ struct State {
     /// The client has gone.
     is_closed: bool,
     awaited: Option<AwaitedProgress>,
-    /// The highest revision of the events so far.
+    /// The highest revision of the events since a watch last ended.
     newest_event: i64,
     /// Watches that the proxy has canceled, and the client has not. They report no progress.
     canceled: BTreeSet<i64>,
@@ -201,8 +201,6 @@ impl Outbox {
     pub(super) fn canceled(&self, watch_id: i64) {
         let mut state = self.state.lock();
         state.canceled.insert(watch_id);
-        // The cause may be a restore, after which revisions are lower.
-        state.newest_event = 0;
         self.stop_awaiting(&mut state, watch_id);
     }
 
@@ -211,6 +209,8 @@ impl Outbox {
             awaited.missing.remove(&watch_id);
             self.report(state);
         }
+        // The watch may have ended for a restore, after which revisions are lower.
+        state.newest_event = 0;
     }
 
     /// Starts a progress request for `watches`, which are all watches of the stream.
