@@ -105,7 +105,8 @@ impl Claim {
         }
     }
 
-    /// Whether the name has several addresses, and the claimed one was not among them at the last dial.
+    /// Whether the name has several addresses, and the claimed one was not among them at the last
+    /// dial.
     pub(crate) fn is_outdated(&self) -> bool {
         let (own, state) = (Arc::downgrade(&self.lifetime), self.addresses.lock());
         state.refresh.is_some() && !state.claims.iter().any(|(_, claim)| claim.ptr_eq(&own))

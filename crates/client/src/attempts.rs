@@ -170,8 +170,8 @@ impl Client {
                     // Boxed, so that the futures of calls without a login stay small.
                     return Box::pin(self.attempts_as_user(retry, &mut send, &mut progress)).await;
                 }
-                // Users or roles have changed since the server checked the request, which was not carried out.
-                // Without a login there is no newer token to get.
+                // Users or roles have changed since the server checked the request, which was not
+                // carried out. Without a login there is no newer token to get.
                 let mut repeats = 0;
                 loop {
                     match self.attempts(retry, &mut send, &mut progress).await {

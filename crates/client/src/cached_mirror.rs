@@ -2,7 +2,8 @@
 //!
 //! A task copies the keys and follows them. Readers take what is there; nobody waits for the cluster. When history that the
 //! task has missed is compacted, or the cluster is restored, it reads all keys again and reports
-//! the differences. If the task's runtime ends, the next use of the mirror starts it on another one.
+//! the differences. If the task's runtime ends, the next use of the mirror starts it on another
+//! one.
 //!
 //! A stream of changes keeps the names of the keys that have changed since it was read, each once, and looks their values up
 //! when it is read: a slow reader sees fewer changes, never a wrong last one, and costs no more than those names.

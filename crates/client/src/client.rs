@@ -369,9 +369,10 @@ impl Client {
         self.identity.set_token(token)
     }
 
-    /// Replaces the TLS settings of this client and of all that share its connections. New calls use
-    /// new connections, and so do all watches when the next one is created. Open calls continue.
-    /// Settings that name files need no replacement: files are read again for each connection.
+    /// Replaces the TLS settings of this client and of all that share its connections. New calls
+    /// use new connections, and so do all watches when the next one is created. Open calls
+    /// continue. Settings that name files need no replacement: files are read again for each
+    /// connection.
     ///
     /// # Errors
     /// [`Error::BadTls`]; then nothing has changed.

@@ -47,8 +47,9 @@ impl Client {
     /// derived from it. Call it before `main` returns: dropped guards are released in the
     /// background, which ends with the runtime.
     ///
-    /// It ends all [sessions](crate::concurrency::Session) and revokes their leases, so stop the work
-    /// that their locks protect first. Afterwards no session can be started, but other calls work.
+    /// It ends all [sessions](crate::concurrency::Session) and revokes their leases, so stop the
+    /// work that their locks protect first. Afterwards no session can be started, but other calls
+    /// work.
     ///
     /// A dropped session counts too, unless it was made by `Session::with_lease`. Orphaned sessions
     /// and leases without a session stay, and so does a [server-side lock](Self::lock) under them.

@@ -106,7 +106,8 @@ impl Deployment {
         Ok(deployment)
     }
 
-    /// Starts a relay for each member, with mTLS if there is a CA. Returns the endpoints for clients.
+    /// Starts a relay for each member, with mTLS if there is a CA. Returns the endpoints for
+    /// clients.
     pub(crate) async fn endpoints(
         &mut self,
         access: Access,

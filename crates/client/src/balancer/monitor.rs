@@ -216,7 +216,8 @@ impl<'a> Monitor<'a> {
 
     /// Replaces the connection once another dial has reached a healthy member.
     async fn replace(&self) -> Option<()> {
-        // Several addresses are usually several members, which are all unhealthy during an election.
+        // Several addresses are usually several members, which are all unhealthy during an
+        // election.
         if !self.others().is_empty() {
             sleep(ELECTION_WAIT).await;
         }

@@ -38,8 +38,8 @@ pub(super) enum Command {
     Leave { place: Place, is_forced: bool, reply: Option<oneshot::Sender<Result<bool, Error>>> },
 }
 
-/// A shutdown waits for the commands of an adopted session. Otherwise a command would keep a dropped
-/// session alive, and the shutdown would revoke a lease that belongs to another process.
+/// A shutdown waits for the commands of an adopted session. Otherwise a command would keep a
+/// dropped session alive, and the shutdown would revoke a lease that belongs to another process.
 type Queued = (Session, Command, Option<PendingWork>);
 
 /// The command queues by key. A queue holds at most two commands for each attempt.

@@ -19,8 +19,8 @@
 //! [`Locked::fencing_token`] along, or add [`Locked::is_owner`] to the transaction that writes.
 //!
 //! Dropping means giving up: a dropped [`Locked`] or [`Leadership`] is released in the background, and a
-//! [`Mutex::lock`] or [`Election::campaign`] that is dropped while it waits leaves the queue. A program that is about to
-//! exit calls [`Client::shutdown`](crate::Client::shutdown).
+//! [`Mutex::lock`] or [`Election::campaign`] that is dropped while it waits leaves the queue. A
+//! program that is about to exit calls [`Client::shutdown`](crate::Client::shutdown).
 
 use std::fmt;
 

@@ -109,7 +109,8 @@ impl Session {
         Self::renewing(client, lease.into().0, None)
     }
 
-    /// Begins to renew a lease. `grant` has the time of the request and the TTL, if it was made here.
+    /// Begins to renew a lease. `grant` has the time of the request and the TTL, if it was made
+    /// here.
     fn renewing(client: &Client, lease: i64, grant: Option<(Instant, Duration)>) -> Self {
         let certain_until = grant.map_or_else(Instant::now, |(asked, ttl)| asked + ttl);
         // The time to live decides when the lease is lost, not the timeout of single calls.

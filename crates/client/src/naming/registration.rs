@@ -19,8 +19,8 @@ const REVOKE_SECONDS_MIN: u64 = 5;
 /// A registered endpoint; see [`Endpoints::register`].
 ///
 /// Dropping it removes the endpoint in the background. A program that is about to exit calls
-/// [`Self::deregister`] or [`Client::shutdown`]. The endpoint also disappears, after its TTL, when the
-/// tokio runtime that has registered it ends.
+/// [`Self::deregister`] or [`Client::shutdown`]. The endpoint also disappears, after its TTL, when
+/// the tokio runtime that has registered it ends.
 #[derive(Debug)]
 #[non_exhaustive]
 #[must_use = "the endpoint is removed when this is dropped"]

@@ -15,6 +15,7 @@ mod progress;
 mod restores;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -37,13 +38,10 @@ use crate::attempts::{Attempt, Retry};
 use crate::backoff::exponential;
 use crate::error::Failure;
 use crate::history::Seen;
-use crate::identity::is_about_token;
 use crate::responses::Responses;
 use crate::task::Task;
 use crate::{Client, Error, namespace};
 
-/// Refused tokens in a row after which a watch counts as refused itself.
-const REFUSED_TOKENS_MAX: usize = 3;
 /// The longest pause before a broken stream is opened again.
 const REOPEN_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The method of all watches.
@@ -410,29 +408,6 @@ impl Watcher {
             self.reports.push_back(Report::State);
         }
         self.watches.values_mut().for_each(|watch| watch.fragments.clear());
-    }
-
-    /// Whether a watch was refused for a token that the next stream will not have.
-    fn is_refused_token(&mut self, reply: &WatchResponse) -> bool {
-        if !(reply.created && reply.canceled && self.client.has_login()) {
-            self.refused_tokens = 0;
-            return false;
-        }
-        // Servers write the error as gRPC's library for Go does.
-        let reason = reply.cancel_reason.rsplit(" desc = ").next().unwrap_or_default();
-        let is_refused = match RpcError::from_message(reason) {
-            // Old releases of etcd report an expired token in this way.
-            Some(RpcError::PermissionDenied) => self.is_stream_too_old_for(reply),
-            error => error.is_some_and(|error| is_about_token(&Error::Rpc(error))),
-        };
-        self.refused_tokens = if is_refused { self.refused_tokens + 1 } else { 0 };
-        is_refused && self.refused_tokens <= REFUSED_TOKENS_MAX
-    }
-
-    /// Whether the stream is at an old member, and began before the refused watch.
-    fn is_stream_too_old_for(&self, refusal: &WatchResponse) -> bool {
-        self.watches.get(&refusal.watch_id).is_some_and(|watch| watch.has_old_token)
-            && self.stream.as_ref().is_some_and(|(_, progress)| progress.is_unreliable())
     }
 
     /// Waits for the next stream. A task opens it, so this may be dropped and called again.

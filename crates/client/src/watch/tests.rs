@@ -1,5 +1,6 @@
 //! Tests of a watcher's state, without a stream.
 
+use super::tokens::REFUSED_TOKENS_MAX;
 use super::*;
 use crate::Config;
 use retcd_api::etcdserverpb::ResponseHeader;
