@@ -176,10 +176,11 @@ fn runtime_has_ended() -> Error {
 
 impl State {
     pub(super) fn send(&mut self, command: Command) {
-        match self.commands.as_ref().map(|commands| commands.send(command)) {
-            Some(Err(SendError(Command::Create(start, _)))) => self.orphan(Some(start)),
-            Some(Err(SendError(Command::Resume(_)))) => self.orphan(None),
-            Some(Ok(()) | Err(SendError(Command::Cancel(_) | Command::Progress))) | None => {}
+        let Some(commands) = &self.commands else { return };
+        match commands.send(command) {
+            Err(SendError(Command::Create(start, _))) => self.orphan(Some(start)),
+            Err(SendError(Command::Resume(_))) => self.orphan(None),
+            Ok(()) | Err(SendError(Command::Cancel(_) | Command::Progress)) => {}
         }
     }
 
