@@ -83,8 +83,11 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyh
 async fn progress(watch: &mut Subscription) -> Result<(), retcd_client::Error> {
     loop {
         watch.request_progress();
-        if let Ok(reply) = timeout(Duration::from_secs(1), watch.next_or_progress()).await {
-            return reply.map(drop);
+        // A write that had failed may still cause an event.
+        if let Ok(reply) = timeout(Duration::from_secs(1), watch.next_or_progress()).await
+            && reply?.events.is_empty()
+        {
+            return Ok(());
         }
     }
 }
