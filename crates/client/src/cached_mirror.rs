@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::future::poll_fn;
 use std::ops::Bound;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
@@ -65,7 +66,8 @@ pub struct CachedMirror {
 
 #[derive(Debug)]
 struct Shared {
-    client: Client,
+    /// The mirror is released as unwind safe, and only restarts its task with this.
+    client: AssertUnwindSafe<Client>,
     prefix: Bytes,
     /// Never locked across a call.
     state: Mutex<State>,
@@ -253,7 +255,14 @@ impl Shared {
         let state = Mutex::new(State { kvs, header, ..State::default() });
         let (revision, (questions, task)) =
             (watch::Sender::new(header.revision), Default::default());
-        Arc::new(Shared { client: client.clone(), prefix, state, revision, questions, task })
+        Arc::new(Shared {
+            client: AssertUnwindSafe(client.clone()),
+            prefix,
+            state,
+            revision,
+            questions,
+            task,
+        })
     }
 
     /// As [`Self::lock`]. Starts the task first, if it does not run and this thread has a runtime.

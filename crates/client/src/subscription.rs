@@ -5,6 +5,7 @@
 //! the watch ends.
 
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,8 @@ use crate::{Client, Error, namespace};
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,
-    client: Client,
+    /// The type is released as unwind safe, and only resumes its watch with this.
+    client: AssertUnwindSafe<Client>,
     has_ended: bool,
 }
 
@@ -72,7 +74,7 @@ impl Client {
         namespace::add_to_range(&self.namespace, &mut request.key, &mut request.range_end);
         let slot = Arc::<Slot>::default();
         slot.start(self, Start { request, seen: Seen::of(header) });
-        Subscription { slot, client: self.clone(), has_ended: false }
+        Subscription { slot, client: AssertUnwindSafe(self.clone()), has_ended: false }
     }
 }
 
