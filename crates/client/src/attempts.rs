@@ -16,7 +16,7 @@ use crate::error::{Failure, internal};
 use crate::http2::{
     Call, Connection, FRAME_BYTES, Failover, First, Metadata, Payload, Reading, Request,
 };
-use crate::identity::{Credentials, is_about_token};
+use crate::identity::{Credentials, TOKEN_SPREAD, is_about_token};
 use crate::responses::Responses;
 use crate::{Client, Error, Outcome};
 
@@ -205,6 +205,10 @@ impl Client {
             let (seen, needs_login) = self.identity.login();
             if !needs_login {
                 match self.attempts(retry, send, progress).await {
+                    Err(Error::Rpc(RpcError::InvalidAuthToken)) if self.identity.is_token_new() => {
+                        tokio::time::sleep(TOKEN_SPREAD / 4).await;
+                        continue;
+                    }
                     Err(error) if is_about_token(&error) && logins < LOGINS_MAX => {
                         logins += 1;
                         tracing::debug!(%error, "logging in again");

@@ -6,11 +6,17 @@
 //! with the next one.
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use http::HeaderValue;
 use retcd_api::error::RpcError;
+use tokio::time::Instant;
 
 use crate::Error;
+
+/// How long a new token may take to reach all members. An etcd member refuses it until then, and a
+/// proxy may send a login and its call to different members.
+pub(crate) const TOKEN_SPREAD: Duration = Duration::from_millis(400);
 
 /// A name and its password. Passwords are not shown.
 #[derive(Clone)]
@@ -38,6 +44,8 @@ struct State {
     credentials: Option<Credentials>,
     /// `None` before the first login, and when the cluster has no authentication.
     token: Option<HeaderValue>,
+    /// When the last login returned.
+    issued: Option<Instant>,
     /// Whether `token` is not from a login with `credentials`.
     needs_login: bool,
     /// Counts the changes of this state.
@@ -84,6 +92,10 @@ impl Identity {
         self.read().credentials.is_some()
     }
 
+    pub(crate) fn is_token_new(&self) -> bool {
+        self.read().issued.is_some_and(|issued| issued.elapsed() < TOKEN_SPREAD)
+    }
+
     pub(crate) fn replacements(&self) -> u64 {
         self.read().replacements
     }
@@ -108,6 +120,7 @@ impl Identity {
         let (token, mut state) = (token.map(header).transpose()?, self.write());
         if state.version == version {
             (state.token, state.needs_login, state.version) = (token, false, version + 1);
+            state.issued = Some(Instant::now());
         }
         Ok(())
     }

@@ -220,6 +220,20 @@ async fn a_login_that_an_election_has_dropped_is_sent_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_token_gets_time_to_reach_a_member() {
+    let (members, client) = Members::start(1);
+    let user = client.with_credentials("user", "password");
+    user.log_in_now().await.unwrap();
+    members.at(0).behavior = Behavior::Refuse(RpcError::InvalidAuthToken);
+    let catch_up = async {
+        sleep(SECOND / 4).await;
+        members.at(0).behavior = Behavior::Serve;
+    };
+    assert_eq!(tokio::join!(puts(&user, 1), catch_up).0, 0);
+    assert_eq!(members.counts("Authenticate"), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_cluster_fails_no_call() {
     let (members, client) = Members::start(3);
     (0..3).for_each(|n| members.at(n).behavior = Behavior::Delay(3 * SECOND));

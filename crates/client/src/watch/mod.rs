@@ -38,6 +38,7 @@ use crate::attempts::{Attempt, Retry};
 use crate::backoff::exponential;
 use crate::error::Failure;
 use crate::history::Seen;
+use crate::identity::TOKEN_SPREAD;
 use crate::responses::Responses;
 use crate::task::Task;
 use crate::{Client, Error, namespace};
@@ -449,7 +450,7 @@ impl Watcher {
         let first = first.into_iter().filter_map(|id| self.creation(id)).map(wrap).collect();
         self.ended.clear();
         let pause = exponential(self.breaks.saturating_sub(1), REOPEN_PAUSE_MAX);
-        let task = Task::spawn(open(self.client.clone(), first, pause));
+        let task = Task::spawn(open(self.client.clone(), first, pause, self.refused_tokens > 1));
         Opening { last_id: self.last_id, task }
     }
 
@@ -546,10 +547,14 @@ async fn open(
     client: Client,
     first: Vec<WatchRequest>,
     pause: Duration,
+    was_new_token_refused: bool,
 ) -> Result<(Replies, Progress), Error> {
     tokio::time::sleep(pause).await;
     // As in etcd's client: servers check the token only when a stream begins.
     client.log_in_now().await?;
+    if was_new_token_refused {
+        tokio::time::sleep(TOKEN_SPREAD).await;
+    }
     let (client, first) = (&client, &first);
     let send = |attempt: Attempt| async move {
         Ok((
