@@ -26,7 +26,7 @@ use retcd_client::{
     CachedMirror, Client, Compact, Delete, DeleteRangeRequest, Error, Get, Inspection, KeepAlive,
     LeaderStream, LeaseId, Leasing, Mirror, MirrorChanges, Put, PutRequest, RangePages,
     RangeRequest, RangeStream, Snapshot, Subscription, Txn, TxnRequest, Watch, WatchCreateRequest,
-    Watcher,
+    Watcher, srv_endpoints,
 };
 
 /// Spawns one task for each call. The task owns what the arguments borrow.
@@ -168,7 +168,6 @@ fn plain_arguments() {
         Client::call_encoded(&any(), any(), &any::<Vec<u8>>(), any());
         Client::defragment(&any());
         Client::shutdown(&any());
-        retcd_client::srv_endpoints(&any::<String>(), &any::<String>());
         Client::downgrade(&any(), any(), &any::<String>());
         Client::hash_kv(&any(), any());
         Client::join_token(&any(), any());
@@ -259,6 +258,7 @@ fn plain_arguments() {
         Watcher::next(&mut any());
         Watcher::request_progress(&mut any());
         resolve(&any(), &any::<String>());
+        srv_endpoints(&any::<String>(), &any::<String>());
         resolve_with(&any(), &any::<String>(), |endpoint| endpoint.addr.parse().ok());
     }
 }
