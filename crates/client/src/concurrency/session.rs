@@ -28,6 +28,8 @@ pub const SESSION_TTL: i64 = 60;
 const RENEWAL_MARGIN: Duration = Duration::from_secs(4);
 /// The margin does not make renewals more frequent than this.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(900);
+/// How long the leader may take to apply a grant that another member has acknowledged.
+const GRANT_DELAY: Duration = Duration::from_millis(250);
 /// The longest that a check for a restore delays the next renewal.
 const RESTORE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -287,6 +289,7 @@ async fn renew(
     newest_write: &NewestWrite,
 ) -> String {
     let (mut breaks, mut renewed) = (client.renewals.breaks.subscribe(), Instant::now());
+    let mut is_first = true;
     loop {
         let outcome = tokio::select! {
             outcome = renewals.next() => outcome,
@@ -299,6 +302,13 @@ async fn renew(
         renewed = Instant::now();
         let reply = match outcome {
             Ok(Some(reply)) => reply,
+            // etcd 3.5.1 denies a new lease until its leader has applied the grant too.
+            Ok(None)
+                if std::mem::take(&mut is_first) && renewed + GRANT_DELAY < *alive.borrow() =>
+            {
+                tokio::time::sleep(GRANT_DELAY).await;
+                continue;
+            }
             Ok(None) => return "the lease was revoked, or could not be renewed in time".to_owned(),
             Err(Error::Rpc(error))
                 if matches!(error.code(), Code::ResourceExhausted | Code::Unknown) =>
@@ -316,6 +326,7 @@ async fn renew(
             }
             Err(error) => return error.to_string(),
         };
+        is_first = false;
         if Box::pin(newest_write.is_undone(client, &reply.header.unwrap_or_default())).await {
             return retcd_api::RESTORED_REASON.to_owned();
         }
