@@ -140,11 +140,10 @@ impl Place {
 
     /// Whether the key still exists, as the whole cluster knows it.
     pub async fn is_queued(&self, connection: &impl Connection) -> Result<bool, Error> {
-        // Servers may answer comparisons alone from what they happen to know, so there is a read, too, for which they ask
-        // the others.
+        // Not a transaction: etcd 3.5.1 crashes if one that only reads is canceled.
         let own = RangeRequest { key: self.name.clone(), keys_only: true, ..Default::default() };
-        let check = Txn::new().when(self.exists()).range(own).into_request();
-        Ok(connection.txn(check).await?.succeeded)
+        let kvs = connection.range(own).await?.kvs;
+        Ok(kvs.first().is_some_and(|kv| kv.create_revision == self.create_revision))
     }
 
     /// Deletes the key, if it still exists.

@@ -74,10 +74,6 @@ impl Requests {
 impl Connection for Requests {
     /// Returns [`Error::ConnectionLost`] for every failure that another attempt may overcome.
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
-        // The client itself retries reads.
-        if crate::txn::is_read_only(&request) {
-            return self.client.txn(request).await;
-        }
         let (limit, client) = (self.lock().limit, self.client.without_timeout());
         let outcome = tokio::time::timeout(limit, Box::pin(client.txn(request))).await;
         let mut state = self.lock();

@@ -237,7 +237,13 @@ impl Session {
             };
         let waiting = async {
             place.wait_for_older_keys(self, &prefix).await?;
-            place.is_queued(self).await
+            if place.create_revision % 2 == 0 {
+                return place.is_queued(self).await;
+            }
+            // Applications check their guard with a transaction, which must be as current.
+            let own = pb::RangeRequest { key: place.name.clone(), ..Default::default() };
+            let check = if_created_at(&place.name, place.create_revision, Op::RequestRange(own));
+            Ok(self.txn(check).await?.succeeded)
         };
         if is_first
             || matches!(client.within(20 + client.below(500), waiting).await, Some(Ok(true)))
@@ -274,9 +280,9 @@ impl Session {
     }
 
     /// The recipes read their own keys to learn whether they still have the lock: that must not be an old state.
-    fn record_read(&self, called: u64, revision: i64, reply: &pb::TxnResponse) {
+    fn record_read(&self, called: u64, revision: i64, kv: Option<&KeyValue>) {
         // The values of these keys are empty, so it does not matter that they were not asked for.
-        let Some(kv) = found(reply) else { return };
+        let Some(kv) = kv else { return };
         let mut shared = self.client.shared.borrow_mut();
         let read = Record {
             client: self.client.number,
@@ -335,15 +341,19 @@ impl Connection for Session {
             response(self.client.request(Request::Txn(request), is_read).await?);
         let reply = pb::TxnResponse::decode(&*body).expect("an answer of our own");
         if is_read {
-            self.record_read(called, revision, &reply);
+            self.record_read(called, revision, found(&reply));
         }
         Ok(pb::TxnResponse { header: Some(header(revision)), ..reply })
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+        let (called, is_one_key) = (self.client.now(), request.range_end.is_empty());
         let Response { revision, body } =
             response(self.client.request(Request::Range(request), true).await?);
         let reply = pb::RangeResponse::decode(&*body).expect("an answer of our own");
+        if is_one_key {
+            self.record_read(called, revision, reply.kvs.first());
+        }
         Ok(pb::RangeResponse { header: Some(header(revision)), ..reply })
     }
 

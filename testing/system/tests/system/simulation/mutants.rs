@@ -43,7 +43,7 @@ fn first_seed(mutant: Mutant) -> u64 {
         Mutant::CheckpointOutlivesRenewal => 653,
         Mutant::RenewWithoutIndex => 150,
         Mutant::WinWithoutReadIndex => 584,
-        Mutant::CompareLocally => 40,
+        Mutant::CompareLocally => 77,
         Mutant::ForgetRoleOfUser => 231,
         Mutant::CutUnconfirmed => 2039,
         Mutant::ReplaceWithoutLimit => 1262,
