@@ -85,6 +85,11 @@ impl Life {
         reached.expect("the sender is ours").error.clone().map_or(Ok(()), Err)
     }
 
+    /// Records why no life follows this one.
+    pub(crate) fn fail(&self, error: Error) {
+        self.progress.send_modify(|progress| progress.error = Some(error));
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.progress.borrow().stage == Stage::Ended
     }

@@ -126,8 +126,8 @@ impl Member {
             }
             self.restarts.closed().await;
             if Arc::ptr_eq(&life, &self.life()) {
-                // The restart was given up.
-                return Ok(());
+                // The restart was given up, or has failed.
+                return life.reached(Stage::Ended).await;
             }
         }
     }
@@ -168,7 +168,7 @@ impl Member {
             // Otherwise another task has restarted it meanwhile.
             if life.has_ended() {
                 life.join();
-                *life = Life::begin(&self.setup)?;
+                *life = Life::begin(&self.setup).inspect_err(|error| life.fail(error.clone()))?;
             }
             life.clone()
         };
