@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use retcd_client::Client;
 use retcd_client::api::resolver;
+use retcd_client::{Client, Error, Get, RpcError};
 use retcd_testkit::wait::until;
 use retcd_testkit::{
     Authority, CLUSTER_TIMEOUT, Cluster, MemberPlan, Plan, Relay, RelayMode, clean_command,
@@ -153,13 +153,32 @@ impl Deployment {
             let mut leader = None;
             for (slot, admin) in self.admins.iter().enumerate() {
                 admin.log_in_now().await?;
-                admin.range(retcd_client::Get::key("health")).await?;
+                admin.range(Get::key("health")).await?;
                 let status = admin.status().await?;
                 if status.header.is_some_and(|header| header.member_id == status.leader) {
                     leader = Some(slot);
                 }
             }
             leader.context("no member leads")
+        })
+        .await
+    }
+
+    /// Whether all members have the same keys at one revision. Nothing may compact meanwhile.
+    pub(crate) async fn has_consistent_data(&self) -> bool {
+        until(CLUSTER_TIMEOUT, async || {
+            let all = Get::all();
+            let first = self.admins[0].range(all.clone()).await?;
+            let all = all.at(first.header.unwrap_or_default().revision);
+            for admin in &self.admins[1..] {
+                match admin.range(all.clone()).await {
+                    Ok(other) if other.kvs == first.kvs => {}
+                    // A linearizable read has the revision, unless the member has skipped a write.
+                    Ok(_) | Err(Error::Rpc(RpcError::FutureRev)) => return Ok(false),
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(true)
         })
         .await
     }

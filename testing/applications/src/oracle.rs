@@ -53,8 +53,11 @@ pub(crate) struct Oracle {
     random: RefCell<Rng>,
     /// An administrator's client for each member. Having one endpoint, it needs no failover.
     admins: Vec<Client>,
-    /// Whether the members report progress reliably, as etcd 3.5.1 does not.
-    pub(crate) has_progress: bool,
+    /// Whether the members run etcd 3.5.1, which reports progress too early, and may lose a write
+    /// when it is killed.
+    pub(crate) is_old_etcd: bool,
+    /// When a member of etcd 3.5.1 returned without a write. No rule can hold from then on.
+    pub(crate) corrupted_at: Cell<Option<Instant>>,
     /// When an etcd member revoked leases although it was no longer the leader.
     pub(crate) stale_revocations: RefCell<Vec<Instant>>,
     /// A member that the current fault does not affect.
@@ -69,12 +72,13 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    pub(crate) fn new(seed: u64, admins: Vec<Client>, has_progress: bool) -> Self {
+    pub(crate) fn new(seed: u64, admins: Vec<Client>, is_old_etcd: bool) -> Self {
         Oracle {
             started: Instant::now(),
             random: RefCell::new(Rng::from_seed(seed)),
             admins,
-            has_progress,
+            is_old_etcd,
+            corrupted_at: Cell::default(),
             stale_revocations: RefCell::default(),
             healthy: Cell::default(),
             is_running: Cell::default(),
@@ -183,18 +187,28 @@ impl Oracle {
         }
         let mut has_passed = true;
         for (rule, times) in &*self.violations.borrow() {
-            let is_excused =
-                |at: &&Instant| LEASE_RULES.contains(&&**rule) && self.is_near_revocation(**at);
-            let excused = times.iter().filter(is_excused).count();
-            if excused > 0 {
-                println!("{excused:9} excused by a deposed etcd leader's revocations: {rule}");
-            }
-            if excused < times.len() {
-                println!("{:9} violations: {rule}", times.len() - excused);
-                has_passed = false;
+            let mut counts = BTreeMap::<_, usize>::new();
+            times.iter().for_each(|at| *counts.entry(self.excuse(rule, *at)).or_default() += 1);
+            for (excuse, count) in counts {
+                match excuse {
+                    Some(excuse) => println!("{count:9} excused by {excuse}: {rule}"),
+                    None => println!("{count:9} violations: {rule}"),
+                }
+                has_passed &= excuse.is_some();
             }
         }
         has_passed
+    }
+
+    /// The etcd bug that was observed, and explains a violation at this time.
+    fn excuse(&self, rule: &str, at: Instant) -> Option<&'static str> {
+        if self.corrupted_at.get().is_some_and(|since| since <= at) {
+            Some("a corrupt etcd member")
+        } else if LEASE_RULES.contains(&rule) && self.is_near_revocation(at) {
+            Some("a deposed etcd leader's revocations")
+        } else {
+            None
+        }
     }
 
     /// A revocation is observed up to a second late, and its session notices it within the TTL.

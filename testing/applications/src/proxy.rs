@@ -35,7 +35,7 @@ pub(crate) async fn neighbor_watches(
 
 pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyhow::Result<()> {
     oracle.require(&[OWN_WRITES, STARTS_NOW]);
-    if oracle.has_progress {
+    if !oracle.is_old_etcd {
         oracle.require(&[INDEPENDENT]);
     }
     let proxied: Vec<_> = apps.iter().filter(|app| app.is_proxied).collect();
@@ -63,10 +63,10 @@ pub(crate) async fn run(oracle: &Oracle, apps: &[App], limited: &Client) -> anyh
             let is_now = matches!(created, Ok(Ok(revision)) if revision >= known.max(written));
             oracle.check_available(STARTS_NOW, is_now, format_args!("{created:?}, before {known}"));
             oracle.pace(300).await;
-            let limit = if oracle.has_progress { 2 * LIMIT } else { LIMIT / 10 };
+            let limit = if oracle.is_old_etcd { LIMIT / 10 } else { 2 * LIMIT };
             match timeout(limit, progress(&mut watch)).await {
                 Ok(Err(error)) => oracle.violation("another user's limit ends no new watch", error),
-                outcome if oracle.has_progress => {
+                outcome if !oracle.is_old_etcd => {
                     oracle.check(INDEPENDENT, outcome.is_ok(), &app.name);
                 }
                 outcome => {

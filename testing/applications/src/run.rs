@@ -33,6 +33,9 @@ struct Settings {
     restore_token: &'static str,
 }
 
+/// The members have different data, which ends a seed.
+struct Diverged;
+
 /// Returns whether all rules held.
 pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::Result<bool> {
     let mut random = Rng::from_seed(seed);
@@ -51,8 +54,8 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
     if !settings.round_trip.is_zero() {
         deployment.cluster.links().set_round_trip(settings.round_trip);
     }
-    let has_progress = deployment.admins[0].status().await?.version != "3.5.1";
-    let oracle = Rc::new(Oracle::new(random.number(), deployment.admins.clone(), has_progress));
+    let is_old_etcd = deployment.admins[0].status().await?.version == "3.5.1";
+    let oracle = Rc::new(Oracle::new(random.number(), deployment.admins.clone(), is_old_etcd));
     if programs != members {
         for slot in 0..MEMBERS {
             spawn_local(record_stale_revocations(
@@ -96,7 +99,10 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
     let snapshot = dir.path().join("snapshot");
     let survivors = locks::RestoredSessions::start(&apps).await?;
     etcdctl.expect(&["snapshot", "save", &snapshot.to_string_lossy()]);
-    phase(&oracle, &apps, &neighbor, faults(&oracle, &mut deployment, &mut random, 3)).await;
+    let first = faults(&oracle, &mut deployment, &mut random, 3);
+    if phase(&oracle, &apps, &neighbor, first).await.is_err() {
+        return Ok(oracle.report());
+    }
 
     // etcd never answers a call with a token of the lost history.
     if programs == members {
@@ -109,9 +115,10 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
         tokio::join!(survivors.check(&oracle, guards), sleep(LIMIT));
         oracle.is_restoring.set(false);
     }
-    phase(&oracle, &apps, &neighbor, faults(&oracle, &mut deployment, &mut random, 1)).await;
-
-    locks::shut_down(&oracle, &apps).await?;
+    let second = faults(&oracle, &mut deployment, &mut random, 1);
+    if phase(&oracle, &apps, &neighbor, second).await.is_ok() {
+        locks::shut_down(&oracle, &apps).await?;
+    }
 
     let has_passed = oracle.report();
     if !has_passed {
@@ -121,7 +128,12 @@ pub(crate) async fn seed(seed: u64, programs: &Path, members: &Path) -> anyhow::
 }
 
 /// Runs all workloads until `faults` ends. Each then checks its final state.
-async fn phase(oracle: &Oracle, apps: &[App], neighbor: &Client, faults: impl Future<Output = ()>) {
+async fn phase(
+    oracle: &Oracle,
+    apps: &[App],
+    neighbor: &Client,
+    faults: impl Future<Output = Result<(), Diverged>>,
+) -> Result<(), Diverged> {
     oracle.is_running.set(true);
     let workloads = [
         ("locks", locks::run(oracle, apps).boxed_local()),
@@ -138,10 +150,16 @@ async fn phase(oracle: &Oracle, apps: &[App], neighbor: &Client, faults: impl Fu
         let has_finished = matches!(outcome, Ok(Ok(())));
         oracle.check("workloads finish", has_finished, format_args!("{name}: {outcome:?}"));
     });
-    tokio::join!(join_all(workloads), Box::pin(faults).map(|()| oracle.is_running.set(false)));
+    let faults = Box::pin(faults).inspect(|_| oracle.is_running.set(false));
+    tokio::try_join!(join_all(workloads).map(Ok), faults).map(drop)
 }
 
-async fn faults(oracle: &Oracle, deployment: &mut Deployment, random: &mut Rng, count: usize) {
+async fn faults(
+    oracle: &Oracle,
+    deployment: &mut Deployment,
+    random: &mut Rng,
+    count: usize,
+) -> Result<(), Diverged> {
     for _ in 0..count {
         sleep(Duration::from_millis(2000 + random.below(2000))).await;
         if let Some(tick) = oracle.tick_before(HISTORY) {
@@ -156,9 +174,20 @@ async fn faults(oracle: &Oracle, deployment: &mut Deployment, random: &mut Rng, 
         deployment.inject(fault, slot).await;
         sleep(Duration::from_millis([1000, 7000, 7000, 9000][random.index(4)])).await;
         oracle.log("heal");
+        let healed_at = Instant::now();
         deployment.heal(fault, slot);
         deployment.leader().await;
+        let is_consistent = deployment.has_consistent_data().await;
+        oracle.check("members have the same data", is_consistent, format_args!("after {fault:?}"));
+        if !is_consistent {
+            // etcd before 3.5.3 stores its consistent index before the entry's effect.
+            if oracle.is_old_etcd && fault == Fault::Kill {
+                oracle.corrupted_at.set(Some(healed_at));
+            }
+            return Err(Diverged);
+        }
     }
+    Ok(())
 }
 
 /// An etcd leader that resumes after a freeze revokes the leases that it believes expired, also

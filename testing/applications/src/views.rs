@@ -142,7 +142,7 @@ async fn watch(oracle: Rc<Oracle>, app: App, key: &'static str, seen: Rc<Cell<u6
         let detail = format!("{} on {key}: {error}", app.name);
         if error != Error::Rpc(RpcError::Compacted) {
             oracle.violation("another user's token or limit ends no watch", detail);
-        } else if key == QUIET && !oracle.has_progress {
+        } else if key == QUIET && oracle.is_old_etcd {
             oracle.log(format_args!("excused by the lack of progress: {detail}"));
         } else if !oracle.is_restoring.get() {
             oracle.violation("a watch that keeps up is not compacted away", detail);
