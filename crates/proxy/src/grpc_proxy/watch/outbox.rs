@@ -261,3 +261,26 @@ impl Drop for Outbox {
         self.memory.change(Use::Watches, counted(self.state.get_mut().output.len()), 0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Answers a progress request for one watch. Returns whether the client is notified.
+    fn is_reported(outbox: &Outbox, revision: i64) -> bool {
+        outbox.await_progress([1].into_iter());
+        outbox.progressed(1, ResponseHeader { revision, ..Default::default() });
+        outbox.poll_take(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[test]
+    fn progress_is_not_older_than_a_delivered_event() {
+        let outbox = Outbox::new(Arc::new(MemoryBudget::new(1 << 30)));
+        outbox.put(7, |_| 0);
+        assert!(!is_reported(&outbox, 6));
+        assert!(is_reported(&outbox, 7));
+        // A restore cancels the watches, and revisions start lower.
+        outbox.canceled(2);
+        assert!(is_reported(&outbox, 3));
+    }
+}

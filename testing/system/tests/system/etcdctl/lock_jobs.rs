@@ -134,3 +134,17 @@ fn a_command_cleans_up_under_the_lock_after_a_hangup() {
     process.expect("door/", TIMEOUT);
     assert_eq!(process.wait(TIMEOUT).code(), Some(3));
 }
+
+#[test]
+#[cfg(target_env = "gnu")]
+fn a_job_runs_when_etcdctl_is_started_through_the_dynamic_loader() {
+    let member = Member::start(&server_binary(), &[]);
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    let loader = maps.split_whitespace().find(|word| word.contains("/ld-")).unwrap();
+    let mut command = clean_command(Path::new(loader));
+    command.arg(binary("etcdctl")).args(["--endpoints", &member.endpoint(), "lock", "door"]);
+    let mut process =
+        Process::spawn(command.args(["--", "sh", "-c", "echo $ETCD_LOCK_KEY; exit 3"]));
+    process.expect("door/", TIMEOUT);
+    assert_eq!(process.wait(TIMEOUT).code(), Some(3));
+}
