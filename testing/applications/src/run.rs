@@ -191,9 +191,10 @@ async fn faults(
 }
 
 /// An etcd leader that resumes after a freeze revokes the leases that it believes expired, also
-/// seconds after it was deposed. Its counter of expired leases then grows while it is a follower.
+/// seconds after it was deposed. Its counter of expired leases then grows when no lease can expire
+/// there: while it is a follower, or within the shortest TTL after its next election.
 async fn record_stale_revocations(oracle: Rc<Oracle>, endpoint: String) {
-    let mut known = 0.0;
+    let (mut known, mut followed_at) = (0.0, None);
     loop {
         sleep(Duration::from_millis(400)).await;
         let (endpoint, timeout) = (endpoint.clone(), Duration::from_secs(1));
@@ -202,8 +203,13 @@ async fn record_stale_revocations(oracle: Rc<Oracle>, endpoint: String) {
         let metric = |name| find_metric(&page.body, name).unwrap_or(0.0);
         let before =
             std::mem::replace(&mut known, metric("etcd_debugging_server_lease_expired_total"));
-        if known > before && metric("etcd_server_is_leader") < 1.0 {
-            oracle.log(format_args!("a follower has revoked {} leases", known - before));
+        let is_leader = metric("etcd_server_is_leader") > 0.0;
+        if !is_leader {
+            followed_at = Some(Instant::now());
+        }
+        if known > before && followed_at.is_some_and(|at| at.elapsed() < LIMIT) {
+            let role = if is_leader { "new leader" } else { "follower" };
+            oracle.log(format_args!("a {role} has revoked {} leases", known - before));
             oracle.stale_revocations.borrow_mut().push(Instant::now());
         }
     }
