@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use retcd_api::error::{Code, RpcError};
-use retcd_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use retcd_api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, LeaseRevokeResponse};
 use tokio::time::Instant;
 
 use crate::backoff::{BACKOFF, jittered};
@@ -99,7 +99,14 @@ impl Client {
         let (metadata, failover) = (&self.metadata(&attempt, self.timeout), attempt.failover);
         let reading = Reading::Whole { size_max: self.response_bytes_max };
         let request = Request { path, metadata, message, is_complete: true, reading, failover };
-        attempt.connection.open(request).await?.end().await
+        let response = attempt.connection.open(request).await?.end().await?;
+        if failover == Failover::Proposal && self.balancer.first_term.get().is_none() {
+            // All responses start with a header, and this type has nothing else.
+            if let Ok(LeaseRevokeResponse { header: Some(header) }) = decode(response.clone()) {
+                let _ = self.balancer.first_term.set(header.raft_term);
+            }
+        }
+        Ok(response)
     }
 
     /// Calls a method whose answer is a stream, once the server has begun to answer.

@@ -24,7 +24,7 @@ mod source;
 mod tests;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -64,6 +64,8 @@ pub(crate) struct Balancer {
     slots: RwLock<Arc<[Arc<Slot>]>>,
     /// Where the next call starts to look for an endpoint.
     next: AtomicUsize,
+    /// The Raft term of the first response to a proposal, against which monitors detect elections.
+    pub(crate) first_term: OnceLock<u64>,
     /// Whether a call has ever reached a server.
     has_connected: AtomicBool,
     /// Signals every change of the endpoints or their states. Dropping it ends their tasks.
@@ -116,6 +118,7 @@ impl Balancer {
             fails_fast,
             slots: RwLock::new(Arc::new([])),
             next: AtomicUsize::new(0),
+            first_term: OnceLock::new(),
             has_connected: AtomicBool::new(false),
             changes: watch::Sender::new(()),
         };

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::probe::Probe;
+use super::probe::{Probe, identify};
 use super::slot::{Health, Link, Redial, Slot};
 use super::source::Connected;
 use super::{Balancer, ELECTION_WAIT, replacement};
@@ -91,6 +91,7 @@ impl<'a> Monitor<'a> {
         let (mut patience, mut newest_slow) = (PATIENCE, 0);
         // The first stream ID after a recovery, until the next probe.
         let mut recovered_at = None;
+        let mut term = None;
         loop {
             if let (None, Link::Ready(_, Health::Healthy)) = (recovered_at, self.slot.link()) {
                 tokio::select! {
@@ -103,6 +104,10 @@ impl<'a> Monitor<'a> {
             if timeout(patience, &mut recovery).await.is_ok() {
                 patience = (PATIENCE + 2 * started.elapsed()).min(INTERVAL);
                 // etcd drops proposals during an election, and reports that only after 7 s.
+                let next_id = self.connection.next_id();
+                if timeout(patience, self.has_new_term(&mut term)).await == Ok(Some(true)) {
+                    recovered_at = Some(next_id);
+                }
                 if let Some(end) = recovered_at.take() {
                     sleep(TICK).await;
                     self.connection
@@ -132,6 +137,15 @@ impl<'a> Monitor<'a> {
                 patience = (2 * patience).min(INTERVAL);
             }
         }
+    }
+
+    /// Whether the member has left the `known` term, which this updates. An election may be too
+    /// short to make a probe late. `None` if no proposal waits, or there is no term to compare.
+    async fn has_new_term(&self, known: &mut Option<u64>) -> Option<bool> {
+        self.connection.take_activity(u32::MAX).has_proposals.then_some(())?;
+        let term = identify(self.connection).await.ok()??.raft_term;
+        let first = self.balancer.upgrade()?.first_term.get().copied();
+        Some(known.replace(term).or(first)? != term)
     }
 
     /// Waits until the calls on the connection give a reason to probe.

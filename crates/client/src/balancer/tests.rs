@@ -30,6 +30,7 @@ enum Behavior {
 #[derive(Default)]
 struct Member {
     behavior: Behavior,
+    term: u64,
     dials: usize,
     connections: usize,
     calls: Vec<(String, HeaderMap)>,
@@ -106,6 +107,7 @@ impl Members {
             let header = Some(ResponseHeader {
                 cluster_id: 1,
                 member_id: n as u64 + 1,
+                raft_term: self.at(n).term,
                 ..Default::default()
             });
             let more = path.ends_with("Range");
@@ -217,6 +219,23 @@ async fn a_login_that_an_election_has_dropped_is_sent_again() {
     };
     (0..2).for_each(|n| members.at(n).behavior = Behavior::Delay(100 * SECOND));
     tokio::join!(user.log_in_now(), election).0.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_proposal_is_sent_again_only_after_an_election_that_no_probe_has_noticed() {
+    let (members, client) = Members::start(1);
+    client.lease_revoke(7).await.unwrap();
+    for (term, attempts) in [(0, 1), (1, 2), (1, 1), (2, 2)] {
+        members.at(0).calls.clear();
+        members.at(0).behavior = Behavior::Delay(4 * SECOND);
+        let election = async {
+            sleep(SECOND / 10).await;
+            let mut member = members.at(0);
+            (member.behavior, member.term) = (Behavior::Serve, term);
+        };
+        tokio::join!(client.lease_revoke(7), election).0.unwrap();
+        assert_eq!(members.counts("LeaseRevoke"), [attempts], "term {term}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,6 +26,8 @@ pub(crate) struct Activity {
     /// Whether a call was dropped before its response since the last summary.
     pub(crate) has_abandoned: bool,
     pub(crate) has_watches: bool,
+    /// Whether a [proposal](Failover::Proposal) awaits its response.
+    pub(crate) has_proposals: bool,
     pub(crate) can_fail_over: bool,
     /// Whether only a part of a message has arrived.
     pub(crate) is_inside_message: bool,
@@ -46,6 +48,8 @@ impl State {
             }
             activity.is_inside_message |= stream.incoming.is_inside_message();
             activity.can_fail_over |= stream.can_fail_over();
+            activity.has_proposals |=
+                stream.can_fail_over() && stream.failover == Failover::Proposal;
             activity.has_watches |= stream.can_fail_over() && stream.failover == Failover::Watch;
         }
         activity
