@@ -188,7 +188,9 @@ impl Oracle {
         let mut has_passed = true;
         for (rule, times) in &*self.violations.borrow() {
             let mut counts = BTreeMap::<_, usize>::new();
-            times.iter().for_each(|at| *counts.entry(self.excuse(rule, *at)).or_default() += 1);
+            for at in times {
+                *counts.entry(self.excuse(rule, *at)).or_default() += 1;
+            }
             for (excuse, count) in counts {
                 match excuse {
                     Some(excuse) => println!("{count:9} excused by {excuse}: {rule}"),
