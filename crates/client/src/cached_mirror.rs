@@ -66,7 +66,7 @@ pub struct CachedMirror {
 
 #[derive(Debug)]
 struct Shared {
-    /// The mirror is released as unwind safe, and only restarts its task with this.
+    /// Only used to restart the task. The wrapper keeps the public type unwind safe.
     client: AssertUnwindSafe<Client>,
     prefix: Bytes,
     /// Never locked across a call.

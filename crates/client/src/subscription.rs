@@ -25,7 +25,7 @@ use crate::{Client, Error, namespace};
 #[derive(Debug)]
 pub struct Subscription {
     pub(crate) slot: Arc<Slot>,
-    /// The type is released as unwind safe, and only resumes its watch with this.
+    /// Only used to resume the watch. The wrapper keeps the public type unwind safe.
     client: AssertUnwindSafe<Client>,
     has_ended: bool,
 }

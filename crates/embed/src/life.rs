@@ -85,7 +85,7 @@ impl Life {
         reached.expect("the sender is ours").error.clone().map_or(Ok(()), Err)
     }
 
-    /// Records why no life follows this one.
+    /// Records the error of a restart that could not spawn its thread.
     pub(crate) fn fail(&self, error: Error) {
         self.progress.send_modify(|progress| progress.error = Some(error));
     }

@@ -58,7 +58,7 @@ pub(crate) struct Oracle {
     pub(crate) is_old_etcd: bool,
     /// When a member of etcd 3.5.1 returned without a write. No rule can hold from then on.
     pub(crate) corrupted_at: Cell<Option<Instant>>,
-    /// When an etcd member revoked leases although it was no longer the leader.
+    /// When an etcd member revoked leases that it had found expired in an earlier term.
     pub(crate) stale_revocations: RefCell<Vec<Instant>>,
     /// A member that the current fault does not affect.
     pub(crate) healthy: Cell<usize>,

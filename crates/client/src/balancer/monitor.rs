@@ -89,7 +89,7 @@ impl<'a> Monitor<'a> {
     async fn probe_until_outdated(&self) {
         let mut probe = Probe::new(self.connection);
         let (mut patience, mut newest_slow) = (PATIENCE, 0);
-        // The first stream ID after a recovery, until the next probe.
+        // The first stream ID after a recovery or an election, until the next probe has passed.
         let mut recovered_at = None;
         let mut term = None;
         loop {

@@ -53,7 +53,7 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// The IDs of the connection's cluster and member; `None` if the server names none.
+/// The cluster ID, member ID and Raft term of the connection's server; `None` if it names none.
 ///
 /// They are in the refusal of an invalid watch, which needs neither a quorum nor a user.
 pub(super) async fn identify(
