@@ -238,6 +238,11 @@ impl Network {
         self.shared.member(id)?.status.round_trip()
     }
 
+    /// What the clock of a connected member shows now, to within a second.
+    pub fn clock(&self, id: u64) -> Option<std::time::SystemTime> {
+        self.shared.member(id)?.status.clock()
+    }
+
     /// The last measured round trips to the other members.
     pub fn round_trips(&self) -> Vec<(u64, Duration)> {
         let peers = self.shared.peers.read();

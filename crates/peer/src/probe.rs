@@ -102,6 +102,9 @@ async fn probe(shared: &Shared, peer: &Peer, url: &Url) -> Result<Measured, Erro
     let health: Health = serde_json::from_slice(answer.body()).map_err(|_| Error::Unreadable)?;
     let theirs = time::parse_rfc3339(&health.now).filter(|_| health.ok).ok_or(Error::Unreadable)?;
     slot.keep(connection);
+    if round_trip <= DRIFT_MAX * 2 {
+        peer.status.set_clock(theirs, started + round_trip / 2);
+    }
     Ok(Measured { round_trip, drift: minimum_drift(sent_at, round_trip, theirs) })
 }
 

@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 
@@ -24,6 +24,8 @@ pub(crate) struct Status {
     streams: AtomicUsize,
     /// The last measured round trip in microseconds; 0 if there is none.
     round_trip: AtomicU64,
+    /// What the peer's clock showed at a moment.
+    clock: Mutex<Option<(SystemTime, Instant)>>,
     /// Set when a stream opens and cleared when the peer's exit is reported, so that each exit is reported once.
     may_have_died: Mutex<bool>,
 }
@@ -37,6 +39,7 @@ impl Status {
             last_post: Mutex::default(),
             streams: AtomicUsize::new(0),
             round_trip: AtomicU64::new(0),
+            clock: Mutex::default(),
             may_have_died: Mutex::default(),
         }
     }
@@ -59,6 +62,16 @@ impl Status {
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         let micros = self.round_trip.load(Ordering::Relaxed);
         (micros > 0 && self.is_active()).then(|| Duration::from_micros(micros))
+    }
+
+    pub(crate) fn set_clock(&self, shown: SystemTime, at: Instant) {
+        *self.clock.lock() = Some((shown, at));
+    }
+
+    /// What the clock of an active peer shows now, by its last reading.
+    pub(crate) fn clock(&self) -> Option<SystemTime> {
+        let (shown, at) = (*self.clock.lock())?;
+        shown.checked_add(at.elapsed()).filter(|_| self.is_active())
     }
 
     /// Marks the peer as active, after data was sent to it or received from it.
